@@ -357,12 +357,9 @@ impl Epoch {
             self.last_replies.set_lists_expected(known, lists_expected);
         }
         self.last_reply = self.last_reply.max(now);
-        let key = ServerKey::of(&reply.server);
-        let place = self.servers.place(&key, hint);
-        if let Some(place) = place.filter(|place| *place != hint) {
-            self.last_replies.found(known, place);
-        }
-        let answered = self.servers.receive(key, place, now.since(self.opened));
+        let place = self.servers.place(ServerKey::of(&reply.server), hint);
+        self.last_replies.found(known, place);
+        let answered = self.servers.receive(place, now.since(self.opened));
         answered.unchanged = unchanged;
         if let Some((reply, other)) = self.replies.take(answered, reply) {
             self.counts.duplicate += 1;
@@ -452,8 +449,8 @@ impl Epoch {
 
     fn sign_of_life(&mut self, now: Stamp, key: ServerKey) {
         self.last_reply = self.last_reply.max(now);
-        let place = self.servers.place(&key, usize::MAX);
-        self.servers.receive(key, place, now.since(self.opened));
+        let place = self.servers.place(key, None);
+        self.servers.receive(place, now.since(self.opened));
     }
 
     /// Learns the members that a leader lists, because an epoch that knows no servers yet waits for them too.

@@ -3,13 +3,16 @@
 //!
 //! Names are for people, peer ids are keys: a leader lists every peer by its id, but may not know its name.
 
+mod text;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
-use smol_str::SmolStr;
+
+use text::Text;
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -57,16 +60,22 @@ impl PeerId {
     /// Whether a server can have this id. Servers compute ids of eight ASCII letters and digits from their
     /// names.
     pub fn is_valid(&self) -> bool {
-        let text = self.as_str();
-        text.len() == Self::SOUND_BYTES && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        let (id, rest) = self.0.split_at(Self::SOUND_BYTES);
+        // Ids are random, so a branch for each letter would be mispredicted half of the time.
+        rest[0] == 0 && id.iter().fold(true, |valid, byte| valid & byte.is_ascii_alphanumeric())
     }
 
     /// Returns the id as it was sent, including unprintable characters. Use this for interfaces and hashes,
     /// and `Display` for people.
     pub fn as_str(&self) -> &str {
-        let end = self.0.iter().position(|byte| *byte == 0).unwrap_or(PEER_ID_BYTES_MAX);
         // Only valid text is ever stored.
-        std::str::from_utf8(&self.0[..end]).unwrap_or_default()
+        std::str::from_utf8(self.as_bytes()).unwrap_or_default()
+    }
+
+    /// Returns the bytes of [`Self::as_str`], for less work.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        let unused = u128::from_be_bytes(self.0).trailing_zeros() as usize / 8;
+        &self.0[..PEER_ID_BYTES_MAX - unused]
     }
 }
 
@@ -121,51 +130,56 @@ impl<'de> Deserialize<'de> for PeerId {
 /// A longer name is cut and ends in the hash of the whole name, so that two different names stay different.
 /// Cloning allocates nothing: names of usual length are stored in the value itself, longer ones are shared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Name(SmolStr);
+pub struct Name(Text);
 
 impl Name {
     /// Keeps `text`, cut to [`NAME_BYTES_MAX`] if it is longer.
+    #[inline]
     pub fn new(text: &str) -> Self {
-        if text.is_empty() {
-            return Self::default();
-        }
-        if text.len() <= NAME_BYTES_MAX {
-            return Self(text.into());
-        }
+        if text.len() <= NAME_BYTES_MAX { Self(Text::new(text)) } else { Self::cut(text) }
+    }
+
+    fn cut(text: &str) -> Self {
         let mut end = NAME_BYTES_MAX - 16;
         while !text.is_char_boundary(end) {
             end -= 1;
         }
-        Self(format!("{}…{}", &text[..end], PeerId::of_server(text)).into())
+        Self(Text::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
     /// Returns the name as it is kept. Print it through [`printable`].
     pub fn as_str(&self) -> &str {
-        &self.0
+        self.0.as_str()
+    }
+
+    /// Returns the bytes of [`Self::as_str`], for less work.
+    #[inline]
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 
     /// Whether the name is empty.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.as_bytes().is_empty()
     }
 }
 
 /// Printed safely: see [`printable`].
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&printable(&self.0))
+        f.pad(&printable(self.as_str()))
     }
 }
 
 impl fmt::Debug for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        fmt::Debug::fmt(self.as_str(), f)
     }
 }
 
 impl Serialize for Name {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
+        serializer.serialize_str(self.as_str())
     }
 }
 

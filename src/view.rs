@@ -28,7 +28,7 @@ use crate::epoch::EpochData;
 use crate::name::{Name, join_some};
 use crate::rules::{Rules, SIZES_DIFFER_MIN};
 use crate::stamp::Stamp;
-use crate::wire::{Advisory, AdvisoryKind};
+use crate::wire::{Advisory, AdvisoryKind, Reply};
 use unchanged::Unchanged;
 
 pub use changes::{LeaderChange, Removed, Shrunk};
@@ -69,9 +69,11 @@ pub fn merge_after(
     let unchanged: Vec<bool> = groups.iter().map(|group| same.binary_search(&group.key).is_ok()).collect();
     groups.iter().for_each(|group| inconsistent.sizes_of(group));
     note_strange_elections(gathered, &groups, &mut inconsistent);
-    note_flaws(gathered, &mut inconsistent);
+    let changed = gathered.changed();
+    note_flaws(gathered, &changed, &mut inconsistent);
     let Inconsistencies { all, warnings, .. } = inconsistent;
-    let (epoch, servers) = (facts(gathered, history), servers(gathered, last_servers));
+    let same_servers = last_servers.filter(|last| changed.is_empty() && last.len() == gathered.replies.len());
+    let (epoch, servers) = (facts(gathered, history), same_servers.unwrap_or_else(|| servers(gathered)));
     let notes = notes::of_epoch(gathered, &groups, &unchanged, rules);
     let answering_groups = groups.iter().filter(|group| group.answering > 0).count();
     let inconsistent = all;
@@ -96,14 +98,13 @@ fn note_strange_elections(gathered: &EpochData, groups: &[GroupView], inconsiste
 }
 
 /// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
-fn note_flaws(gathered: &EpochData, inconsistent: &mut Inconsistencies) {
+fn note_flaws(gathered: &EpochData, changed: &[&Reply], inconsistent: &mut Inconsistencies) {
     let dropped = gathered.counts.announcements_dropped;
     if dropped > 0 {
         inconsistent.note(format!(
             "{dropped} announcements of stopping servers were ignored, because there were too many"
         ));
     }
-    let changed = gathered.changed();
     let replies = changed.iter().map(|reply| (&reply.server.name, &reply.flaws));
     let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server.name, &statsz.flaws));
     for (name, flaws) in replies.chain(statsz).filter(|(_, flaws)| !flaws.is_empty()).take(INCONSISTENT_MAX) {
@@ -193,12 +194,7 @@ fn facts(gathered: &EpochData, history: &History) -> EpochFacts {
     }
 }
 
-fn servers(gathered: &EpochData, last: Option<Vec<ServerView>>) -> Vec<ServerView> {
-    if let Some(last) = last.filter(|last| last.len() == gathered.replies.len())
-        && gathered.changed().is_empty()
-    {
-        return last;
-    }
+fn servers(gathered: &EpochData) -> Vec<ServerView> {
     let mut servers: Vec<_> = gathered
         .replies
         .iter()
@@ -211,6 +207,6 @@ fn servers(gathered: &EpochData, last: Option<Vec<ServerView>>) -> Vec<ServerVie
             part: Part::of(&reply.jetstream),
         })
         .collect();
-    servers.sort();
+    servers.chunk_by_mut(|one, other| one.domain == other.domain).for_each(<[_]>::sort_unstable);
     servers
 }

@@ -149,7 +149,7 @@ impl EpochData {
         // Both lists are in the order of the keys, and an unchanged server has exactly one reply.
         for Respondent { key, unchanged, .. } in self.respondents.iter().filter(|heard| heard.answers > 0) {
             while let Some((reply, rest)) = replies.split_first() {
-                if !unchanged && (reply.server.peer != key.peer || reply.server.domain != key.domain) {
+                if !unchanged && key.compare(&reply.server).is_ne() {
                     break;
                 }
                 replies = rest;
@@ -165,11 +165,17 @@ impl EpochData {
     /// Returns the reply of a server, if there is one. `place` is where its reply was in the epoch before. It
     /// is tried first, and set to where the reply is now.
     pub fn reply(&self, key: &ServerKey, place: &mut usize) -> Option<&Reply> {
-        let of = |reply: &Arc<Reply>| (reply.server.peer, &reply.server.domain).cmp(&(key.peer, &key.domain));
+        let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse();
         if self.replies.get(*place).is_none_or(|reply| of(reply).is_ne()) {
             *place = self.replies.binary_search_by(of).ok()?;
         }
         Some(&*self.replies[*place])
+    }
+
+    /// Returns the replies of all runs of a server.
+    pub fn replies_of(&self, key: &ServerKey) -> impl Iterator<Item = &Reply> + Clone {
+        let first = self.replies.partition_point(|reply| key.compare(&reply.server).is_gt());
+        self.replies[first..].iter().map(Arc::as_ref).take_while(|reply| key.compare(&reply.server).is_eq())
     }
 
     fn respondent(&self, key: &ServerKey) -> Option<&Respondent> {

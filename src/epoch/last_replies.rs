@@ -46,7 +46,7 @@ struct Known {
     /// Whether no other reply in that epoch had an id with the same ending.
     alone: bool,
     /// The position of the server in the last epoch.
-    hint: usize,
+    hint: Option<usize>,
     /// Whether all peers that it lists were expected then.
     lists_expected: bool,
 }
@@ -60,7 +60,7 @@ pub(super) struct Read {
     /// Whether the load differs from the one in the epoch before.
     pub(super) new_load: bool,
     /// The likely position of the server in the epoch.
-    pub(super) hint: usize,
+    pub(super) hint: Option<usize>,
     known: Option<usize>,
 }
 
@@ -75,7 +75,7 @@ impl LastReplies {
         let Self { known, places, templates, changes, .. } = self;
         if !self.is_kept {
             let reply = Arc::new(templates.decode_jsz(payload)?.0);
-            return Ok(Read { reply, unchanged: false, new_load: false, hint: usize::MAX, known: None });
+            return Ok(Read { reply, unchanged: false, new_load: false, hint: None, known: None });
         }
         let run = id_end(payload);
         let place = places.get(&run).copied();
@@ -88,7 +88,7 @@ impl LastReplies {
             let (reply, template) = templates.decode_jsz(payload)?;
             let reply = Arc::new(reply);
             let known = if place.is_none() { self.keep(run, &reply, template, epoch) } else { None };
-            return Ok(Read { reply, unchanged: false, new_load: false, hint: usize::MAX, known });
+            return Ok(Read { reply, unchanged: false, new_load: false, hint: None, known });
         };
         let in_a_row = last.alone && last.epoch + 1 == epoch;
         let repeats =
@@ -119,14 +119,7 @@ impl LastReplies {
         }
         self.places.insert(run, self.known.len());
         let reply = Arc::clone(reply);
-        self.known.push(Known {
-            reply,
-            template,
-            epoch,
-            alone: true,
-            hint: usize::MAX,
-            lists_expected: false,
-        });
+        self.known.push(Known { reply, template, epoch, alone: true, hint: None, lists_expected: false });
         Some(self.known.len() - 1)
     }
 
@@ -154,7 +147,7 @@ impl LastReplies {
     /// Stores the position at which the server of this reply was found.
     pub(super) fn found(&mut self, read: Option<usize>, hint: usize) {
         if let Some(known) = read.and_then(|place| self.known.get_mut(place)) {
-            known.hint = hint;
+            known.hint = Some(hint);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The servers of an open epoch, and what arrived from each. The numbers that the epoch needs after each
 //! reply are updated with every change, so nothing iterates over all servers before the end.
 
+use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,19 +12,25 @@ use crate::name::{Name, PeerId};
 use crate::wire::{Meta, Reply, Server};
 
 /// The key of a server. It contains the domain, because names repeat from domain to domain (`nats-0` in every
-/// Kubernetes cluster).
+/// Kubernetes cluster). Keys are ordered by domain first, so the servers of a group lie side by side in every
+/// list, and merging a group touches little memory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerKey {
-    /// The hash of the server's name.
-    pub peer: PeerId,
     /// The JetStream domain; empty if there is none.
     pub domain: Name,
+    /// The hash of the server's name.
+    pub peer: PeerId,
 }
 
 impl ServerKey {
     /// Returns the key of the server that sent a message.
     pub fn of(server: &Server) -> Self {
         Self { domain: server.domain.clone(), peer: server.peer }
+    }
+
+    /// Compares it with the key of the server that sent a message.
+    pub(crate) fn compare(&self, server: &Server) -> Ordering {
+        (&self.domain, self.peer).cmp(&(&server.domain, server.peer))
     }
 }
 
@@ -56,10 +63,12 @@ pub(super) struct Answered {
 /// The servers of an epoch, with counters.
 #[derive(Debug, Default)]
 pub(super) struct Servers {
-    /// The servers that the plan expects, in the order of their keys.
-    expected: Vec<(ServerKey, Asked)>,
-    /// All other servers.
-    others: BTreeMap<ServerKey, Asked>,
+    /// First the servers that the plan expects, in the order of their keys, then all others as they appeared.
+    all: Vec<(ServerKey, Asked)>,
+    /// How many servers the plan expects.
+    expected: usize,
+    /// The indices of the other servers, by domain.
+    others: BTreeMap<Name, BTreeMap<PeerId, usize>>,
     heard: usize,
     /// How many are awaited and have sent nothing.
     awaited: usize,
@@ -80,27 +89,31 @@ impl Servers {
         let silent = expected.len();
         let awaited = expected.iter().filter(|(_, expected)| expected.awaited).count();
         let asked = |Expected { name, awaited }| Asked { name, expected: true, awaited, ..Asked::default() };
-        let expected = expected.into_iter().map(|(key, expected)| (key, asked(expected))).collect();
-        Self { expected, awaited, silent, ..Self::default() }
+        let all = expected.into_iter().map(|(key, expected)| (key, asked(expected))).collect();
+        Self { all, expected: silent, awaited, silent, ..Self::default() }
     }
 
-    /// Returns the index of the server among the expected ones. `hint` is tried first.
-    pub(super) fn place(&self, key: &ServerKey, hint: usize) -> Option<usize> {
-        if self.expected.get(hint).is_some_and(|(there, _)| there == key) {
-            return Some(hint);
-        }
-        self.expected.binary_search_by(|(there, _)| there.cmp(key)).ok()
+    /// Returns the index of the server, and adds it if it is unknown. `hint` is tried first.
+    pub(super) fn place(&mut self, key: ServerKey, hint: Option<usize>) -> usize {
+        let hinted = hint.filter(|hint| self.all.get(*hint).is_some_and(|(there, _)| *there == key));
+        hinted.or_else(|| self.find_expected(&key)).unwrap_or_else(|| {
+            *self.others.entry(key.domain.clone()).or_default().entry(key.peer).or_insert_with(|| {
+                self.all.push((key, Asked::default()));
+                self.all.len() - 1
+            })
+        })
     }
 
-    fn get(&self, key: &ServerKey) -> Option<&Asked> {
-        self.place(key, usize::MAX).map(|place| &self.expected[place].1).or_else(|| self.others.get(key))
+    fn find_expected(&self, key: &ServerKey) -> Option<usize> {
+        self.all[..self.expected].binary_search_by(|(there, _)| there.cmp(key)).ok()
+    }
+
+    fn find(&self, key: &ServerKey) -> Option<usize> {
+        self.find_expected(key).or_else(|| self.others.get(&key.domain)?.get(&key.peer).copied())
     }
 
     fn get_mut(&mut self, key: &ServerKey) -> Option<&mut Asked> {
-        match self.place(key, usize::MAX) {
-            Some(place) => Some(&mut self.expected[place].1),
-            None => self.others.get_mut(key),
-        }
+        self.find(key).map(|place| &mut self.all[place].1)
     }
 
     /// Returns how many servers have sent anything.
@@ -127,10 +140,10 @@ impl Servers {
         self.silent == 0
     }
 
-    /// Records that a server sent something, `after` the opening of the epoch. `place` is its index among the
-    /// expected ones. Returns what arrived from it, for the caller to complete.
-    pub(super) fn receive(&mut self, key: ServerKey, place: Option<usize>, after: Duration) -> &mut Answered {
-        let asked = entry(&mut self.expected, &mut self.others, key, place);
+    /// Records that the server at this index sent something, `after` the opening of the epoch. Returns what
+    /// arrived from it, for the caller to complete.
+    pub(super) fn receive(&mut self, place: usize, after: Duration) -> &mut Answered {
+        let (_, asked) = &mut self.all[place];
         if asked.delay.is_none() {
             asked.delay = Some(after);
             self.heard += 1;
@@ -144,13 +157,13 @@ impl Servers {
 
     /// Returns the keys of the servers that the plan expects, in order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &ServerKey> + Clone {
-        self.expected.iter().map(|(key, _)| key)
+        self.all[..self.expected].iter().map(|(key, _)| key)
     }
 
     /// Records that a leader lists a server. Returns whether the server is expected.
     pub(super) fn list(&mut self, key: ServerKey, name: Option<&Name>) -> bool {
-        let place = self.place(&key, usize::MAX);
-        let asked = entry(&mut self.expected, &mut self.others, key, place);
+        let place = self.place(key, None);
+        let (_, asked) = &mut self.all[place];
         if !std::mem::replace(&mut asked.listed, true) {
             let silent = asked.delay.is_none();
             self.listed += 1;
@@ -172,7 +185,7 @@ impl Servers {
     }
 
     fn is_heard(&self, key: &ServerKey) -> bool {
-        self.get(key).is_some_and(|asked| asked.delay.is_some())
+        self.find(key).is_some_and(|place| self.all[place].1.delay.is_some())
     }
 
     /// Sets the name of a server that has none yet. A server that is neither expected, listed nor heard stays
@@ -189,21 +202,8 @@ impl Servers {
         let Replies { came, several } = replies;
         let mut came: Vec<Option<Arc<Reply>>> = came.into_iter().map(Some).collect();
         let mut in_order = Vec::with_capacity(came.len());
-        let mut respondents = Vec::with_capacity(self.expected.len() + self.others.len());
-        let mut others = self.others.into_iter().peekable();
-        let mut expected = self.expected.into_iter().peekable();
-        loop {
-            let other_first = match (expected.peek(), others.peek()) {
-                (Some((key, _)), Some((other, _))) => other < key,
-                (None, Some(_)) => true,
-                (_, None) => false,
-            };
-            let next = if other_first { others.next() } else { expected.next() };
-            let Some((key, Asked { mut name, delay, answered: Answered { first, unchanged, answers }, .. })) =
-                next
-            else {
-                return (respondents, in_order);
-            };
+        let respondent = |(key, asked)| {
+            let Asked { mut name, delay, answered: Answered { first, unchanged, answers }, .. } = asked;
             let before = in_order.len();
             let mut next = |place: usize| in_order.extend(came.get_mut(place).and_then(Option::take));
             match first.map(|place| several.get(&place).ok_or(place)) {
@@ -218,21 +218,31 @@ impl Servers {
             {
                 name = Some(reply.server.name.clone());
             }
-            respondents.push(Respondent { key, name, delay, answers, unchanged: unchanged && answers == 1 });
-        }
+            Respondent { key, name, delay, answers, unchanged: unchanged && answers == 1 }
+        };
+        (self.sorted().into_iter().map(respondent).collect(), in_order)
     }
-}
 
-/// Returns what is known of a server: the expected one at this index, or another one.
-fn entry<'a>(
-    expected: &'a mut [(ServerKey, Asked)],
-    others: &'a mut BTreeMap<ServerKey, Asked>,
-    key: ServerKey,
-    place: Option<usize>,
-) -> &'a mut Asked {
-    match place.and_then(|place| expected.get_mut(place)) {
-        Some((_, asked)) => asked,
-        None => others.entry(key).or_default(),
+    /// Returns all servers in the order of their keys.
+    fn sorted(self) -> Vec<(ServerKey, Asked)> {
+        let Self { mut all, expected, others, .. } = self;
+        if others.is_empty() {
+            return all;
+        }
+        // Both parts are in order already, so sorting only merges them.
+        let others = others.into_values().flat_map(BTreeMap::into_values);
+        let mut order: Vec<usize> = (0..expected).chain(others).collect();
+        order.sort_by_key(|place| &all[*place].0);
+        let mut targets = vec![0; all.len()];
+        order.into_iter().enumerate().for_each(|(target, place)| targets[place] = target);
+        for place in 0..all.len() {
+            while targets[place] != place {
+                let target = targets[place];
+                all.swap(place, target);
+                targets.swap(place, target);
+            }
+        }
+        all
     }
 }
 
@@ -328,9 +338,6 @@ impl Replies {
 
 /// Returns the reply of this run from sorted replies.
 pub(super) fn of_run<'a>(replies: &'a [Arc<Reply>], key: &ServerKey, id: &Name) -> Option<&'a Reply> {
-    let of = |reply: &Arc<Reply>| {
-        let server = &reply.server;
-        (server.peer, &server.domain, &server.id).cmp(&(key.peer, &key.domain, id))
-    };
+    let of = |reply: &Arc<Reply>| key.compare(&reply.server).reverse().then_with(|| reply.server.id.cmp(id));
     replies.binary_search_by(of).ok().map(|place| &*replies[place])
 }

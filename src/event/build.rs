@@ -13,7 +13,7 @@ use crate::check::{self, Finding, Impact, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::name::{Name, PeerId};
 use crate::stamp::{Stamp, millis};
-use crate::view::{Answer, ClusterView, EpochFacts, GroupView, Opinion, Part, PeerView, Route};
+use crate::view::{Answer, ClusterView, EpochFacts, GroupView, Opinion, Part, PeerView, Route, ServerView};
 
 /// What all events of one epoch have in common.
 pub struct EventContext<'a> {
@@ -292,15 +292,16 @@ fn advice_for(
         down.filter(|peer| matches!(peer.answer, Answer::None | Answer::Disabled) && peer.id.is_valid());
     let reported = diagnosis.iter().flat_map(|diagnosis| diagnosis.missing.iter().cloned());
     let missing: BTreeSet<String> = down.map(PeerView::label).chain(reported).collect();
-    let (off, missing) = missing.into_iter().partition(|name| is_off(view, name));
+    let (off, missing) = missing.into_iter().partition(|name| is_off(view, &group.domain, name));
     let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
     let together = together.into_iter().collect();
     advice::for_group(cause, &advice::GroupCase { missing, off, together, diagnosis })
 }
 
-/// Whether a server with this name answers that its JetStream is off.
-fn is_off(view: &ClusterView, name: &str) -> bool {
-    let first = view.servers.partition_point(|server| server.name.as_str() < name);
-    let of_this_name = view.servers[first..].iter().take_while(|server| server.name.as_str() == name);
-    of_this_name.into_iter().any(|server| server.part == Part::Disabled)
+/// Whether a server with this name in this domain answers that its JetStream is off.
+fn is_off(view: &ClusterView, domain: &Name, name: &str) -> bool {
+    let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));
+    let first = view.servers.partition_point(|server| order(server).is_lt());
+    let mut of_this_name = view.servers[first..].iter().take_while(|server| order(server).is_eq());
+    of_this_name.any(|server| server.part == Part::Disabled)
 }

@@ -124,7 +124,11 @@ async fn observe_with<P: Transport>(
         };
         let observation = Observation { step, alerts: pipeline.alert_table().clone(), epochs };
         match (more, &mut *how) {
-            (More::No, _) | (_, ObserveUntil::Once) => return Ok(observation),
+            (More::No, _) | (_, ObserveUntil::Once) => {
+                // The process ends soon, and then the system frees this memory at once.
+                std::mem::forget(gathered);
+                return Ok(observation);
+            }
             (More::ForALeader | More::ForCertainty, ObserveUntil::UntilSettled { progress }) if !reported => {
                 reported = true;
                 let why = if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };

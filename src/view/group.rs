@@ -1,5 +1,6 @@
 //! One meta group: whose list counts, how many peers there are, and since when each problem has lasted.
 
+use std::cell::LazyCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rules::Rules;
 use crate::stamp::Stamp;
-use crate::wire::{JetStream, Meta, Reply, Row};
+use crate::wire::{Meta, Reply, Row};
 
 /// Makes the view of every group: those that answered, and those that are remembered. The `unchanged` ones
 /// remain as they are. Also returns the keys of the groups that continue under another key.
@@ -47,7 +48,7 @@ pub(super) fn merge_all(
     let (heard, unheard): (Vec<_>, Vec<_>) =
         links.into_iter().partition(|(_, replies)| !replies.members.is_empty());
     let mut merge_one =
-        |key: Name, replies: &GroupReplies<'_>, mut group: GroupHistory, history: &mut History| {
+        |key: Name, replies: &GroupReplies<'_>, mut group: Box<GroupHistory>, history: &mut History| {
             group.domain = replies.domain.clone();
             let moved = moved_away(&key, &group, replies.members.is_empty(), history);
             group.members.retain(|peer| !moved.contains(peer));
@@ -70,7 +71,7 @@ pub(super) fn merge_all(
         let group = history.take(&key);
         views.push(merge_one(key, &replies, group, history));
     }
-    let successors = Successors::new(unchanged.iter().chain(&views));
+    let successors = LazyCell::new(|| Successors::new(unchanged.iter().chain(&views)));
     let mut silent = Vec::with_capacity(unheard.len());
     for (key, replies) in unheard {
         let group = history.take(&key);
@@ -247,11 +248,7 @@ impl Merge<'_> {
 
     /// Whether a server of the same cluster answers that is no member of any group.
     fn neighbours_answer(&self, group: &GroupHistory) -> bool {
-        self.gathered.replies.iter().any(|reply| {
-            reply.server.domain == group.domain
-                && group.clusters.contains(&reply.server.cluster)
-                && !matches!(reply.jetstream, JetStream::Member(_))
-        })
+        group.clusters.iter().any(|cluster| self.reply_index.has_non_member(&group.domain, cluster))
     }
 
     /// Returns the view of the group without its peers and its clocks.
@@ -395,6 +392,9 @@ impl Merge<'_> {
 
     /// Returns the leader that members name, if its answer could not be read.
     fn unreadable_leader(&self, group: &GroupHistory, members: &Members<'_>) -> Option<Name> {
+        if self.gathered.counts.rejected == 0 {
+            return None;
+        }
         let named = members.values().filter_map(|(_, meta)| meta.leader_id.zip(meta.leader.as_ref()));
         let named: BTreeMap<PeerId, &Name> = named.collect();
         let unreadable = |(peer, name): (PeerId, &Name)| {

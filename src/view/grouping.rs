@@ -5,6 +5,7 @@
 //! the responder's cluster). A reply that names no other peer (from a member without a leader, up to 2.14)
 //! goes to the group where its peer was last seen, otherwise to the only group of its domain.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Inconsistencies;
@@ -26,20 +27,35 @@ pub(super) struct GroupReplies<'a> {
 #[derive(Default)]
 struct Component<'a> {
     members: Vec<(&'a Reply, &'a Meta)>,
-    /// Ordered.
-    keys: Vec<ServerKey>,
-    /// The remembered group that most of its peers belong to.
-    remembered: Option<Name>,
-    overlap: usize,
+    /// The smallest id among its peers, and the domain of that peer.
+    first: Option<(PeerId, &'a Name)>,
+    /// How many peers it has.
+    peers: usize,
+    /// How many of its peers belong to each remembered group.
+    hits: BTreeMap<Name, usize>,
 }
 
-impl Component<'_> {
+impl<'a> Component<'a> {
+    /// Adds a peer, which is remembered in `group`.
+    fn add(&mut self, peer: PeerId, domain: &'a Name, group: Option<&Name>) {
+        self.first = self.first.into_iter().chain([(peer, domain)]).min();
+        self.peers += 1;
+        if let Some(group) = group {
+            *self.hits.entry(group.clone()).or_default() += 1;
+        }
+    }
+
     fn domain(&self) -> Name {
         self.members.first().map(|(reply, _)| reply.server.domain.clone()).unwrap_or_default()
     }
 
     fn names_nobody_else(&self) -> bool {
-        self.keys.len() == 1
+        self.peers == 1
+    }
+
+    /// Returns the remembered group that most of its peers belong to, and how many those are.
+    fn remembered(&self) -> Option<(&Name, usize)> {
+        self.hits.iter().map(|(group, hits)| (group, *hits)).min_by_key(|(_, hits)| Reverse(*hits))
     }
 
     /// Whether a member claims to lead and lists every peer. The replies then form a group of their own.
@@ -62,25 +78,25 @@ pub(super) fn link<'a>(
     let (mut components, strays) = components(gathered, unchanged, history, inconsistent);
     // The order in which keys are assigned must not depend on the order of the replies.
     components.sort_by_cached_key(|component| {
-        let first = component.keys.first().cloned();
-        (!component.stands_alone(), usize::MAX - component.overlap, usize::MAX - component.keys.len(), first)
+        let overlap = component.remembered().map(|(_, hits)| hits);
+        (!component.stands_alone(), Reverse(overlap), Reverse(component.peers), component.first)
     });
     let mut groups = BTreeMap::new();
     let (single, joined): (Vec<_>, Vec<_>) = components
         .into_iter()
         .partition(|component| component.names_nobody_else() && !component.stands_alone());
     for component in joined {
-        let key = match &component.remembered {
-            Some(key) if !(component.stands_alone() && groups.contains_key(key)) => key.clone(),
+        let key = match component.remembered() {
+            Some((key, _)) if !(component.stands_alone() && groups.contains_key(key)) => key.clone(),
             _ => free_key(&component, history, &groups),
         };
         join(&mut groups, key, component);
     }
     let mut homes =
-        single.iter().any(|component| component.remembered.is_none()).then(|| homes(history, &groups));
+        single.iter().any(|component| component.remembered().is_none()).then(|| homes(history, &groups));
     for component in single {
         let home = || homes.as_ref().map(|homes| home(&component, homes)).unwrap_or_default();
-        let key = component.remembered.clone().unwrap_or_else(home);
+        let key = component.remembered().map_or_else(home, |(key, _)| key.clone());
         if let Some(homes) = homes.as_mut().filter(|_| !groups.contains_key(&key)) {
             homes.entry(component.domain()).or_default().insert(key.clone());
         }
@@ -141,7 +157,7 @@ fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name
     if !taken(&key) {
         return key;
     }
-    let first = component.keys.first().map(|key| key.peer.to_string()).unwrap_or_default();
+    let first = component.first.map(|(peer, _)| peer.to_string()).unwrap_or_default();
     Name::new(&format!("{}-{first}", base.as_str()))
 }
 
@@ -179,20 +195,22 @@ fn components<'a>(
     let mut components: Vec<Component<'a>> = Vec::new();
     // The component that belongs to each root.
     let mut places = vec![None; sets.parent.len()];
-    for (key, node) in sets.keys() {
-        let root = sets.root(node);
-        let place = *places[root].get_or_insert(components.len());
-        if place == components.len() {
-            components.push(Component::default());
+    for (domain, peers) in std::mem::take(&mut sets.domains) {
+        let groups = history.groups_in(domain);
+        for (peer, node) in peers {
+            let place = *places[sets.root(node)].get_or_insert(components.len());
+            if place == components.len() {
+                components.push(Component::default());
+            }
+            components[place].add(peer, domain, groups.and_then(|groups| groups.get(&peer)));
         }
-        components[place].keys.push(key);
     }
     for (member, node) in members.into_iter().zip(nodes) {
         if let Some(place) = places[sets.root(node.own)] {
             components[place].members.push(member);
         }
     }
-    (components.into_iter().map(|component| remembered(component, history)).collect(), strays)
+    (components, strays)
 }
 
 /// The nodes of a member and of the leader that it names.
@@ -212,23 +230,6 @@ pub(super) fn are_two(history: &History, peer: PeerId, one: &Name, other: &Name)
     began_before_the_end_of(one, other) && began_before_the_end_of(other, one)
 }
 
-fn remembered<'a>(mut component: Component<'a>, history: &History) -> Component<'a> {
-    component.keys.sort();
-    let mut hits: BTreeMap<&Name, usize> = BTreeMap::new();
-    // There is almost always just one domain, so its groups are looked up once.
-    for keys in component.keys.chunk_by(|one, other| one.domain == other.domain) {
-        let groups = keys.first().and_then(|key| history.groups_in(&key.domain));
-        for group in keys.iter().filter_map(|key| groups?.get(&key.peer)) {
-            *hits.entry(group).or_default() += 1;
-        }
-    }
-    let best = hits.into_iter().max_by(|a, b| a.1.cmp(&b.1).then(b.0.cmp(a.0)));
-    if let Some((group, overlap)) = best {
-        (component.remembered, component.overlap) = (Some(group.clone()), overlap);
-    }
-    component
-}
-
 /// Joins members to a leader in another domain. While a rolling restart introduces a domain, a member can
 /// answer under another domain than its leader. It belongs to the leader that lists it, unless a server in
 /// the leader's own domain has its place, even if that one is down now. Returns the domains of all members
@@ -236,7 +237,7 @@ fn remembered<'a>(mut component: Component<'a>, history: &History) -> Component<
 fn join_across_domains(
     members: &[(&Reply, &Meta)],
     nodes: &[Node],
-    sets: &mut Sets,
+    sets: &mut Sets<'_>,
     history: &History,
     inconsistent: &mut Inconsistencies,
 ) -> BTreeSet<Name> {
@@ -278,25 +279,24 @@ fn join_across_domains(
 /// Disjoint sets of servers (union-find with path halving). Servers are stored by domain, because those of
 /// one group are few and close together there.
 #[derive(Default)]
-struct Sets {
-    domains: BTreeMap<Name, usize>,
-    nodes: Vec<BTreeMap<PeerId, usize>>,
+struct Sets<'a> {
+    /// The nodes of each domain, ordered by domain.
+    domains: Vec<(&'a Name, BTreeMap<PeerId, usize>)>,
     parent: Vec<usize>,
 }
 
-impl Sets {
-    fn domain(&mut self, name: &Name) -> usize {
-        if let Some(domain) = self.domains.get(name) {
-            return *domain;
+impl<'a> Sets<'a> {
+    /// Returns the index of a domain. Domains must come in order, as they do in the replies.
+    fn domain(&mut self, name: &'a Name) -> usize {
+        if self.domains.last().is_none_or(|(last, _)| *last != name) {
+            self.domains.push((name, BTreeMap::new()));
         }
-        self.domains.insert(name.clone(), self.nodes.len());
-        self.nodes.push(BTreeMap::new());
-        self.nodes.len() - 1
+        self.domains.len() - 1
     }
 
     fn node(&mut self, domain: usize, peer: PeerId) -> usize {
         let next = self.parent.len();
-        let node = *self.nodes[domain].entry(peer).or_insert(next);
+        let node = *self.domains[domain].1.entry(peer).or_insert(next);
         if node == next {
             self.parent.push(next);
         }
@@ -304,18 +304,8 @@ impl Sets {
     }
 
     fn find(&self, domain: &Name, peer: PeerId) -> Option<usize> {
-        self.nodes[*self.domains.get(domain)?].get(&peer).copied()
-    }
-
-    /// Returns every server with its node, and leaves none behind.
-    fn keys(&mut self) -> Vec<(ServerKey, usize)> {
-        let nodes = std::mem::take(&mut self.nodes);
-        let mut keys = Vec::with_capacity(self.parent.len());
-        for (domain, place) in std::mem::take(&mut self.domains) {
-            let key = |peer: PeerId| ServerKey { peer, domain: domain.clone() };
-            keys.extend(nodes[place].iter().map(|(peer, node)| (key(*peer), *node)));
-        }
-        keys
+        let domain = self.domains.binary_search_by_key(&domain, |(name, _)| name).ok()?;
+        self.domains[domain].1.get(&peer).copied()
     }
 
     fn root(&mut self, mut node: usize) -> usize {

@@ -6,7 +6,7 @@ mod saved;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use super::changes::Changes;
@@ -45,11 +45,11 @@ const OPENINGS_MAX: usize = 32;
 /// ([`Self::apply_raft_replies`]) add to it.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    servers: BTreeMap<ServerKey, ServerHistory>,
-    /// Boxed, because a map has room for more entries than it holds.
+    /// Servers and groups are boxed, because a map has room for more entries than it holds.
+    servers: BTreeMap<ServerKey, Box<ServerHistory>>,
     groups: BTreeMap<Name, Box<GroupHistory>>,
-    /// The members of all groups, ordered for the next plan; `None` after a group has changed.
-    member_order: Option<Vec<plan::MemberPlace>>,
+    /// The members of all groups, ordered for the next plan; unset after a group has changed.
+    member_order: OnceLock<Vec<plan::MemberPlace>>,
     /// The key of the group that each peer belongs to, by domain.
     group_of: BTreeMap<Name, BTreeMap<PeerId, Name>>,
     last_informative: Option<Stamp>,
@@ -247,7 +247,7 @@ impl History {
     }
 
     pub(super) fn server(&self, key: &ServerKey) -> Option<&ServerHistory> {
-        self.servers.get(key)
+        self.servers.get(key).map(Box::as_ref)
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = (&Name, &GroupHistory)> {
@@ -284,7 +284,7 @@ impl History {
         let strangers = !group.has_list && !expected.is_empty() && group.members.is_disjoint(expected);
         if strangers {
             group.members.clone_from(expected);
-            self.member_order = None;
+            self.member_order.take();
             (group.has_list, group.knows_all) = (true, true);
         }
         unseen || strangers
@@ -302,29 +302,27 @@ impl History {
     }
 
     /// Takes a group out in order to change it; [`Self::put`] puts it back.
-    pub(super) fn take(&mut self, key: &Name) -> GroupHistory {
-        self.member_order = None;
-        self.groups.remove(key).map(|group| *group).unwrap_or_default()
+    pub(super) fn take(&mut self, key: &Name) -> Box<GroupHistory> {
+        self.member_order.take();
+        self.groups.remove(key).unwrap_or_default()
     }
 
-    pub(super) fn put(&mut self, key: Name, group: GroupHistory) {
+    pub(super) fn put(&mut self, key: Name, group: Box<GroupHistory>) {
         if group.peers.is_empty() && group.last_heard.is_none() {
             return;
         }
-        self.member_order = None;
+        self.member_order.take();
         let group_of = self.group_of.entry(group.domain.clone()).or_default();
-        for peer in group.members.iter().chain(group.peers.keys()) {
-            let held = group_of.get(peer);
-            if held != Some(&key) && (held.is_none() || group.members.contains(peer)) {
-                group_of.insert(*peer, key.clone());
-            }
+        group_of.extend(group.members.iter().map(|peer| (*peer, key.clone())));
+        for peer in group.peers.keys() {
+            group_of.entry(*peer).or_insert_with(|| key.clone());
         }
-        self.groups.insert(key, Box::new(group));
+        self.groups.insert(key, group);
     }
 
     /// Forgets a peer of a group, unless it now belongs to another group.
     pub(super) fn forget_peer(&mut self, key: &ServerKey, group: &Name) {
-        self.member_order = None;
+        self.member_order.take();
         if self.group_of(key) == Some(group) {
             if let Some(group_of) = self.group_of.get_mut(&key.domain) {
                 group_of.remove(&key.peer);
@@ -345,7 +343,7 @@ impl History {
 
     /// Returns what is remembered of the servers, ordered by key.
     pub(super) fn servers(&self) -> impl Iterator<Item = (&ServerKey, &ServerHistory)> {
-        self.servers.iter()
+        self.servers.iter().map(|(key, server)| (key, &**server))
     }
 
     pub(super) fn group_mut(&mut self, key: &Name) -> Option<&mut GroupHistory> {
@@ -424,15 +422,12 @@ impl History {
                 .extend(by_age.iter().take(self.groups.len() - GROUPS_MAX).map(|(_, key)| (*key).clone()));
         }
         if !forgotten.is_empty() {
-            self.member_order = None;
+            self.member_order.take();
             self.groups.retain(|key, _| !forgotten.contains(key));
             self.group_of.retain(|_, group_of| {
                 group_of.retain(|_, group| !forgotten.contains(group));
                 !group_of.is_empty()
             });
-        }
-        if self.member_order.is_none() {
-            self.member_order = Some(self.order_members());
         }
     }
 }

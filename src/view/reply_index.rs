@@ -1,7 +1,7 @@
 //! An index of what every server sent in one epoch. It also decides whether an answer is that of a peer.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use super::Answer;
 use super::history::ServerHistory;
@@ -12,28 +12,17 @@ use crate::wire::{Advisory, Announcement, JetStream, Reply, Statsz};
 
 /// Everything that was sent in one epoch, by server. Every group looks up its peers here.
 pub(super) struct ReplyIndex<'a> {
-    /// Ordered by key.
-    answers: Vec<Answered<'a>>,
-    /// The replies of further servers with the same name.
-    namesakes: BTreeMap<ServerKey, Vec<&'a Reply>>,
+    gathered: &'a EpochData,
+    /// The domains and clusters from which a server answered that is no member of any group.
+    with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
     statsz: BTreeMap<&'a Name, BTreeMap<&'a Name, Vec<&'a Statsz>>>,
     statsz_of: BTreeMap<PeerId, Vec<&'a Statsz>>,
     announcements: BTreeMap<PeerId, Vec<(Stamp, &'a Announcement)>>,
     advisories: BTreeMap<PeerId, Vec<(Stamp, &'a Advisory)>>,
 }
 
-/// What a server answered.
-struct Answered<'a> {
-    peer: PeerId,
-    domain: &'a Name,
-    answer: Answer,
-    /// `None` if no reply could be read.
-    reply: Option<&'a Reply>,
-}
-
 impl<'a> ReplyIndex<'a> {
     pub(super) fn new(gathered: &'a EpochData) -> Self {
-        let (answers, namesakes) = answers(gathered);
         let mut statsz: BTreeMap<_, BTreeMap<_, Vec<&Statsz>>> = BTreeMap::new();
         let mut statsz_of: BTreeMap<_, Vec<&Statsz>> = BTreeMap::new();
         for reply in &gathered.statsz {
@@ -49,7 +38,7 @@ impl<'a> ReplyIndex<'a> {
         for (at, advisory) in &gathered.advisories {
             advisories.entry(advisory.peer).or_default().push((*at, advisory));
         }
-        Self { answers, namesakes, statsz, statsz_of, announcements, advisories }
+        Self { gathered, with_non_members: OnceCell::new(), statsz, statsz_of, announcements, advisories }
     }
 
     /// Returns how a peer answered. `known` is what is remembered of its server, and `group` holds the
@@ -62,19 +51,31 @@ impl<'a> ReplyIndex<'a> {
         known: Option<&ServerHistory>,
         group: &BTreeSet<Name>,
     ) -> Answer {
-        let of =
-            |answered: &Answered<'_>| (answered.peer, answered.domain).cmp(&(server.peer, &server.domain));
-        let Ok(place) = self.answers.binary_search_by(of) else { return Answer::None };
-        let Answered { answer, reply, .. } = self.answers[place];
-        let Some(reply) = reply.filter(|_| answer != Answer::Member) else { return answer };
+        let mut replies = self.gathered.replies_of(server).peekable();
+        if replies.peek().is_none() {
+            // A server that was heard is alive. If its answer cannot be read, there is no reply.
+            return if self.gathered.heard(server) { Answer::Unreadable } else { Answer::None };
+        }
+        // If two servers have the same name, the member counts.
+        if replies.clone().any(|reply| answer_of(reply) == Answer::Member) {
+            return Answer::Member;
+        }
         let member = known.filter(|known| known.member && !known.cluster.is_empty());
         let own = |reply: &&Reply| match (member, &reply.jetstream) {
             (Some(member), _) => member.cluster == reply.server.cluster,
             (None, JetStream::Standalone) => group.is_empty() || group.contains(&reply.server.cluster),
             (None, _) => true,
         };
-        let namesakes = self.namesakes.get(server).into_iter().flatten().copied();
-        std::iter::once(reply).chain(namesakes).find(own).map_or(Answer::None, answer_of)
+        replies.find(own).map_or(Answer::None, answer_of)
+    }
+
+    /// Whether a server of this cluster answered that is no member of any group.
+    pub(super) fn has_non_member(&self, domain: &Name, cluster: &Name) -> bool {
+        let clusters = self.with_non_members.get_or_init(|| {
+            let others = self.gathered.replies.iter().filter(|reply| answer_of(reply) != Answer::Member);
+            others.map(|reply| (reply.server.domain.clone(), reply.server.cluster.clone())).collect()
+        });
+        clusters.contains(&(domain.clone(), cluster.clone()))
     }
 
     /// Returns the answers to `STATSZ` from the servers of one cluster.
@@ -113,33 +114,6 @@ impl<'a> ReplyIndex<'a> {
     pub(super) fn announcements_of(&self, peer: PeerId) -> &[(Stamp, &'a Announcement)] {
         self.announcements.get(&peer).map_or(&[], Vec::as_slice)
     }
-}
-
-/// Returns what each server answered, ordered by key, and the replies of further servers with the same name.
-/// The respondents and the replies are both in that order.
-fn answers(gathered: &EpochData) -> (Vec<Answered<'_>>, BTreeMap<ServerKey, Vec<&Reply>>) {
-    let mut answers: Vec<Answered<'_>> = Vec::with_capacity(gathered.heard);
-    let mut namesakes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let mut replies = gathered.replies.iter().peekable();
-    // A server that was heard is alive. If its answer cannot be read, there is no reply.
-    for respondent in gathered.respondents.iter().filter(|respondent| respondent.delay.is_some()) {
-        let ServerKey { peer, domain } = &respondent.key;
-        let mut answered = Answered { peer: *peer, domain, answer: Answer::Unreadable, reply: None };
-        let is = |reply: &Arc<Reply>| reply.server.peer == *peer && reply.server.domain == *domain;
-        while let Some(reply) = replies.next_if(|reply| is(reply)) {
-            let reply = &**reply;
-            let answer = answer_of(reply);
-            // If two servers have the same name, the member counts.
-            let counts = answered.answer != Answer::Member && answer == Answer::Member;
-            if answered.reply.is_none() || counts {
-                (answered.answer, answered.reply) = (answer, Some(reply));
-            } else {
-                namesakes.entry(respondent.key.clone()).or_default().push(reply);
-            }
-        }
-        answers.push(answered);
-    }
-    (answers, namesakes)
 }
 
 fn answer_of(reply: &Reply) -> Answer {

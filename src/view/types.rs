@@ -23,7 +23,7 @@ pub struct ClusterView {
     pub answering_groups: usize,
     /// The keys of groups that continue under another key. Everything known under the old keys is obsolete.
     pub superseded: BTreeSet<Name>,
-    /// Every server that answered, ordered by name.
+    /// Every server that answered, ordered by domain and name.
     pub servers: Vec<ServerView>,
     /// The contradictions between the replies, in words. Nothing is concluded from the contradictory parts.
     pub inconsistent: Vec<String>,

@@ -18,7 +18,7 @@ use super::json::{JszReply, Replica, seconds};
 use super::shapes::{Amount, Object};
 use super::{JetStream, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageField, decode_jsz, jsz, strict};
 use crate::name::Name;
-use token::{integer, natural, number, string};
+use token::{after_prefix, integer, natural, number, string};
 
 /// Larger replies are left to the decoder. Leaders of about 2,000 peers send such replies.
 const TEMPLATE_BYTES_MAX: usize = 256 << 10;
@@ -134,7 +134,7 @@ impl Template {
     ) -> Option<()> {
         let (mut rest, mut from) = (payload, 0);
         for Gap { after, value } in &self.gaps {
-            rest = rest.strip_prefix(&self.fixed[from..*after])?;
+            rest = after_prefix(rest, &self.fixed[from..*after])?;
             let length = match value {
                 Value::Number => number(rest)?,
                 Value::String => string(rest)?,
@@ -152,11 +152,13 @@ impl Template {
 
     /// Reads a payload; `None` if it does not fit.
     fn read<'a>(&self, payload: &'a [u8]) -> Option<JszReply<'a>> {
+        // Checking the text once as a whole saves checking each string.
+        let text = std::str::from_utf8(payload).ok()?;
         let mut json: JszReply<'a> = self.blank.clone();
         let mut rows = 0;
         self.walk(payload, |value, rest| {
             rows += usize::from(value == Value::Row);
-            fill(&mut json, value, rows, rest)
+            fill(&mut json, value, rows, text.get(text.len() - rest.len()..)?)
         })?;
         Some(json)
     }
@@ -175,7 +177,7 @@ impl Template {
         let repeats = self.walk(payload, |value, rest| match value {
             Value::Text(text) => {
                 let reported = reported(text, last, row)?;
-                rest.starts_with(reported.as_bytes()).then_some(reported.len())
+                rest.starts_with(reported).then_some(reported.len())
             }
             Value::Row => {
                 row = rows.next();
@@ -200,16 +202,15 @@ impl Template {
 }
 
 /// Stores the value of a gap and returns its length. `rows` is the number of rows that began before it.
-fn fill<'a>(json: &mut JszReply<'a>, value: Value, rows: usize, rest: &'a [u8]) -> Option<usize> {
-    if let Value::Sequence = value {
-        return natural(rest, &mut json.server.0.seq);
-    }
-    if let Value::Text(text) = value {
-        let length = string(rest)?;
-        *place_of(json, text, rows)? = Cow::Borrowed(std::str::from_utf8(&rest[..length]).ok()?);
-        return Some(length);
-    }
+fn fill<'a>(json: &mut JszReply<'a>, value: Value, rows: usize, text: &'a str) -> Option<usize> {
+    let rest = text.as_bytes();
     match value {
+        Value::Sequence => natural(rest, &mut json.server.0.seq),
+        Value::Text(field) => {
+            let length = string(rest)?;
+            *place_of(json, field, rows)? = Cow::Borrowed(text.get(..length)?);
+            Some(length)
+        }
         Value::Active => integer(rest, &mut row_of(json, rows)?.active),
         Value::Lag => natural(rest, &mut row_of(json, rows)?.lag),
         Value::Usage(field) => {
@@ -219,7 +220,7 @@ fn fill<'a>(json: &mut JszReply<'a>, value: Value, rows: usize, rest: &'a [u8]) 
             Some(length)
         }
         Value::Row => Some(0),
-        Value::Number | Value::String | Value::Text(_) | Value::Sequence => None,
+        Value::Number | Value::String => None,
     }
 }
 
@@ -256,24 +257,24 @@ fn place_of<'j, 'a>(json: &'j mut JszReply<'a>, text: Text, rows: usize) -> Opti
 
 /// Returns the string of the last reply at this position, if it was kept as it was sent. A name that was
 /// shortened or derived from another one never equals the new payload.
-fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a str> {
+fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a [u8]> {
     let server = &last.server;
     let meta = match &last.jetstream {
         JetStream::Member(meta) => Some(meta),
         JetStream::Standalone | JetStream::Disabled => None,
     };
-    let optional = |name: &'a Option<Name>| name.as_ref().map_or("", Name::as_str);
+    let optional = |name: &'a Option<Name>| name.as_ref().map_or(&[][..], Name::as_bytes);
     Some(match text {
-        Text::Name => server.name.as_str(),
-        Text::Id => server.id.as_str(),
-        Text::Cluster => server.cluster.as_str(),
-        Text::Domain | Text::ConfigDomain => server.domain.as_str(),
-        Text::Version => server.version.as_str(),
-        Text::MetaCluster => meta?.cluster.as_str(),
+        Text::Name => server.name.as_bytes(),
+        Text::Id => server.id.as_bytes(),
+        Text::Cluster => server.cluster.as_bytes(),
+        Text::Domain | Text::ConfigDomain => server.domain.as_bytes(),
+        Text::Version => server.version.as_bytes(),
+        Text::MetaCluster => meta?.cluster.as_bytes(),
         Text::Leader => optional(&meta?.leader),
-        Text::LeaderId => meta?.leader_id.as_ref().map_or("", |id| id.as_str()),
+        Text::LeaderId => meta?.leader_id.as_ref().map_or(&[][..], |id| id.as_bytes()),
         Text::RowName => optional(&row?.name),
-        Text::RowPeer => row?.peer.as_str(),
+        Text::RowPeer => row?.peer.as_bytes(),
     })
 }
 

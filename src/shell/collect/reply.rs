@@ -21,12 +21,10 @@ impl Token {
 
 /// Parses a reply subject. Returns `None` if it is not one of ours.
 pub(super) fn token(subject: &str, inbox: &str) -> Option<Token> {
-    let (epoch, kind) = subject.strip_prefix(inbox)?.strip_prefix('.')?.split_once('.')?;
-    let number = epoch.parse().ok()?;
-    match kind {
-        "jsz" => Some(Token::Jsz(number)),
-        "statsz" => Some(Token::Statsz(number)),
-        _ => None,
+    let tokens = subject.strip_prefix(inbox)?.strip_prefix('.')?;
+    match tokens.strip_suffix(".jsz") {
+        Some(epoch) => epoch.parse().ok().map(Token::Jsz),
+        None => tokens.strip_suffix(".statsz")?.parse().ok().map(Token::Statsz),
     }
 }
 

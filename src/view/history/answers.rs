@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::{History, LATENESS_MAX, ServerHistory, SymptomHistory};
@@ -12,7 +11,7 @@ use crate::name::Name;
 use crate::stamp::Stamp;
 use crate::view::Streak;
 use crate::view::load::RunHistory;
-use crate::wire::{JetStream, Reply, Server};
+use crate::wire::{JetStream, Server};
 
 impl ServerHistory {
     fn of(server: &Server, last_heard: Stamp, delay: Duration, member: bool) -> Self {
@@ -85,7 +84,7 @@ impl History {
         let mut strangers = Vec::new();
         for Respondent { key, delay, answers, unchanged, .. } in &gathered.respondents {
             while known.next_if(|(before, _)| *before < key).is_some() {}
-            let mut known = known.next_if(|(known, _)| *known == key).map(|(_, server)| server);
+            let mut known = known.next_if(|(known, _)| *known == key).map(|(_, server)| &mut **server);
             let Some(delay) = *delay else { continue };
             let alone = *answers == 1;
             if let Some(server) = known.as_deref_mut() {
@@ -97,9 +96,9 @@ impl History {
                 server.alone = alone;
             }
             let mut stranger: Option<ServerHistory> = None;
-            let of_it =
-                |reply: &&Arc<Reply>| reply.server.peer == key.peer && reply.server.domain == key.domain;
-            while let Some(reply) = replies.as_slice().first().filter(|reply| of_it(reply)) {
+            while let Some(reply) =
+                replies.as_slice().first().filter(|reply| key.compare(&reply.server).is_eq())
+            {
                 replies.next();
                 let (server, member) = (&reply.server, matches!(reply.jetstream, JetStream::Member(_)));
                 match known.as_deref_mut().or(stranger.as_mut()) {
@@ -110,7 +109,7 @@ impl History {
                     }
                 }
             }
-            strangers.extend(stranger.map(|server| (key.clone(), server)));
+            strangers.extend(stranger.map(|server| (key.clone(), Box::new(server))));
         }
         strangers.truncate(REPLIES_MAX.saturating_sub(self.servers.len()));
         // Servers that are added one by one, in order, leave half of the map's memory empty.
@@ -122,7 +121,7 @@ impl History {
         match self.servers.entry(ServerKey::of(server)) {
             Entry::Occupied(entry) => entry.into_mut().receive(server, closed, delay, member),
             Entry::Vacant(entry) if !full => {
-                entry.insert(ServerHistory::of(server, closed, delay, member));
+                entry.insert(Box::new(ServerHistory::of(server, closed, delay, member)));
             }
             Entry::Vacant(_) => {}
         }

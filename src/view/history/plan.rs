@@ -55,14 +55,11 @@ impl History {
             let group = groups[place.group];
             Member { peer: place.peer, domain: &group.domain, group, listed: place.listed }
         };
-        match &self.member_order {
-            Some(order) => order.iter().map(member).collect(),
-            None => self.order_members().iter().map(member).collect(),
-        }
+        self.member_order.get_or_init(|| self.order_members()).iter().map(member).collect()
     }
 
     /// Returns the members of all groups in the order of their server keys.
-    pub(super) fn order_members(&self) -> Vec<MemberPlace> {
+    fn order_members(&self) -> Vec<MemberPlace> {
         let domains: Vec<&Name> = self.groups.values().map(|group| &group.domain).collect();
         let count = self.groups.values().map(|group| group.members.len()).sum();
         let mut order = Vec::with_capacity(count);
@@ -75,9 +72,7 @@ impl History {
                 listed: group.has_list && is_in(peer),
             }));
         }
-        order.sort_by(|one, other| {
-            one.peer.cmp(&other.peer).then_with(|| domains[one.group].cmp(domains[other.group]))
-        });
+        order.sort_by_key(|member| (domains[member.group], member.peer));
         order
     }
 
@@ -86,7 +81,7 @@ impl History {
         let mut expected = Vec::with_capacity(self.servers.len().max(members.len()));
         let mut members = members.iter().filter(|member| member.peer.is_valid()).peekable();
         for ((key, server), awaited) in self.servers.iter().zip(awaited) {
-            let own = (key.peer, &key.domain);
+            let own = (&key.domain, key.peer);
             while let Some(member) = members.next_if(|member| member.key() < own) {
                 expected.push(member.expected());
             }
@@ -104,13 +99,13 @@ impl History {
     /// others. Returns one flag per server, in their order.
     fn awaited(&self, members: &[Member<'_>]) -> Vec<bool> {
         let constant = |server: &ServerHistory| server.missed == 0 && server.answered >= ANSWERED_MIN;
-        let somebody_is = self.servers.values().any(constant);
+        let somebody_is = self.servers.values().any(|server| constant(server));
         let is_known = |server: &ServerHistory| constant(server) || (server.missed == 0 && !somebody_is);
         let mut listed = members.iter().filter(|member| member.listed).peekable();
         let mut awaited = Vec::with_capacity(self.servers.len());
         let mut others = Vec::new();
         for (place, (key, server)) in self.servers.iter().enumerate() {
-            let own = (key.peer, &key.domain);
+            let own = (&key.domain, key.peer);
             while listed.next_if(|member| member.key() < own).is_some() {}
             let is_listed = listed.peek().is_some_and(|member| member.key() == own);
             awaited.push(is_listed && is_known(server));
@@ -149,8 +144,8 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn key(&self) -> (PeerId, &'a Name) {
-        (self.peer, self.domain)
+    fn key(&self) -> (&'a Name, PeerId) {
+        (self.domain, self.peer)
     }
 
     /// Returns the entry for a member that has not been heard recently.

@@ -284,11 +284,11 @@ impl SavedGroup {
             if let Some(server) = peer.server.as_ref().filter(|_| history.servers.len() < REPLIES_MAX) {
                 let key = ServerKey { peer: id, domain: group.domain.clone() };
                 let name = peer.name.clone().unwrap_or_default();
-                history.servers.insert(key, server.restore(name, at));
+                history.servers.insert(key, Box::new(server.restore(name, at)));
             }
             group.peers.insert(id, peer.restore(at));
         }
-        history.put(self.key, group);
+        history.put(self.key, Box::new(group));
     }
 }
 

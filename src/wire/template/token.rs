@@ -3,7 +3,27 @@
 /// Numbers of so many digits fit into 64 bits whatever they are.
 const DIGITS_MAX: usize = 19;
 
+/// Does the same as `strip_prefix`. The texts between two gaps are short, and comparing them in place costs
+/// less than calling `memcmp`.
+#[inline]
+pub(super) fn after_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    let is_equal = match prefix.len() {
+        8..=16 => ends::<8>(start) == ends(prefix),
+        17..=32 => ends::<16>(start) == ends(prefix),
+        _ => start == prefix,
+    };
+    is_equal.then_some(rest)
+}
+
+/// Returns the first and the last `N` bytes, which may overlap.
+#[inline]
+fn ends<const N: usize>(text: &[u8]) -> Option<(&[u8; N], &[u8; N])> {
+    text.first_chunk().zip(text.last_chunk())
+}
+
 /// Returns the length of the integer at the beginning of the text.
+#[inline]
 pub(super) fn number(text: &[u8]) -> Option<usize> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let length = digits.iter().position(|byte| !byte.is_ascii_digit())?;
@@ -12,6 +32,7 @@ pub(super) fn number(text: &[u8]) -> Option<usize> {
 }
 
 /// Reads an integer without a sign. Returns its length.
+#[inline]
 pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
     let (mut length, mut sum) = (0, 0u64);
     for digit in text.iter().map(|byte| byte.wrapping_sub(b'0')).take_while(|digit| *digit < 10) {
@@ -28,6 +49,7 @@ pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
 }
 
 /// Reads an integer. Returns its length.
+#[inline]
 pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
     let size = text.strip_prefix(b"-").unwrap_or(text);
     let mut amount = 0;
@@ -44,6 +66,7 @@ pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
 
 /// Returns the length of the string content at the beginning of the text; `None` if it has escapes, which are
 /// left to the decoder.
+#[inline]
 pub(super) fn string(text: &[u8]) -> Option<usize> {
     let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | ..b' ');
     // Most strings are ids and times. Checking 8 bytes at once takes a fraction of the time.
@@ -73,6 +96,19 @@ fn first_special(bytes: [u8; 8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prefix_of_any_length_must_match_in_every_byte() {
+        let text = [b'a'; 40];
+        for length in 0..=41 {
+            assert_eq!(after_prefix(&text, &vec![b'a'; length]), text.get(length..));
+            for at in 0..length {
+                let mut prefix = vec![b'a'; length];
+                prefix[at] = b'b';
+                assert_eq!(after_prefix(&text, &prefix), None, "{at} of {length}");
+            }
+        }
+    }
 
     #[test]
     fn a_string_ends_at_the_first_quote_wherever_it_is() {
