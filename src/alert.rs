@@ -270,16 +270,13 @@ impl AlertTable {
         self.alerts.retain(|_, alert| alert.is_open() || now.since(alert.last_event_at) <= rules.flap_window);
         self.groups.epoch(findings, &self.alerts, now);
         let mut transitions = Vec::new();
-        // If nothing is wrong and no alert exists, there is nothing to do.
-        let is_quiet = self.alerts.is_empty() && !findings.iter().any(|finding| finding.verdict.is_bad());
-        let order = if is_quiet { Vec::new() } else { self.groups.order(findings, now) };
-        for index in order {
+        // There is nothing to do for a healthy finding without an alert, and nearly all are such.
+        let alerted: BTreeSet<&Name> = self.alerts.keys().map(|identity| &identity.group).collect();
+        let matters = |finding: &Finding| finding.verdict.is_bad() || alerted.contains(&finding.group);
+        for index in self.groups.order(findings, matters, now) {
             let finding = &findings[index];
             let has_room = transitions.len() < SHOWN_TRANSITIONS_MAX;
             let bad = finding.verdict.is_bad();
-            if !bad && self.alerts.is_empty() {
-                continue;
-            }
             let identity = Identity::of(finding);
             if bad && has_room && !self.alerts.contains_key(&identity) {
                 transitions.extend(self.open(&identity, finding, now, &about));

@@ -80,6 +80,7 @@ mod tests {
             expected: Vec::new(),
             learning: true,
             ask_statsz: false,
+            statsz_domains: Vec::new(),
             patience: Duration::from_secs(5),
             settle: Duration::ZERO,
         };

@@ -408,7 +408,7 @@ pub fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
         of_group(findings, &group.key).iter().filter(|finding| finding.check == meta_001::CHECK.code);
     let lost: BTreeMap<PeerId, Verdict> = of_peers
         .filter_map(|finding| Some((finding.peer?, finding)))
-        .filter(|(id, finding)| is_lost(finding, group.peer(*id)))
+        .filter(|(id, finding)| finding.verdict.is_bad() && is_lost(finding, group.peer(*id)))
         .map(|(id, finding)| (id, finding.verdict))
         .collect();
     let listed = group.peers.iter().filter(|peer| peer.online && !lost.contains_key(&peer.id));

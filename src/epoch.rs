@@ -8,6 +8,7 @@ mod announced;
 mod conflict;
 mod gathered;
 mod last_replies;
+mod plan;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use servers::{MemberCoverage, Replies, Servers};
 pub use conflict::{Conflict, ConflictKind};
 pub use gathered::{Counts, Ended, EpochData, Late, Respondent};
 pub use last_replies::LastReplies;
+pub use plan::{Expected, Plan};
 pub use servers::ServerKey;
 
 /// An epoch ends when it has more replies than this.
@@ -46,33 +48,6 @@ const SETTLE_FOR_SLOW_MAX: Duration = Duration::from_millis(500);
 /// A first epoch, in which every server is new, stays open for at most this long. A server that needs longer
 /// answers late and is awaited from then on.
 const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
-
-/// What is known before an epoch opens.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    /// The number of the epoch. Replies carry it back, so that late ones are recognized.
-    pub number: u64,
-    /// The servers that should answer, each once and in the order of their keys.
-    pub expected: Vec<(ServerKey, Expected)>,
-    /// Whether no server is known yet. The epoch then learns from the replies which servers exist.
-    pub learning: bool,
-    /// Whether every server is also asked for its routes (`STATSZ`).
-    pub ask_statsz: bool,
-    /// The timeout of the whole epoch, counted from its opening.
-    pub patience: Duration,
-    /// How long to wait after the last reply for servers that are expected but not awaited.
-    pub settle: Duration,
-}
-
-/// A server that should answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expected {
-    /// Its name, if known.
-    pub name: Option<Name>,
-    /// Whether the epoch stays open for it. A server that missed the last epoch or announced its stop is
-    /// expected but not awaited. Otherwise it would make every later epoch last until the timeout.
-    pub awaited: bool,
-}
 
 /// Something that an open epoch receives.
 #[derive(Clone, Copy, Debug)]
@@ -359,6 +334,7 @@ impl Epoch {
         self.last_reply = self.last_reply.max(now);
         let place = self.servers.place(ServerKey::of(&reply.server), hint);
         self.last_replies.found(known, place);
+        self.servers.rename(place, &reply.server.name);
         let answered = self.servers.receive(place, now.since(self.opened));
         answered.unchanged = unchanged;
         if let Some((reply, other)) = self.replies.take(answered, reply) {

@@ -158,6 +158,11 @@ impl Name {
         self.0.as_bytes()
     }
 
+    /// Whether it may be the cut form of a longer name, which no server would recognize.
+    pub(crate) fn may_be_cut(&self) -> bool {
+        self.as_str().contains('…')
+    }
+
     /// Whether the name is empty.
     pub fn is_empty(&self) -> bool {
         self.as_bytes().is_empty()

@@ -184,10 +184,13 @@ pub struct PeerReport {
 impl CheckReport {
     /// Creates the report for the last of `epochs` epochs. `alerts` has the answers to follow-up questions.
     pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
-        Self::with_findings(step, epochs, alerts, |_| true)
+        let numbers =
+            |(group, found)| CheckNumbers::of_group(group, found, &step.checks, |finding| finding.verdict);
+        let checks = check::by_group(&step.view, &step.findings).flat_map(numbers).collect();
+        Self { checks, ..Self::with_findings(step, epochs, alerts, |_| true) }
     }
 
-    /// Creates the same report without healthy findings, which are most of a large system.
+    /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
     pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
         Self::with_findings(step, epochs, alerts, |status| status != Status::Ok)
     }
@@ -202,12 +205,10 @@ impl CheckReport {
         let held = |finding: &Finding| held(finding, step, alerts);
         let reported = |finding: &&Finding| reported(status_of(finding, held(finding)));
         let status = status(view, findings, held);
-        let unknown = reasons::reasons(view, findings);
+        let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
         let mut judged: Vec<FindingReport> = Vec::new();
         let mut groups = Vec::with_capacity(view.groups.len());
-        let mut checks = Vec::new();
         for (group, found) in check::by_group(view, findings) {
-            checks.extend(CheckNumbers::of_group(group, found, &step.checks, |finding| finding.verdict));
             let about = About { view, group, found, impact: check::impact(group, found), unknown: &unknown };
             judged.extend(
                 found
@@ -218,13 +219,10 @@ impl CheckReport {
             groups.push(GroupNumbers::new(group, about.impact, found, |finding| finding.verdict));
         }
         // If there are many groups, the worst ones come first.
-        let order: BTreeMap<&str, usize> = match view.groups.len() {
-            0..=event::GROUPS_NAMED_MAX => BTreeMap::new(),
-            _ => {
-                let unwell = check::unhealthy_groups(view, findings);
-                unwell.into_iter().enumerate().map(|(place, group)| (group.key.as_str(), place)).collect()
-            }
-        };
+        let is_ranked = status != Status::Ok && view.groups.len() > event::GROUPS_NAMED_MAX;
+        let unwell = if is_ranked { check::unhealthy_groups(view, findings) } else { Vec::new() };
+        let order: BTreeMap<&str, usize> =
+            unwell.into_iter().enumerate().map(|(place, group)| (group.key.as_str(), place)).collect();
         let key = |judged: &FindingReport| {
             let name = judged.peer.as_ref().map(|peer| peer.name.clone().unwrap_or_else(|| peer.id.clone()));
             // A lost quorum comes before the peers that are missing. There can be too many to list them all.
@@ -244,12 +242,12 @@ impl CheckReport {
             status,
             code: status.code(),
             summary: summary::of_system(status, view, findings, &judged, &unknown),
-            unknown: if status == Status::Ok { Vec::new() } else { unknown },
+            unknown,
             findings: judged,
             groups,
             warnings: view.warnings.clone(),
             notes: view.notes.clone(),
-            checks,
+            checks: Vec::new(),
             epoch: Some(step.heartbeat.epoch.clone()),
             epochs,
             elapsed: view.epoch.closed.since(view.epoch.opened),

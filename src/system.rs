@@ -58,7 +58,7 @@ impl SystemId {
             return None;
         }
         // Real servers always send the id of their run. The name is used if that is missing.
-        let run = view.servers.iter().map(|server| &server.id).filter(|id| !id.is_empty()).min();
+        let run = view.smallest_run.as_ref();
         let name = || view.servers.iter().map(|server| &server.name).min();
         let hash = Sha256::new().chain_update("system\0").chain_update(run.or_else(name)?.as_str());
         Some(Self(base62(&hash.finalize()).take(MADE_UP_LETTERS).map(char::from).collect()))

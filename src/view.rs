@@ -58,7 +58,8 @@ pub fn merge_after(
     let mut inconsistent = Inconsistencies::default();
     gathered.conflicts.iter().for_each(|conflict| inconsistent.warn(conflict.to_string()));
     let last = last.filter(|last| history.last_closed(gathered) == Some(last.epoch.closed));
-    let (last_groups, last_servers) = last.map(|last| (last.groups, last.servers)).unzip();
+    let (last_groups, last_servers) =
+        last.map(|last| (last.groups, (last.servers, last.smallest_run))).unzip();
     let unchanged = Unchanged::new(gathered, history, rules, last_groups.is_some());
     history.begin(gathered, rules);
     let (kept, same) = unchanged.renew(last_groups.unwrap_or_default(), gathered, history, rules);
@@ -72,13 +73,24 @@ pub fn merge_after(
     let changed = gathered.changed();
     note_flaws(gathered, &changed, &mut inconsistent);
     let Inconsistencies { all, warnings, .. } = inconsistent;
-    let same_servers = last_servers.filter(|last| changed.is_empty() && last.len() == gathered.replies.len());
-    let (epoch, servers) = (facts(gathered, history), same_servers.unwrap_or_else(|| servers(gathered)));
+    let same_servers =
+        last_servers.filter(|(last, _)| changed.is_empty() && last.len() == gathered.replies.len());
+    let (servers, smallest_run) = same_servers.unwrap_or_else(|| servers(gathered));
+    let epoch = facts(gathered, history);
     let notes = notes::of_epoch(gathered, &groups, &unchanged, rules);
     let answering_groups = groups.iter().filter(|group| group.answering > 0).count();
     let inconsistent = all;
-    let view =
-        ClusterView { epoch, groups, answering_groups, superseded, servers, inconsistent, warnings, notes };
+    let view = ClusterView {
+        epoch,
+        groups,
+        answering_groups,
+        superseded,
+        servers,
+        smallest_run,
+        inconsistent,
+        warnings,
+        notes,
+    };
     (view, unchanged)
 }
 
@@ -194,7 +206,8 @@ fn facts(gathered: &EpochData, history: &History) -> EpochFacts {
     }
 }
 
-fn servers(gathered: &EpochData) -> Vec<ServerView> {
+/// Returns the servers that answered, and the smallest id of their runs.
+fn servers(gathered: &EpochData) -> (Vec<ServerView>, Option<Name>) {
     let mut servers: Vec<_> = gathered
         .replies
         .iter()
@@ -208,5 +221,6 @@ fn servers(gathered: &EpochData) -> Vec<ServerView> {
         })
         .collect();
     servers.chunk_by_mut(|one, other| one.domain == other.domain).for_each(<[_]>::sort_unstable);
-    servers
+    let smallest_run = servers.iter().map(|server| &server.id).filter(|id| !id.is_empty()).min().cloned();
+    (servers, smallest_run)
 }

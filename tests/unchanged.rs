@@ -298,7 +298,9 @@ fn check_history(seed: u64) -> (usize, usize) {
         }
         let elapsed = Duration::from_millis(5 + random.next() % 20);
         let (closed, dropped) = (opened.plus(elapsed), random.one_in(50));
-        let statsz = random.one_in(20);
+        let statsz = random.one_in(10);
+        // The request for routes goes to all servers, or to one domain.
+        let asked = ["", "\"d1\"", "\"d2\""][random.below(3)];
         let what = format!("seed {seed}, step {number}");
         both.epoch(&what, opened, closed, statsz, &|epoch, number| {
             if let Some((subject, payload)) = &said {
@@ -307,7 +309,7 @@ fn check_history(seed: u64) -> (usize, usize) {
             for payload in &replies {
                 epoch.receive(closed, EpochInput::Jsz { epoch: number, payload: payload.as_bytes() });
             }
-            for payload in world.statsz().iter().filter(|_| statsz) {
+            for payload in world.statsz().iter().filter(|payload| statsz && payload.contains(asked)) {
                 epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: payload.as_bytes() });
             }
             if dropped {

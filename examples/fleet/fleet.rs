@@ -192,12 +192,13 @@ impl Line {
     ) -> io::Result<()> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let size: usize = words.last().and_then(|size| size.parse().ok()).unwrap_or(0);
-        let mut left = size + 2;
+        let (mut left, mut payload) = (size + 2, Vec::new());
         while left > 0 {
             match self.reader.fill_buf() {
                 Ok([]) => return Ok(()),
                 Ok(read) => {
                     let taken = read.len().min(left);
+                    payload.extend_from_slice(&read[..taken]);
                     self.reader.consume(taken);
                     left -= taken;
                 }
@@ -220,15 +221,18 @@ impl Line {
                 (question, *one..one + 1)
             }
         };
+        let filter: serde_json::Value = serde_json::from_slice(&payload).unwrap_or_default();
+        let domain = filter["domain"].as_str();
+        let is_meant = |number: &usize| domain.is_none_or(|domain| domain == shared.servers[*number].domain);
         let answer = Answering {
             question,
-            whom,
+            whom: whom.filter(is_meant).collect(),
             reply: reply.to_owned(),
             shared: Arc::clone(shared),
             writer: Arc::clone(&self.writer),
         };
         if shared.way.delay.1.is_zero() {
-            answer.at_once()
+            answer.answer(&answer.whom)
         } else {
             std::thread::spawn(move || answer.in_time().ok());
             Ok(())
@@ -239,22 +243,17 @@ impl Line {
 /// A request that is being answered.
 struct Answering {
     question: Question,
-    whom: std::ops::Range<usize>,
+    whom: Vec<usize>,
     reply: String,
     shared: Arc<Shared>,
     writer: Arc<Mutex<TcpStream>>,
 }
 
 impl Answering {
-    fn at_once(self) -> io::Result<()> {
-        let all: Vec<usize> = self.whom.clone().collect();
-        self.answer(&all)
-    }
-
     /// Sends each answer after the delay of its server, in steps of a millisecond.
     fn in_time(self) -> io::Result<()> {
         let mut steps: BTreeMap<u128, Vec<usize>> = BTreeMap::new();
-        for number in self.whom.clone() {
+        for number in self.whom.iter().copied() {
             steps.entry(self.shared.delays[number].as_millis()).or_default().push(number);
         }
         let begun = SystemTime::now();

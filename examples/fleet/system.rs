@@ -22,6 +22,8 @@ pub struct Shape {
 pub struct Simulated {
     /// The id of its run.
     pub id: String,
+    /// Its JetStream domain.
+    pub domain: String,
     /// Whether it answers at all.
     pub alive: bool,
     jsz: Template,
@@ -110,6 +112,7 @@ pub fn servers(shape: &Shape) -> Vec<Simulated> {
             let server = Server { shape, number, dead: &dead };
             Simulated {
                 id: server.id(),
+                domain: format!("d{}", server.group()),
                 alive: !dead[number],
                 jsz: Template::new(server.jsz()),
                 statsz: Template::new(server.statsz()),

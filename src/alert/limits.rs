@@ -88,17 +88,21 @@ impl Groups {
         self.count(group, now).served = Some(now);
     }
 
-    /// Returns the indices of the findings in the order in which to process them. If there are few, that is
-    /// their own order. Otherwise groups known for long come first, then the groups take turns, and those
-    /// that have waited longest go first.
-    pub(super) fn order(&self, findings: &[Finding], now: Stamp) -> Vec<usize> {
+    /// Returns the indices of the findings that matter, in the order in which to process them. If there are few,
+    /// that is their own order. Otherwise groups known for long come first, then the groups take turns, and
+    /// those that have waited longest go first.
+    pub(super) fn order(
+        &self,
+        findings: &[Finding],
+        matters: impl Fn(&Finding) -> bool,
+        now: Stamp,
+    ) -> Vec<usize> {
+        let chosen = findings.iter().enumerate().filter(|(_, finding)| matters(finding));
         if findings.len() <= SHOWN_TRANSITIONS_MAX {
-            return (0..findings.len()).collect();
+            return chosen.map(|(index, _)| index).collect();
         }
         let mut turns = BTreeMap::<&Name, usize>::new();
-        let mut order: Vec<_> = findings
-            .iter()
-            .enumerate()
+        let mut order: Vec<_> = chosen
             .map(|(index, finding)| {
                 let turn = turns.entry(&finding.group).or_default();
                 *turn += 1;

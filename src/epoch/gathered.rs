@@ -74,7 +74,7 @@ pub struct EpochData {
     pub ended: Ended,
     /// The replies, one for each run of a server, in an order that does not depend on their arrival.
     pub replies: Vec<Arc<Reply>>,
-    /// Whether every server was asked for its routes.
+    /// Whether servers were asked for their routes: all, or those of the domains with a silent member.
     pub asked_statsz: bool,
     /// The replies to that request, sorted.
     pub statsz: Vec<Statsz>,
@@ -144,6 +144,9 @@ impl EpochData {
 
     /// Returns the replies of all servers that are not unchanged.
     pub fn changed(&self) -> Vec<&Reply> {
+        if !self.respondents.iter().any(|respondent| respondent.unchanged) {
+            return self.replies.iter().map(Arc::as_ref).collect();
+        }
         let mut replies = self.replies.as_slice();
         let mut changed = Vec::new();
         // Both lists are in the order of the keys, and an unchanged server has exactly one reply.

@@ -29,6 +29,7 @@ impl ServerKey {
     }
 
     /// Compares it with the key of the server that sent a message.
+    #[inline]
     pub(crate) fn compare(&self, server: &Server) -> Ordering {
         (&self.domain, self.peer).cmp(&(&server.domain, server.peer))
     }
@@ -155,6 +156,11 @@ impl Servers {
         &mut asked.answered
     }
 
+    /// Sets the name of the server at this index to the one in its reply.
+    pub(super) fn rename(&mut self, place: usize, name: &Name) {
+        self.all[place].1.name = Some(name.clone());
+    }
+
     /// Returns the keys of the servers that the plan expects, in order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &ServerKey> + Clone {
         self.all[..self.expected].iter().map(|(key, _)| key)
@@ -211,8 +217,8 @@ impl Servers {
                 Some(Err(place)) => next(place),
                 None => {}
             }
-            // An unchanged reply has an unchanged name.
-            let last = in_order[before..].last().filter(|_| !unchanged || name.is_none());
+            // The name is that of the reply. Of several, the last in this order counts.
+            let last = in_order[before..].last().filter(|_| answers > 1);
             if let Some(reply) = last
                 && name.as_ref() != Some(&reply.server.name)
             {

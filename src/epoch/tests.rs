@@ -38,6 +38,7 @@ fn plan(awaited: &[&str], unawaited: &[&str]) -> Plan {
         expected: awaited.iter().map(entry(true)).chain(unawaited.iter().map(entry(false))).collect(),
         learning: awaited.is_empty(),
         ask_statsz: false,
+        statsz_domains: Vec::new(),
         patience: Duration::from_millis(500),
         settle: Duration::from_millis(20),
     }

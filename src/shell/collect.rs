@@ -163,14 +163,14 @@ impl<P: Transport> Collector<P> {
         plan.ask_statsz &= self.permissions.may(Permission::PingStatsz, now);
         let may_ask = self.transport.connected() && self.may_see(now).await;
         let number = plan.number;
-        let (learning, ask_statsz) = (plan.learning, plan.ask_statsz);
+        let (learning, filters) = (plan.learning, plan.statsz_requests());
         self.capture = Capture::of(self.transport.server_name());
         let (generation, opened) = (self.transport.generation(), self.clock.now());
         let last_replies = std::mem::take(&mut self.last_replies);
         let mut open = Open { number, generation, epoch: Epoch::open_after(plan, opened, last_replies) };
         self.tell_backlog(&mut open);
         if may_ask {
-            self.ask(number, learning, ask_statsz).await;
+            self.ask(number, learning, filters).await;
         } else {
             let why = if self.transport.connected() { EpochInput::Denied } else { EpochInput::Disconnected };
             open.epoch.receive(self.clock.now(), why);
@@ -325,18 +325,18 @@ impl<P: Transport> Collector<P> {
         true
     }
 
-    async fn ask(&mut self, number: u64, learning: bool, ask_statsz: bool) {
+    async fn ask(&mut self, number: u64, learning: bool, filters: Vec<String>) {
         let now = self.clock.now();
         let asking = async {
             let inbox = self.transport.inbox().to_owned();
             let statsz = || Token::Statsz(number).subject(&inbox);
-            let mut sent = self.transport.ask(PING_JSZ, Token::Jsz(number).subject(&inbox)).await;
+            let mut sent = self.transport.ask(PING_JSZ, "", Token::Jsz(number).subject(&inbox)).await;
             let server = if learning { self.transport.server_id() } else { String::new() };
             if !server.is_empty() && self.permissions.may(Permission::OwnStatsz, now) {
-                sent &= self.transport.ask(&format!("$SYS.REQ.SERVER.{server}.STATSZ"), statsz()).await;
+                sent &= self.transport.ask(&format!("$SYS.REQ.SERVER.{server}.STATSZ"), "", statsz()).await;
             }
-            if ask_statsz {
-                sent &= self.transport.ask(PING_STATSZ, statsz()).await;
+            for filter in filters {
+                sent &= self.transport.ask(PING_STATSZ, &filter, statsz()).await;
             }
             sent
         };

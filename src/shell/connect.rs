@@ -32,6 +32,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How many messages may wait in one subscription: the replies to both requests of a full epoch. So the
 /// client drops nothing that an epoch could still take in.
 const SUBSCRIPTION_CAPACITY: usize = 2 * REPLIES_MAX;
+/// How many bytes the client reads at once. It reads 128 times before any reply is taken in, so this keeps the
+/// waiting replies of a burst at 2 MiB.
+const READ_BYTES: u16 = 16 << 10;
 
 /// How many connection events may wait to be read.
 const EVENT_CAPACITY: usize = 256;
@@ -282,6 +285,7 @@ fn options(config: &ConnectConfig, each: Duration, watcher: &Watcher) -> Connect
         // The client closes a connection at the third unanswered ping.
         .ping_interval(config.ping_interval)
         .subscription_capacity(SUBSCRIPTION_CAPACITY)
+        .read_buffer_capacity(READ_BYTES)
         .max_reconnects(None)
         .event_callback(move |event| {
             on_event.receive(event);

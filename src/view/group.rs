@@ -349,12 +349,21 @@ impl Merge<'_> {
         heard: impl Fn(PeerId) -> (Option<&'b Row>, Option<(&'b Reply, &'b Meta)>),
         opinions: &Opinions<'_>,
     ) -> Vec<PeerView> {
-        let others_answer = self.members_that_answer(group, view, &ids);
+        // Two members with a sign of life are enough to know for each peer whether another one answered. One
+        // that answers under a name that is in no list counts, too.
+        let counts = |id: &PeerId| group.members.contains(id) || !view.outsiders.is_empty();
+        let lives = |id: PeerId| {
+            heard(id).1.is_some_and(|(reply, _)| reply.server.domain == group.domain)
+                || self.answer_of(group, id) != Answer::None
+        };
+        let others_answer: Vec<PeerId> =
+            ids.iter().copied().filter(|id| counts(id) && lives(*id)).take(2).collect();
         let quorum_answers = !view.quorum_gone() || self.reaches_quorum(group, &ids);
         let mut peers = Vec::with_capacity(ids.len());
+        let mut servers = self.history.servers_in(&group.domain);
         for id in ids {
             let (row, reply) = heard(id);
-            let server = self.history.server(&ServerKey { peer: id, domain: group.domain.clone() });
+            let server = servers(id);
             let history = group.peers.entry(id).or_default();
             if server.is_none() && history.symptoms.cluster_by_routes.is_none() {
                 let cluster_by_routes = self.reply_index.cluster_with_a_route_to(id, &group.domain).cloned();
@@ -410,14 +419,6 @@ impl Merge<'_> {
     fn reaches_quorum(&self, group: &GroupHistory, ids: &[PeerId]) -> bool {
         let lives = |id: &&PeerId| group.members.contains(*id) && self.answer_of(group, **id) != Answer::None;
         group.quorum.is_some_and(|quorum| ids.iter().filter(lives).count() as u64 >= quorum)
-    }
-
-    /// Returns the members of the group that gave any sign of life, even under a name that is in no list. At
-    /// most two are returned: that is enough to know for each peer whether another one answered.
-    fn members_that_answer(&self, group: &GroupHistory, view: &GroupView, ids: &[PeerId]) -> Vec<PeerId> {
-        let counts = |id: &PeerId| group.members.contains(id) || !view.outsiders.is_empty();
-        let answers = |id: &&PeerId| counts(id) && self.answer_of(group, **id) != Answer::None;
-        ids.iter().filter(answers).take(2).copied().collect()
     }
 }
 

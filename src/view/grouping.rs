@@ -31,6 +31,8 @@ struct Component<'a> {
     first: Option<(PeerId, &'a Name)>,
     /// How many peers it has.
     peers: usize,
+    /// Whether a member claims to lead and lists every peer. The replies then form a group of their own.
+    stands_alone: bool,
     /// How many of its peers belong to each remembered group.
     hits: BTreeMap<Name, usize>,
 }
@@ -57,11 +59,6 @@ impl<'a> Component<'a> {
     fn remembered(&self) -> Option<(&Name, usize)> {
         self.hits.iter().map(|(group, hits)| (group, *hits)).min_by_key(|(_, hits)| Reverse(*hits))
     }
-
-    /// Whether a member claims to lead and lists every peer. The replies then form a group of their own.
-    fn stands_alone(&self) -> bool {
-        self.members.iter().any(|(reply, meta)| claims(reply, meta) && complete(meta))
-    }
 }
 
 /// The replies by the key of their group, and the domains in which a server names a leader that does not
@@ -79,15 +76,15 @@ pub(super) fn link<'a>(
     // The order in which keys are assigned must not depend on the order of the replies.
     components.sort_by_cached_key(|component| {
         let overlap = component.remembered().map(|(_, hits)| hits);
-        (!component.stands_alone(), Reverse(overlap), Reverse(component.peers), component.first)
+        (!component.stands_alone, Reverse(overlap), Reverse(component.peers), component.first)
     });
     let mut groups = BTreeMap::new();
     let (single, joined): (Vec<_>, Vec<_>) = components
         .into_iter()
-        .partition(|component| component.names_nobody_else() && !component.stands_alone());
+        .partition(|component| component.names_nobody_else() && !component.stands_alone);
     for component in joined {
         let key = match component.remembered() {
-            Some((key, _)) if !(component.stands_alone() && groups.contains_key(key)) => key.clone(),
+            Some((key, _)) if !(component.stands_alone && groups.contains_key(key)) => key.clone(),
             _ => free_key(&component, history, &groups),
         };
         join(&mut groups, key, component);
@@ -167,18 +164,10 @@ fn components<'a>(
     history: &History,
     inconsistent: &mut Inconsistencies,
 ) -> (Vec<Component<'a>>, BTreeSet<Name>) {
-    let members: Vec<(&Reply, &Meta)> = gathered
-        .replies
-        .iter()
-        .filter(|reply| !unchanged.has(&reply.server.domain))
-        .filter_map(|reply| match &reply.jetstream {
-            JetStream::Member(meta) => Some((&**reply, meta)),
-            JetStream::Standalone | JetStream::Disabled => None,
-        })
-        .collect();
-    let mut sets = Sets::default();
-    let mut nodes = Vec::with_capacity(members.len());
-    for (reply, meta) in &members {
+    let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), Sets::default());
+    for reply in gathered.replies.iter().filter(|reply| !unchanged.has(&reply.server.domain)) {
+        let JetStream::Member(meta) = &reply.jetstream else { continue };
+        members.push((&**reply, meta));
         let domain = sets.domain(&reply.server.domain);
         let own = sets.node(domain, reply.server.peer);
         let leader = meta.leader_id.map(|leader| sets.node(domain, leader));
@@ -189,7 +178,7 @@ fn components<'a>(
             let node = sets.node(domain, row.peer);
             sets.join(own, node);
         }
-        nodes.push(Node { own, leader });
+        nodes.push(Node { own, leader, lists_all: claims(reply, meta) && complete(meta) });
     }
     let strays = join_across_domains(&members, &nodes, &mut sets, history, inconsistent);
     let mut components: Vec<Component<'a>> = Vec::new();
@@ -208,6 +197,7 @@ fn components<'a>(
     for (member, node) in members.into_iter().zip(nodes) {
         if let Some(place) = places[sets.root(node.own)] {
             components[place].members.push(member);
+            components[place].stands_alone |= node.lists_all;
         }
     }
     (components, strays)
@@ -217,6 +207,8 @@ fn components<'a>(
 struct Node {
     own: usize,
     leader: Option<usize>,
+    /// Whether the member claims to lead and lists every peer.
+    lists_all: bool,
 }
 
 /// Whether two servers with the same name, and so with the same peer id, are in these domains. A server that

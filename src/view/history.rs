@@ -5,7 +5,7 @@ mod plan;
 mod saved;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -248,6 +248,21 @@ impl History {
 
     pub(super) fn server(&self, key: &ServerKey) -> Option<&ServerHistory> {
         self.servers.get(key).map(Box::as_ref)
+    }
+
+    /// Returns a function that does the same as [`Self::server`] in one domain. It needs no search as long as
+    /// it is asked for one server after the other.
+    pub(super) fn servers_in<'a>(&'a self, domain: &Name) -> impl FnMut(PeerId) -> Option<&'a ServerHistory> {
+        let mut following = btree_map::Range::default();
+        move |peer| {
+            let key = ServerKey { peer, domain: domain.clone() };
+            let server =
+                |(known, server): (&ServerKey, &'a Box<ServerHistory>)| (*known == key).then_some(&**server);
+            following.next().and_then(server).or_else(|| {
+                following = self.servers.range(&key..);
+                following.next().and_then(server)
+            })
+        }
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = (&Name, &GroupHistory)> {

@@ -266,6 +266,9 @@ pub(super) fn peer_ids(
 /// Names the peers that neither answered nor were named by a leader, using any member's list. A name is
 /// accepted only if the peer's id is derived from it.
 pub(super) fn learn_names(group: &mut GroupHistory, members: &Members<'_>, ids: &[PeerId]) {
+    if group.peers.len() == ids.len() && group.peers.values().all(|peer| peer.name.is_some()) {
+        return;
+    }
     for row in
         members.values().flat_map(|(_, meta)| &meta.rows).filter(|row| ids.binary_search(&row.peer).is_ok())
     {

@@ -11,6 +11,7 @@ use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, Contact, Load, Opinion, PeerView, Route, Run, Streak, Symptoms};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
+use crate::rare::Rare;
 use crate::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, Rules, STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
 use crate::stamp::Stamp;
 use crate::wire::{AdvisoryKind, Meta, Reply, Row};
@@ -59,9 +60,14 @@ pub(super) struct PeerEvidence<'a> {
 /// Combines the evidence of this epoch with what is remembered of the peer.
 pub(super) fn merge(id: PeerId, evidence: &PeerEvidence<'_>, peer: &mut PeerHistory) -> PeerView {
     let answer = evidence.answer(id);
-    let mut history = peer.symptoms.take();
-    let (contact, symptoms) = evidence.symptoms(id, answer, &mut history, &mut peer.back_since);
-    peer.symptoms = history.into();
+    let (contact, symptoms) = match evidence.contact_if_healthy(id).filter(|_| peer.symptoms.is_default()) {
+        Some(contact) => {
+            debug_assert_eq!(evidence.examine(id, answer, peer), (contact, Rare::default()));
+            debug_assert!(peer.symptoms.is_default());
+            (contact, Rare::default())
+        }
+        None => evidence.examine(id, answer, peer),
+    };
     PeerView {
         id,
         name: peer.name.clone().or_else(|| evidence.server.map(|server| server.name.clone())),
@@ -83,11 +89,30 @@ pub(super) fn merge(id: PeerId, evidence: &PeerEvidence<'_>, peer: &mut PeerHist
         more_opinions: evidence.opinions.len().saturating_sub(REPORTERS_MAX),
         last_heard: evidence.server.map(|server| server.last_heard),
         known_to_leader: peer.known_to_leader,
-        symptoms: symptoms.into(),
+        symptoms,
     }
 }
 
 impl PeerEvidence<'_> {
+    /// Returns the leader's contact to a peer that needs no examination, like nearly all: it answers as a
+    /// member, it leads or is current, and nothing else arrived about it.
+    fn contact_if_healthy(&self, id: PeerId) -> Option<Contact> {
+        let contact = match self.row {
+            Some(row) if row.current && !row.offline => Contact::Fresh,
+            None if self.authority?.peer == id => Contact::Unknown,
+            Some(_) | None => return None,
+        };
+        (self.reply.is_some() && !self.moved && !self.reply_index.has_more_than_jsz(id)).then_some(contact)
+    }
+
+    /// Does the same as [`Self::symptoms`], with values that take memory only for a peer that is not well.
+    fn examine(&self, id: PeerId, answer: Answer, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
+        let mut history = peer.symptoms.take();
+        let (contact, symptoms) = self.symptoms(id, answer, &mut history, &mut peer.back_since);
+        peer.symptoms = history.into();
+        (contact, symptoms.into())
+    }
+
     /// Returns the leader's contact to the peer, and what shows that the peer is not well. Updates what is
     /// remembered of both.
     fn symptoms(

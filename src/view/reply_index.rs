@@ -105,6 +105,13 @@ impl<'a> ReplyIndex<'a> {
         self.statsz_of.get(&peer).is_some_and(|replies| replies.iter().any(is_its_own))
     }
 
+    /// Whether a server with this id sent anything but a reply to `JSZ`.
+    pub(super) fn has_more_than_jsz(&self, peer: PeerId) -> bool {
+        self.statsz_of.contains_key(&peer)
+            || self.advisories.contains_key(&peer)
+            || self.announcements.contains_key(&peer)
+    }
+
     /// Returns what servers with this id reported about themselves, ordered by time.
     pub(super) fn advisories_of(&self, peer: PeerId) -> &[(Stamp, &'a Advisory)] {
         self.advisories.get(&peer).map_or(&[], Vec::as_slice)

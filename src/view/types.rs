@@ -25,6 +25,8 @@ pub struct ClusterView {
     pub superseded: BTreeSet<Name>,
     /// Every server that answered, ordered by domain and name.
     pub servers: Vec<ServerView>,
+    /// The smallest id among the runs of these servers. A system without a name is named after it.
+    pub smallest_run: Option<Name>,
     /// The contradictions between the replies, in words. Nothing is concluded from the contradictory parts.
     pub inconsistent: Vec<String>,
     /// The contradictions that a person should look at, although there is no evidence against any peer.

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use super::contact::contact_in_term;
 use super::history::{GroupHistory, History};
 use super::{Answer, Contact, GroupView, PeerView, Run, Streak};
-use crate::epoch::{Ended, EpochData, ServerKey};
+use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rules::Rules;
 use crate::wire::JetStream;
@@ -38,9 +38,7 @@ impl Unchanged {
     /// epoch.
     pub(super) fn new(gathered: &EpochData, history: &History, rules: &Rules, seen: bool) -> Self {
         let last = history.last_closed(gathered).filter(|_| seen);
-        let whole = matches!(gathered.ended, Ended::AllHeard | Ended::Deadline | Ended::Quiet)
-            && gathered.proves_absence()
-            && !gathered.asked_statsz;
+        let whole = gathered.proves_absence();
         let Some(last) = last.filter(|_| whole && !history.is_blind(gathered, rules)) else {
             return Self { changed: None };
         };
@@ -73,6 +71,7 @@ impl Unchanged {
         let events = gathered.announcements.iter().map(|(_, announcement)| &announcement.server);
         let rejects = gathered.rejects.iter().filter_map(|reject| reject.server.as_deref());
         events.chain(rejects).for_each(|server| add(&server.domain));
+        gathered.statsz.iter().for_each(|statsz| add(&statsz.server.domain));
         gathered.advisories.iter().for_each(|(_, advisory)| add(&advisory.domain));
         gathered.conflicts.iter().for_each(|conflict| add(&conflict.server.domain));
         history.mixed_domains.iter().for_each(&mut add);
@@ -174,7 +173,6 @@ pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &Epoc
         && all
         && is_calm(view, group)
         && remembered
-        && !gathered.asked_statsz
         && view.peers.iter().all(|peer| is_well(peer, gathered))
 }
 

@@ -151,6 +151,9 @@ pub(super) struct Snapshot {
 /// Returns a time in seconds since 1970. In place of no time, servers send the first day of the year 1, which
 /// gives 0.
 pub(super) fn seconds(time: &str) -> i64 {
+    if time.starts_with("0001") {
+        return 0;
+    }
     parse_wall_ns(time).map_or(0, |wall_ns| wall_ns / 1_000_000_000)
 }
 

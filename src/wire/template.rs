@@ -11,6 +11,7 @@ mod scan;
 mod token;
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::fields::Flaws;
@@ -290,35 +291,35 @@ impl Changes {
     }
 }
 
-/// The templates of recent replies.
+/// The templates of recent replies, each with how many it has read lately. The most frequent is tried first.
 #[derive(Debug, Default)]
-pub struct Templates(Vec<Arc<Template>>);
+pub struct Templates(Vec<(Arc<Template>, u32)>);
 
 impl Templates {
     /// Decodes one reply to `JSZ`, with the same result as [`decode_jsz`]. Also returns the template of the
     /// reply, if it has one.
     pub fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
         let Self(known) = self;
-        for place in 0..known.len() {
-            let json = known[place].read(payload).filter(|_| payload.len() <= REPLY_BYTES_MAX);
-            if let Some(json) = json {
+        for (template, uses) in known.iter_mut().filter(|_| payload.len() <= REPLY_BYTES_MAX) {
+            if let Some(json) = template.read(payload) {
                 let reply = jsz(json, Flaws::default())?;
-                let template = reply.flaws.is_empty().then(|| Arc::clone(&known[place]));
-                // Frequent templates move to the front, where they are tried first.
-                known.swap(place, place.saturating_sub(1));
+                let template = reply.flaws.is_empty().then(|| Arc::clone(template));
+                *uses = uses.saturating_add(1);
+                known.sort_by_key(|(_, uses)| Reverse(*uses));
                 return Ok((reply, template));
             }
         }
         let reply = decode_jsz(payload)?;
         let template = (known.len() < TEMPLATES_MAX).then(|| Template::new(payload, &reply)).flatten();
         let template = template.map(Arc::new);
-        known.extend(template.clone());
+        known.extend(template.clone().map(|template| (template, 0)));
         Ok((reply, template))
     }
 
     /// Removes the templates that no server's last reply uses.
     pub fn forget_unused(&mut self) {
-        self.0.retain(|template| Arc::strong_count(template) > 1);
+        self.0.retain(|(template, _)| Arc::strong_count(template) > 1);
+        self.0.iter_mut().for_each(|(_, uses)| *uses /= 2);
     }
 }
 

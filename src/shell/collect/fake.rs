@@ -133,7 +133,7 @@ impl Transport for FakeTransport {
         self.next().now_or_never()
     }
 
-    fn ask(&mut self, subject: &str, reply: String) -> impl Future<Output = bool> {
+    fn ask(&mut self, subject: &str, _: &str, reply: String) -> impl Future<Output = bool> {
         let now = (self.now)();
         let mut world = self.world.lock().unwrap();
         world.asked.push(format!("{subject} {reply}"));

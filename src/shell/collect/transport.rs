@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use async_nats::connection::State;
 use async_nats::{Client, Message, Subscriber};
 use futures_util::{FutureExt, StreamExt};
+use tokio::task::coop::unconstrained;
 
 use crate::shell::connect::{Link, LinkEvent};
 use crate::wire::{ADVISORIES, ELECTIONS};
@@ -44,8 +45,8 @@ pub trait Transport {
     fn next(&mut self) -> impl Future<Output = Incoming>;
     /// Returns something that has already arrived, without waiting.
     fn ready(&mut self) -> Option<Incoming>;
-    /// Publishes an empty request. Returns whether the client accepted it.
-    fn ask(&mut self, subject: &str, reply: String) -> impl Future<Output = bool>;
+    /// Publishes a request. Returns whether the client accepted it.
+    fn ask(&mut self, subject: &str, payload: &str, reply: String) -> impl Future<Output = bool>;
     /// Subscribes, or subscribes again after a refusal.
     fn listen(&mut self, subscription: Subscription) -> impl Future<Output = ()>;
     /// Leaves a server that is about to stop, if another one is known. Returns whether it did.
@@ -117,16 +118,19 @@ impl Transport for NatsTransport {
         if let Ok(event) = self.link.events.try_recv() {
             return Some(Incoming::Link(event));
         }
-        // Replies come by the thousand. Each is taken without a look at all other subscriptions.
-        let reply = self.replies.as_mut().and_then(|replies| replies.next().now_or_never().flatten());
+        // Replies come by the thousand. Each is taken without a look at all other subscriptions, and
+        // regardless of the task's budget: the client reads thousands in each of its turns, and they would pile up.
+        let reply =
+            self.replies.as_mut().and_then(|replies| unconstrained(replies.next()).now_or_never().flatten());
         let Some(message) = reply else { return self.next().now_or_never() };
         self.link.heard();
         Some(Incoming::Reply(message))
     }
 
-    async fn ask(&mut self, subject: &str, reply: String) -> bool {
+    async fn ask(&mut self, subject: &str, payload: &str, reply: String) -> bool {
         self.link.asked();
-        let sent = self.link.client.publish_with_reply(subject.to_owned(), reply, "".into()).await;
+        let sent =
+            self.link.client.publish_with_reply(subject.to_owned(), reply, payload.to_owned().into()).await;
         sent.inspect_err(|error| tracing::debug!(%error, subject, "a request could not be sent")).is_ok()
     }
 

@@ -137,6 +137,7 @@ fn plan(number: u64) -> crate::epoch::Plan {
         expected: Default::default(),
         learning: true,
         ask_statsz: false,
+        statsz_domains: Vec::new(),
         patience: Duration::from_secs(1),
         settle: Duration::ZERO,
     }

@@ -1,6 +1,7 @@
 //! Plans the next epoch: which servers are expected, which ones it waits for, and for how long.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{ANSWERED_MIN, GroupHistory, History, OUTSIDER_EXPECTED, ServerHistory};
@@ -14,19 +15,18 @@ const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const PATIENCE_FACTOR: u32 = 5;
 /// At most this many servers outside every leader's list are awaited: those with the most answers in a row.
 const OUTSIDERS_AWAITED_MAX: usize = 64;
+/// At most this many domains are asked for their routes one by one. Every server receives every request, and
+/// then applies its filter (nats-server `server/events.go`, `filterRequest`).
+const STATSZ_DOMAINS_MAX: usize = 8;
 
 impl History {
     /// Returns the plan of the next epoch: who should answer, whom to wait for, and for how long at most.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        let members = self.members();
-        let awaited = self.awaited(&members);
-        let expected = self.expected(&members, &awaited, now);
+        let (expected, delays) = self.expected(now);
         let learning = !expected.iter().any(|(_, expected)| expected.awaited);
         let slowest = |is_awaited: bool| {
-            let servers = self.servers.values().zip(&awaited);
-            let meant =
-                servers.filter(|(server, awaited)| **awaited == is_awaited && is_expected(server, now));
-            meant.map(|(server, _)| server.delay).max().unwrap_or_default()
+            let meant = delays.iter().filter(|(place, _)| expected[*place].1.awaited == is_awaited);
+            meant.map(|(_, delay)| *delay).max().unwrap_or_default()
         };
         // Servers that are not awaited must not make the epoch longer.
         let patience =
@@ -34,31 +34,43 @@ impl History {
         // A silent server gets the time that it needed itself, whatever the others need. Otherwise one slow
         // server would delay every alert.
         let settle = slowest(false) * 2;
-        Plan { number, expected, learning, ask_statsz: self.has_silent_member(), patience, settle }
+        let silent = self.domains_with_silent_members();
+        let (ask_statsz, statsz_domains) = (!silent.is_empty(), self.statsz_domains(silent));
+        Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle }
     }
 
-    /// Whether a member of any group has missed the last epoch.
-    pub fn has_silent_member(&self) -> bool {
-        // In a settled group no member has.
-        self.groups.values().filter(|group| !group.settled).any(|group| {
+    /// Returns the domains in which a member of a group has missed the last epoch.
+    fn domains_with_silent_members(&self) -> BTreeSet<&Name> {
+        let has_one = |group: &GroupHistory| {
             let silent =
                 |peer: &PeerId| group.peers.get(peer).is_some_and(|peer| peer.symptoms.silence.is_some());
-            group.members.iter().any(silent)
+            !group.settled && group.members.iter().any(silent)
+        };
+        self.groups.values().filter(|group| has_one(group)).map(|group| &group.domain).collect()
+    }
+
+    /// Returns the domains to which the request for routes can be limited; none if all servers must get it.
+    /// Only routes in the domain of a silent member are evidence about it.
+    fn statsz_domains(&self, silent: BTreeSet<&Name>) -> Vec<Name> {
+        let can_be_named = |domain: &&Name| !domain.is_empty() && !domain.may_be_cut();
+        let saves_replies = silent.len() <= STATSZ_DOMAINS_MAX && silent.len() < self.group_of.len();
+        if saves_replies && silent.iter().all(can_be_named) {
+            silent.into_iter().cloned().collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Returns the members of all groups that can answer, ordered by the key of their server.
+    fn members(&self) -> impl Iterator<Item = Member<'_>> {
+        let groups: Vec<&GroupHistory> = self.groups().map(|(_, group)| group).collect();
+        self.member_order.get_or_init(|| self.order_members()).iter().map(move |place| {
+            let group = groups[place.group];
+            Member { peer: place.peer, domain: &group.domain, group, listed: place.listed }
         })
     }
 
-    /// Returns the members of all groups, ordered by the key of their server. As long as no group changes, their order
-    /// is that of the last epoch.
-    fn members(&self) -> Vec<Member<'_>> {
-        let groups: Vec<&GroupHistory> = self.groups().map(|(_, group)| group).collect();
-        let member = |place: &MemberPlace| {
-            let group = groups[place.group];
-            Member { peer: place.peer, domain: &group.domain, group, listed: place.listed }
-        };
-        self.member_order.get_or_init(|| self.order_members()).iter().map(member).collect()
-    }
-
-    /// Returns the members of all groups in the order of their server keys.
+    /// Works out the order of [`Self::members`]. No server can answer under a damaged id.
     fn order_members(&self) -> Vec<MemberPlace> {
         let domains: Vec<&Name> = self.groups.values().map(|group| &group.domain).collect();
         let count = self.groups.values().map(|group| group.members.len()).sum();
@@ -66,7 +78,7 @@ impl History {
         for (place, (key, group)) in self.groups.iter().enumerate() {
             let group_of = self.groups_in(&group.domain);
             let is_in = |peer: &PeerId| group_of.and_then(|group_of| group_of.get(peer)) == Some(key);
-            order.extend(group.members.iter().map(|peer| MemberPlace {
+            order.extend(group.members.iter().filter(|peer| peer.is_valid()).map(|peer| MemberPlace {
                 peer: *peer,
                 group: place,
                 listed: group.has_list && is_in(peer),
@@ -76,48 +88,43 @@ impl History {
         order
     }
 
-    /// Returns every server that should answer. Servers and members are ordered, so one pass matches them.
-    fn expected(&self, members: &[Member<'_>], awaited: &[bool], now: Stamp) -> Vec<(ServerKey, Expected)> {
-        let mut expected = Vec::with_capacity(self.servers.len().max(members.len()));
-        let mut members = members.iter().filter(|member| member.peer.is_valid()).peekable();
-        for ((key, server), awaited) in self.servers.iter().zip(awaited) {
-            let own = (&key.domain, key.peer);
-            while let Some(member) = members.next_if(|member| member.key() < own) {
-                expected.push(member.expected());
-            }
-            if is_expected(server, now) {
-                while members.next_if(|member| member.key() == own).is_some() {}
-                expected.push((key.clone(), Expected { name: Some(server.name.clone()), awaited: *awaited }));
-            }
-        }
-        expected.extend(members.map(Member::expected));
-        expected.dedup_by(|later, earlier| later.0 == earlier.0);
-        expected
-    }
-
-    /// Decides which servers to wait for: the members that a leader lists, and the most constant of the
-    /// others. Returns one flag per server, in their order.
-    fn awaited(&self, members: &[Member<'_>]) -> Vec<bool> {
+    /// Returns every server that should answer. The epoch waits for the members that a leader lists, and for
+    /// the most constant of the others. Servers and members are ordered, so one pass matches them.
+    fn expected(&self, now: Stamp) -> (Vec<(ServerKey, Expected)>, Delays) {
         let constant = |server: &ServerHistory| server.missed == 0 && server.answered >= ANSWERED_MIN;
-        let somebody_is = self.servers.values().any(|server| constant(server));
-        let is_known = |server: &ServerHistory| constant(server) || (server.missed == 0 && !somebody_is);
-        let mut listed = members.iter().filter(|member| member.listed).peekable();
-        let mut awaited = Vec::with_capacity(self.servers.len());
+        let somebody_is = self.servers().any(|(_, server)| constant(server));
+        let mut expected = Vec::with_capacity(self.servers.len());
+        let mut delays = Vec::with_capacity(self.servers.len());
+        let mut members = self.members().peekable();
         let mut others = Vec::new();
-        for (place, (key, server)) in self.servers.iter().enumerate() {
-            let own = (&key.domain, key.peer);
-            while listed.next_if(|member| member.key() < own).is_some() {}
-            let is_listed = listed.peek().is_some_and(|member| member.key() == own);
-            awaited.push(is_listed && is_known(server));
-            if !is_listed && is_known(server) {
-                others.push((Reverse(server.answered), place));
+        for (key, server) in self.servers().filter(|(_, server)| is_expected(server, now)) {
+            let (own, mut listed) = ((&key.domain, key.peer), false);
+            while let Some(member) = members.next_if(|member| member.key() <= own) {
+                if member.key() == own {
+                    listed |= member.listed;
+                } else {
+                    member.expect(&mut expected);
+                }
             }
+            let is_known = constant(server) || (server.missed == 0 && !somebody_is);
+            if is_known && !listed {
+                others.push((Reverse(server.answered), expected.len()));
+            }
+            delays.push((expected.len(), server.delay));
+            expected.push((
+                key.clone(),
+                Expected { name: Some(server.name.clone()), awaited: is_known && listed },
+            ));
         }
+        members.for_each(|member| member.expect(&mut expected));
         others.sort();
-        others.iter().take(OUTSIDERS_AWAITED_MAX).for_each(|(_, place)| awaited[*place] = true);
-        awaited
+        others.iter().take(OUTSIDERS_AWAITED_MAX).for_each(|(_, place)| expected[*place].1.awaited = true);
+        (expected, delays)
     }
 }
+
+/// How long servers take to answer, each with its index among the expected ones.
+type Delays = Vec<(usize, Duration)>;
 
 /// Whether a server is expected even if it belongs to no group.
 fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
@@ -148,9 +155,12 @@ impl<'a> Member<'a> {
         (self.domain, self.peer)
     }
 
-    /// Returns the entry for a member that has not been heard recently.
-    fn expected(&self) -> (ServerKey, Expected) {
-        let name = self.group.peers.get(&self.peer).and_then(|peer| peer.name.clone());
-        (ServerKey { peer: self.peer, domain: self.domain.clone() }, Expected { name, awaited: false })
+    /// Adds a member that has not been heard recently, unless another group has just added it.
+    fn expect(&self, expected: &mut Vec<(ServerKey, Expected)>) {
+        let key = ServerKey { peer: self.peer, domain: self.domain.clone() };
+        if expected.last().is_none_or(|(last, _)| *last != key) {
+            let name = self.group.peers.get(&self.peer).and_then(|peer| peer.name.clone());
+            expected.push((key, Expected { name, awaited: false }));
+        }
     }
 }

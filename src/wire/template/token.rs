@@ -32,7 +32,7 @@ pub(super) fn number(text: &[u8]) -> Option<usize> {
 }
 
 /// Reads an integer without a sign. Returns its length.
-#[inline]
+#[inline(always)]
 pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
     let (mut length, mut sum) = (0, 0u64);
     for digit in text.iter().map(|byte| byte.wrapping_sub(b'0')).take_while(|digit| *digit < 10) {
@@ -66,18 +66,24 @@ pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
 
 /// Returns the length of the string content at the beginning of the text; `None` if it has escapes, which are
 /// left to the decoder.
-#[inline]
+#[inline(always)]
 pub(super) fn string(text: &[u8]) -> Option<usize> {
     let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | ..b' ');
     // Most strings are ids and times. Checking 8 bytes at once takes a fraction of the time.
-    let is_plain = |bytes: &&[u8; 8]| first_special(**bytes) == 8;
-    let plain = text.as_chunks().0.iter().take_while(is_plain).count() * 8;
-    let rest = &text[plain..];
-    let length = plain
-        + match rest.first_chunk() {
-            Some(bytes) => first_special(*bytes),
-            None => rest.iter().position(is_special)?,
+    let mut length = 0;
+    loop {
+        let Some(bytes) = text[length..].first_chunk() else {
+            length += text[length..].iter().position(is_special)?;
+            break;
         };
+        match first_special(*bytes) {
+            8 => length += 8,
+            plain => {
+                length += plain;
+                break;
+            }
+        }
+    }
     (text[length] == b'"').then_some(length)
 }
 
