@@ -440,6 +440,9 @@ pub struct Refused {
 /// Parses a command line.
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, Refused> {
     let words: Vec<OsString> = words.into_iter().collect();
+    if let Some(cli) = parse_check(&words) {
+        return Ok(cli);
+    }
     let parsed = variables::parse(&command(), &words).and_then(|matches| {
         let cli = Cli::from_arg_matches(&matches)?;
         match cli.command.as_ref().and_then(Command::limits).and_then(LimitFlags::conflict) {
@@ -450,6 +453,23 @@ pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, Refused> 
     parsed.map_err(|error| {
         let code = if error.use_stderr() { usage_code(&words) } else { 0 };
         Refused { error: Box::new(error), code }
+    })
+}
+
+/// Parses a valid command line that begins with `check`; `None` for every other one. Setting up the flags of
+/// all commands would take a quarter of the time of a check.
+fn parse_check(words: &[OsString]) -> Option<Cli> {
+    let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "check"))?;
+    let common = OutputFlags::augment_args(ConnectFlags::augment_args(clap::Command::new("check")));
+    let matches =
+        variables::without_unset(CheckFlags::augment_args(common)).try_get_matches_from(words).ok()?;
+    let flags = CheckFlags::from_arg_matches(&matches)
+        .ok()
+        .filter(|flags| flags.rules.limits.conflict().is_none())?;
+    Some(Cli {
+        command: Some(Command::Check(flags)),
+        connect: ConnectFlags::from_arg_matches(&matches).ok()?,
+        output: OutputFlags::from_arg_matches(&matches).ok()?,
     })
 }
 

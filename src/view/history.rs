@@ -256,12 +256,11 @@ impl History {
         let mut following = btree_map::Range::default();
         move |peer| {
             let key = ServerKey { peer, domain: domain.clone() };
-            let server =
-                |(known, server): (&ServerKey, &'a Box<ServerHistory>)| (*known == key).then_some(&**server);
-            following.next().and_then(server).or_else(|| {
+            let found = following.next().filter(|(known, _)| **known == key).or_else(|| {
                 following = self.servers.range(&key..);
-                following.next().and_then(server)
-            })
+                following.next().filter(|(known, _)| **known == key)
+            });
+            found.map(|(_, server)| &**server)
         }
     }
 

@@ -331,14 +331,9 @@ impl SavedPeer {
             ];
             (peer.id, peer.outside, peer.unmet, peer.flag_announced, peer.off_since_start, stands)
         };
-        let of_server = |peer: &Self| {
-            let server = peer.server.as_ref()?;
-            let SavedServer { run, cluster, member_run, no_member, .. } = server;
-            Some((run.clone(), cluster.clone(), member_run.clone(), *no_member))
-        };
         of(self) == of(other)
             && (&self.name, &self.cluster_by_routes) == (&other.name, &other.cluster_by_routes)
-            && of_server(self) == of_server(other)
+            && self.server.as_ref().map(SavedServer::facts) == other.server.as_ref().map(SavedServer::facts)
     }
 
     fn restore(self, at: HistoryTimes) -> PeerHistory {
@@ -370,6 +365,11 @@ impl SavedPeer {
 }
 
 impl SavedServer {
+    /// Returns everything but its times.
+    fn facts(&self) -> (&Name, &Name, &Option<Name>, bool) {
+        (&self.run, &self.cluster, &self.member_run, self.no_member)
+    }
+
     fn of(server: &ServerHistory, history: &History, now: Stamp) -> Self {
         let is_old = history.last_informative.is_some_and(|last| !server.last_heard.has_reached(last));
         Self {
