@@ -39,12 +39,13 @@ enum Fault {
     FreezeLeader,
     FreezeOwn,
     CutOffFollower,
+    SwitchOff,
     FillDisk,
     RenameAll,
 }
 
 impl Fault {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::StopFollower,
         Self::KillFollower,
         Self::KillLeader,
@@ -53,6 +54,7 @@ impl Fault {
         Self::FreezeLeader,
         Self::FreezeOwn,
         Self::CutOffFollower,
+        Self::SwitchOff,
         Self::FillDisk,
         Self::RenameAll,
     ];
@@ -67,6 +69,7 @@ impl Fault {
             Self::FreezeLeader => "frozen leader (SIGSTOP)",
             Self::FreezeOwn => "the frozen server is the one we talk to",
             Self::CutOffFollower => "partition of a follower",
+            Self::SwitchOff => "JetStream of a follower switched off by a reload",
             Self::FillDisk => "full disk of a follower, which switches JetStream off (2.10.25)",
             Self::RenameAll => "all servers renamed at once",
         }
@@ -79,7 +82,7 @@ impl Fault {
             Self::StopFollower => "< 0.6",
             Self::KillFollower | Self::KillLeader | Self::KillSeenByJszAlone => "142–239",
             Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn | Self::CutOffFollower => "140–240",
-            Self::FillDisk => "never: the server answers",
+            Self::SwitchOff | Self::FillDisk => "never: the server answers",
             // There is no longer a leader whose list would count.
             Self::RenameAll => "—",
         }
@@ -107,6 +110,7 @@ impl Fault {
             | Self::FreezeFollower
             | Self::FreezeLeader
             | Self::FreezeOwn
+            | Self::SwitchOff
             | Self::RenameAll => layout,
         }
     }
@@ -115,6 +119,10 @@ impl Fault {
     async fn make(self, cluster: &mut Cluster, victim: &str) -> io::Result<Option<Instant>> {
         match self {
             Self::FillDisk => return fill(cluster, victim).await.map(Some),
+            Self::SwitchOff => {
+                cluster.set_jetstream(victim, false);
+                cluster.reload(victim)
+            }
             Self::StopFollower => cluster.stop(victim).await,
             Self::KillFollower | Self::KillLeader | Self::KillSeenByJszAlone => cluster.kill(victim),
             Self::FreezeFollower | Self::FreezeLeader | Self::FreezeOwn => cluster.freeze(victim),
@@ -130,7 +138,8 @@ impl Fault {
     fn mend(self, cluster: &mut Cluster, victim: &str) -> io::Result<()> {
         match self {
             // The server gets a new disk with its next start.
-            Self::FillDisk => {
+            Self::FillDisk | Self::SwitchOff => {
+                cluster.set_jetstream(victim, true);
                 cluster.kill(victim)?;
                 cluster.boot(victim)
             }
@@ -380,6 +389,7 @@ async fn victim(fault: Fault, cluster: &Cluster, stays: &str) -> io::Result<Stri
         | Fault::KillFollower
         | Fault::KillSeenByJszAlone
         | Fault::FreezeFollower
+        | Fault::SwitchOff
         | Fault::CutOffFollower
         | Fault::RenameAll => cluster.follower(stays).await,
     }

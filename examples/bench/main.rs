@@ -46,7 +46,7 @@ stderr. Times depend on the machine; each command measures something to compare 
 usage: bench COMMAND [OPTIONS]
 
 commands:
-  core     what a reply costs the core, and which part of an epoch that is, at 3 to 10,000 servers; needs no server
+  core     what a reply costs the core, with and without the checks of load, at 3 to 10,000 servers; needs no server
   epoch    how soon after the last reply an epoch ends, and how soon after the request that reply comes (3 servers)
   check    `metawatch check` as a whole process, next to a client that only asks, and to the nats CLI
   alert    from a server's announcement that it stops to the critical alert
@@ -100,7 +100,7 @@ fn main() -> io::Result<()> {
     if let [command, url] = &words[..]
         && command == "bare"
     {
-        return runtime.block_on(bare::once(url, check::SERVERS));
+        return runtime.block_on(bare::once(url, check::SERVERS, bare::DROP));
     }
     let arguments = parse(words).map_err(|what| io::Error::other(format!("{what}\n\n{HELP}")))?;
     runtime.block_on(async {

@@ -8,23 +8,36 @@ use futures_util::StreamExt;
 
 const REQUEST: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
+/// What the client does with a reply. It returns whether the reply counts.
+pub(crate) type Take = fn(&[u8]) -> bool;
+/// Does not look at the reply.
+pub(crate) const DROP: Take = |_| true;
+/// Decodes the fields that metawatch uses with `serde_json`, and keeps nothing.
+pub(crate) const DECODE: Take = |payload| metawatch::wire::decode_jsz(payload).is_ok();
+
 async fn connect(url: &str) -> io::Result<Client> {
     let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
     options.subscription_capacity(65_536).connect(url).await.map_err(io::Error::other)
 }
 
-async fn ask(client: &Client, inbox: &str, replies: &mut Subscriber, count: usize) -> io::Result<()> {
+async fn ask(
+    client: &Client,
+    inbox: &str,
+    replies: &mut Subscriber,
+    count: usize,
+    take: Take,
+) -> io::Result<()> {
     client.publish_with_reply(REQUEST, inbox.to_owned(), "".into()).await.map_err(io::Error::other)?;
-    let heard = replies.take(count).count().await;
+    let heard = replies.take(count).filter(|reply| std::future::ready(take(&reply.payload))).count().await;
     if heard == count { Ok(()) } else { Err(io::Error::other(format!("{heard} replies of {count}"))) }
 }
 
 /// Connects, asks once, and ends.
-pub(crate) async fn once(url: &str, count: usize) -> io::Result<()> {
+pub(crate) async fn once(url: &str, count: usize, take: Take) -> io::Result<()> {
     let client = connect(url).await?;
     let inbox = client.new_inbox();
     let mut replies = client.subscribe(inbox.clone()).await.map_err(io::Error::other)?;
-    ask(&client, &inbox, &mut replies, count).await
+    ask(&client, &inbox, &mut replies, count, take).await
 }
 
 /// Asks repeatedly until it is stopped.
@@ -35,6 +48,6 @@ pub(crate) async fn again(url: &str, count: usize, interval: Duration) -> io::Re
     let mut ticks = tokio::time::interval(interval);
     loop {
         ticks.tick().await;
-        ask(&client, &inbox, &mut replies, count).await?;
+        ask(&client, &inbox, &mut replies, count, DROP).await?;
     }
 }

@@ -135,7 +135,8 @@ fn main() -> io::Result<()> {
         && let Ok(count) = count.parse()
     {
         match command.as_str() {
-            "bare-once" => return runtime.block_on(bare::once(url, count)),
+            "bare-once" => return runtime.block_on(bare::once(url, count, bare::DROP)),
+            "decode-once" => return runtime.block_on(bare::once(url, count, bare::DECODE)),
             "bare-again" => return runtime.block_on(bare::again(url, count, Duration::from_secs(2))),
             _ => {}
         }

@@ -74,7 +74,7 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
                 cpu / base_cpu,
             ))?;
         }
-        if let [_, (_, wall, cpu), (_, nats_wall, nats_cpu)] = &costs[..] {
+        if let [_, _, (_, wall, cpu), (_, nats_wall, nats_cpu)] = &costs[..] {
             say(&format!(
                 "                       check × nats server report     {:>10.3}  {:>10.3}",
                 wall / nats_wall,
@@ -125,12 +125,10 @@ fn bare(arguments: &[&str], home: &Path) -> io::Result<Command> {
 async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'static str, f64, f64)>> {
     let (url, home) = (real.url(), real.folder());
     let login = ["--user", "admin", "--password", "admin", "--server", &url];
+    let (own, count) = (std::env::current_exe()?, answers(shape).to_string());
     let mut programs = vec![
-        Tool::new(
-            "bare client",
-            &std::env::current_exe()?,
-            &["bare-once", &url, &answers(shape).to_string()],
-        ),
+        Tool::new("bare client", &own, &["bare-once", &url, &count]),
+        Tool::new("bare client that decodes", &own, &["decode-once", &url, &count]),
         Tool::new("metawatch check", &tools::metawatch()?, &[&["check", "--quiet"][..], &login].concat()),
     ];
     if let Some(nats) = &plan.nats {
@@ -144,7 +142,7 @@ async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'sta
             let status = program.command(&home).status().await?;
             wall.push(begun.elapsed());
             let said = status.code();
-            if said != Some(0) {
+            if said != Some(0) && shape.dead == 0 {
                 progress(&format!("{} ends with {said:?}", program.label));
             }
         }

@@ -114,11 +114,10 @@ impl Cluster {
         self.folder.path().to_path_buf()
     }
 
-    /// Writes the configuration of a server and starts its process.
-    pub fn boot(&mut self, name: &str) -> io::Result<()> {
+    /// Writes the configuration of a server. Returns the server and its folder.
+    fn configure(&self, name: &str) -> io::Result<(Node, PathBuf)> {
         let node = self.layout.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| io::Error::other(format!("there is no server {name}")))?.clone();
-        let server = binary::nats_server(node.version.as_deref())?;
         let home = self.folder.path().join(name);
         fs::create_dir_all(&home)?;
         let route_to = |to: &str| match self.proxies.get(&(name.to_owned(), to.to_owned())) {
@@ -127,6 +126,13 @@ impl Cluster {
         };
         let text = config::file(&self.layout, &node, &self.ports, route_to, &home.join("js"));
         fs::write(home.join("server.conf"), text)?;
+        Ok((node, home))
+    }
+
+    /// Writes the configuration of a server and starts its process.
+    pub fn boot(&mut self, name: &str) -> io::Result<()> {
+        let (node, home) = self.configure(name)?;
+        let server = binary::nats_server(node.version.as_deref())?;
         let (file, log) = (home.join("server.conf"), home.join("log"));
         let process = if node.tiny_disk {
             tiny_disk::start_on_tiny_disk(&server, &file, &home.join("js"), &log, &mut self.reaper)?
@@ -137,11 +143,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes JetStream from the configuration of a server, from its next start on.
-    pub fn take_jetstream(&mut self, name: &str) {
+    /// Sets whether a server has JetStream, from its next start or reload on.
+    pub fn set_jetstream(&mut self, name: &str, on: bool) {
         for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
-            node.jetstream = false;
+            node.jetstream = on;
         }
+    }
+
+    /// Lets a running server read its configuration again.
+    pub fn reload(&mut self, name: &str) -> io::Result<()> {
+        self.configure(name)?;
+        self.process(name)?.signal("HUP")
     }
 
     /// Stops a server in an orderly way (SIGTERM) and waits for its end.

@@ -86,7 +86,7 @@ async fn a_server_that_comes_back_without_jetstream_says_itself_why() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched(&cluster, Watching::default()).await;
-    cluster.take_jetstream(&follower);
+    cluster.set_jetstream(&follower, false);
     cluster.kill(&follower).unwrap();
     cluster.boot(&follower).unwrap();
     let update = watch.expect("the diagnosis", |event| event.reason == Reason::Diagnosed).await;

@@ -4,12 +4,13 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use metawatch::alert::{Reason, State};
 use metawatch::check::{CauseKind, Grounds};
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::{Seen, Watch, Watching};
-use crate::cluster::{Cluster, Layout, Mode, Node, tested_version};
+use crate::cluster::{Cluster, LONG, Layout, Mode, Node, tested_version};
 
 async fn watched(layout: Layout) -> (Cluster, Watch) {
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
@@ -329,14 +330,31 @@ async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
         layout.nodes.push(node);
     }
     let (mut cluster, mut watch) = watched(layout).await;
+    let admin = cluster.admin().await.unwrap();
+    let mut requests = admin.subscribe("$SYS.REQ.SERVER.PING.STATSZ").await.unwrap();
+    admin.flush().await.unwrap();
     cluster.kill("e3").unwrap();
     let firing = watch.expect_peer("e3", State::Firing).await;
+    // The leaf cluster is asked for its routes by itself, and its servers answer that.
+    let is_for_edge = |request: async_nats::Message| async move { request.payload == r#"{"domain":"edge"}"# };
+    assert!(tokio::time::timeout(LONG, requests.by_ref().any(is_for_edge)).await.unwrap());
+    check(&firing, Grounds::Observed, &[CauseKind::Crashed]);
     assert_eq!(firing.event.group.domain, "edge");
     assert_eq!(firing.subject, "metawatch.alert.META_001.edge.e3.firing");
     cluster.boot("e3").unwrap();
     watch.expect_peer("e3", State::Resolved).await;
     let seen = watch.stop().await;
     assert!(fired(&seen).iter().all(|seen| seen.event.group.domain == "edge"), "{seen:#?}");
+}
+
+#[tokio::test]
+async fn jetstream_that_is_switched_off_by_a_reload_is_found() {
+    let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
+    let follower = cluster.follower("").await.unwrap();
+    cluster.set_jetstream(&follower, false);
+    cluster.reload(&follower).unwrap();
+    let firing = watch.expect_peer(&follower, State::Firing).await;
+    check(&firing, Grounds::Observed, &[CauseKind::JetstreamDisabled]);
 }
 
 #[tokio::test]
