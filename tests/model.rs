@@ -251,7 +251,7 @@ fn row(peer: &str, said: Said) -> Value {
 }
 
 /// Returns the beginning of all replies of a server.
-pub(crate) fn envelope(server: &Server) -> Value {
+fn envelope(server: &Server) -> Value {
     let mut envelope = json!({
         "name": server.name, "host": "127.0.0.1", "id": run_id(server),
         "cluster": server.cluster, "ver": server.version.clone().unwrap_or_else(|| format!("2.{}.1", server.minor)), "jetstream": true, "seq": 1,

@@ -177,9 +177,8 @@ impl Judge {
         let stays = sees_leader && self.stays == (leader, from);
         self.stays = (leader, from);
         // If no member can be heard, no one can say that it has no leader. Then META_101 reports the group.
-        let agreed = system.agreed_members();
         let testifies = |who: usize| {
-            agreed & (1 << who) != 0
+            system.agreed_members() & (1 << who) != 0
                 && system.takes_part(who)
                 && from.is_some_and(|from| system.runs(from) && system.is_open(from, who))
         };
@@ -192,16 +191,16 @@ impl Judge {
             let led = leader.is_some_and(|leader| system.is_open(leader, who));
             let lost = (leader.is_some() && !led) || (!heard && !sees_leader);
             let away = !system.takes_part(who) || lost;
-            let least = if server.announced || (system.runs(who) && !server.jetstream) {
-                0
-            } else if unled || is_disconnected(system, who, from) {
-                CRASH_MIN
-            } else {
-                AWAY_MIN
-            };
             let before = truth.away;
             truth.away.take(away, now, RETURNS_AFTER);
             if away {
+                let least = if server.announced || (system.runs(who) && !server.jetstream) {
+                    0
+                } else if unled || is_disconnected(system, who, from) {
+                    CRASH_MIN
+                } else {
+                    AWAY_MIN
+                };
                 truth.least = if truth.away.began == before.began { truth.least.min(least) } else { least };
             }
             truth.silent.take(!(system.takes_part(who) && heard), now, 0);

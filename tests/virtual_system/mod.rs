@@ -59,8 +59,9 @@ fn run(trial: &Trial, written: bool) -> Outcome {
     }
     timeline.system.announced.clear();
     let mut watcher = Watcher::new(trial, timeline.system.now);
-    // The scenario begins with the names of all servers, including those that are added later.
-    watcher.writer = written.then(|| Writer::new(trial.interval, run(trial, false).servers));
+    if written {
+        watcher.write(run(trial, false).servers);
+    }
     let (mut text, mut broken) = (String::new(), None);
     while broken.is_none() && watcher.now < trial.ends() {
         let reported = watcher.next(&mut timeline);

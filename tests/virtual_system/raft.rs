@@ -73,7 +73,8 @@ impl Raft {
         self.members & (1 << who) != 0
     }
 
-    fn quorum(&self) -> u32 {
+    /// Returns the quorum. A removal without a majority does not change it.
+    pub(super) fn quorum(&self) -> u32 {
         self.members.count_ones() / 2 + 1
     }
 
@@ -82,15 +83,11 @@ impl Raft {
     /// 2.15.1).
     pub(super) fn listed(&self, who: usize, minor: u32) -> u32 {
         match (self.proposed, minor) {
+            _ if !self.leads => self.members,
             (0, _) => self.members,
             (_, ..=11) => 1 << who,
             (proposed, _) => self.members & !proposed,
         }
-    }
-
-    /// Returns the quorum that 2.15 reports. A removal without a majority does not change it.
-    pub(super) fn quorum_told(&self) -> Option<i64> {
-        (self.proposed != 0).then(|| i64::from(self.quorum()))
     }
 
     /// Returns how long ago the leader heard from a peer, and whether that was in this term.

@@ -4,6 +4,8 @@
 //! The times were measured on nats-server 2.10 to 2.15 or come from its source. A flag follows an
 //! announcement, or a sweep every 90 s after 150 s of silence (`server/events.go`).
 
+use metawatch::name::PeerId;
+
 use super::raft::Raft;
 use super::trial::{Block, Change, Trial, What};
 use crate::model::announcement;
@@ -53,6 +55,8 @@ pub(super) struct Known {
 /// One server.
 pub(super) struct Server {
     pub(super) name: String,
+    /// Its peer id.
+    pub(super) id: String,
     pub(super) minor: u32,
     pub(super) run: u32,
     pub(super) process: Process,
@@ -94,6 +98,19 @@ impl Blocked {
     }
 }
 
+/// Who runs and who reaches whom, with sets of servers as bits. It is needed in every step and rarely changes.
+#[derive(Default)]
+struct Reach {
+    running: u32,
+    hears: [u32; SERVERS_MAX],
+    open: [u32; SERVERS_MAX],
+    routes: [u32; SERVERS_MAX],
+    /// When it changes without a happening.
+    until: Ms,
+    /// Whether the servers have had a step to notice it.
+    noticed: bool,
+}
+
 /// An announcement of a server to all others.
 pub(super) struct Announced {
     pub(super) from: usize,
@@ -108,6 +125,7 @@ pub(super) struct System {
     pub(super) now: Ms,
     pub(super) servers: Vec<Server>,
     links: [[Link; SERVERS_MAX]; SERVERS_MAX],
+    reach: Reach,
     pub(super) random: Random,
     pub(super) announced: Vec<Announced>,
     /// Whether the meta layer is busy, so that healthy peers lag.
@@ -128,15 +146,16 @@ impl System {
             servers.push(server);
         }
         let links = [[Link::default(); SERVERS_MAX]; SERVERS_MAX];
-        let mut system = Self { now: 0, servers, links, random, announced: Vec::new(), busy: trial.busy };
+        let (reach, announced) = (Reach::default(), Vec::new());
+        let mut system = Self { now: 0, servers, links, reach, random, announced, busy: trial.busy };
+        system.update_reach();
         system.elect(0);
         system
     }
 
     /// Whether the process answers and its JetStream can work.
     pub(super) fn runs(&self, who: usize) -> bool {
-        let server = &self.servers[who];
-        server.process == Process::Runs && self.now >= server.ready_at
+        self.reach.running & (1 << who) != 0
     }
 
     /// Whether it takes part in Raft, as far as that depends on the server itself.
@@ -146,31 +165,57 @@ impl System {
 
     /// Whether messages from `other` reach `one`, if both run.
     pub(super) fn hears(&self, one: usize, other: usize) -> bool {
-        let link = self.links[one.min(other)][one.max(other)];
-        let passes = |blocked: Blocked| {
-            blocked.how == Block::OneWay && blocked.deaf != one && blocked.stands(self.now)
-        };
-        one == other || (self.now >= link.up_at && link.blocked.is_none_or(passes))
+        self.reach.hears[one] & (1 << other) != 0
     }
 
     /// Whether messages pass in both directions, if both run.
     pub(super) fn is_open(&self, one: usize, other: usize) -> bool {
-        self.hears(one, other) && self.hears(other, one)
+        self.reach.open[one] & (1 << other) != 0
     }
 
     /// Whether a server has a route to another one.
     pub(super) fn holds_route(&self, one: usize, other: usize) -> bool {
-        let link = self.links[one.min(other)][one.max(other)];
-        let stands = link.blocked.map_or(self.now >= link.up_at, |blocked| blocked.stands(self.now));
-        stands && self.servers[other].process != Process::Gone && self.now >= self.servers[other].ready_at
+        self.reach.routes[one] & (1 << other) != 0
+    }
+
+    fn update_reach(&mut self) {
+        let now = self.now;
+        let mut reach = Reach { until: Ms::MAX, ..Reach::default() };
+        for (one, server) in self.servers.iter().enumerate() {
+            reach.running |= u32::from(server.process == Process::Runs && now >= server.ready_at) << one;
+            for (other, peer) in self.servers.iter().enumerate() {
+                let Link { blocked, up_at } = self.links[one.min(other)][one.max(other)];
+                let passes = |blocked: Blocked| {
+                    blocked.how == Block::OneWay && blocked.deaf != one && blocked.stands(now)
+                };
+                let hears = one == other || (now >= up_at && blocked.is_none_or(passes));
+                let stands = blocked.map_or(now >= up_at, |blocked| blocked.stands(now));
+                let listens = peer.process != Process::Gone && now >= peer.ready_at;
+                reach.hears[one] |= u32::from(hears) << other;
+                reach.open[one] |= u32::from(hears && blocked.is_none()) << other;
+                reach.routes[one] |= u32::from(stands && listens) << other;
+                let closes_at = blocked.map_or(0, |blocked| blocked.since + ROUTE_PINGS_FAIL);
+                let changes = [up_at, closes_at, peer.ready_at].into_iter().filter(|at| *at > now);
+                reach.until = changes.fold(reach.until, Ms::min);
+            }
+        }
+        self.reach = reach;
     }
 
     /// Advances the time by one step.
     pub(super) fn tick(&mut self) {
         self.now += TICK;
+        if self.now >= self.reach.until {
+            self.update_reach();
+        }
+        let tells = |who| self.runs(who) && self.now >= self.servers[who].statsz_at;
+        let has_news = !self.reach.noticed || (0..self.servers.len()).any(tells);
+        self.reach.noticed = true;
         for who in 0..self.servers.len() {
             if self.runs(who) {
-                self.hear_others(who);
+                if has_news {
+                    self.hear_others(who);
+                }
                 self.sweep(who);
             }
         }
@@ -248,6 +293,7 @@ impl System {
             | What::WatcherRestarts
             | What::SlowAnswers(..) => {}
         }
+        self.update_reach();
     }
 
     fn announce(&mut self, who: usize, kind: &str) {
@@ -392,6 +438,7 @@ impl System {
 impl Server {
     fn new(name: String, minor: u32, members: u32, random: &mut Random) -> Self {
         Self {
+            id: PeerId::of_server(&name).to_string(),
             name,
             minor,
             run: 1,

@@ -1,7 +1,7 @@
 //! A watcher in virtual time: the real core, driven in the same way as by the shell.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
 use metawatch::diagnosis;
@@ -12,8 +12,9 @@ use metawatch::stamp::Stamp;
 
 use super::replies::Replies;
 use super::scenario::{self, Writer};
-use super::system::{Announced, Ms, Process, System, TICK};
+use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
 use super::timeline::Timeline;
+use crate::model::Group;
 use crate::scenarios::BEGIN_NS;
 use crate::support::{Random, pipeline};
 
@@ -41,7 +42,7 @@ struct Answer {
     from: usize,
     epoch: u64,
     question: Question,
-    payload: String,
+    payload: Vec<u8>,
 }
 
 /// An announcement of a server, with its time of arrival.
@@ -75,7 +76,7 @@ pub(super) struct Watcher {
     connects_at: Ms,
     replies: Replies,
     /// Questions to servers that cannot answer yet or cannot be reached.
-    waiting: Vec<(usize, u64, Question)>,
+    waiting: [VecDeque<(u64, Question)>; SERVERS_MAX],
     answers: BinaryHeap<Reverse<Answer>>,
     events: Vec<Event>,
     /// Whether an event has arrived since the last epoch. The next one then opens at once.
@@ -113,7 +114,7 @@ impl Watcher {
             silent_since: None,
             connects_at: 0,
             replies: Replies::default(),
-            waiting: Vec::new(),
+            waiting: Default::default(),
             answers: BinaryHeap::new(),
             events: Vec::new(),
             urgent: false,
@@ -121,6 +122,12 @@ impl Watcher {
             heard: scenario::Heard::default(),
             writer: None,
         }
+    }
+
+    /// Writes a scenario from now on. It begins with the names of all servers, including later ones.
+    pub(super) fn write(&mut self, servers: Vec<String>) {
+        self.writer = Some(Writer::new(self.interval, servers));
+        self.replies.group = Some(Group::default());
     }
 
     /// Waits for the next epoch and processes it with the core.
@@ -139,8 +146,8 @@ impl Watcher {
         self.heard = scenario::Heard { opened, ..scenario::Heard::default() };
         let mut gathered = self.epoch(timeline);
         self.heard.connected = self.server.is_some();
-        if let Some(writer) = &mut self.writer {
-            writer.epoch(&self.heard, &self.replies.group);
+        if let (Some(writer), Some(group)) = (&mut self.writer, &self.replies.group) {
+            writer.epoch(&self.heard, group);
         }
         let patience = Duration::from_millis(self.now - opened);
         if patience > TIMEOUT + OVERSLEPT {
@@ -162,7 +169,7 @@ impl Watcher {
             for who in 0..system.servers.len() {
                 if system.runs(own) && system.runs(who) && system.is_open(own, who) {
                     let payload = self.replies.raftz(system, who);
-                    payload.iter().for_each(|payload| replies.receive(&RAFTZ, payload.as_bytes()));
+                    payload.iter().for_each(|payload| replies.receive(&RAFTZ, payload));
                 }
             }
         }
@@ -176,7 +183,7 @@ impl Watcher {
         assert_eq!(adopted, (Vec::new(), 0), "what was saved is believed");
         (self.last, self.last_replies) = (None, LastReplies::new());
         self.answers.clear();
-        self.waiting.clear();
+        self.waiting.iter_mut().for_each(VecDeque::clear);
     }
 
     fn epoch(&mut self, timeline: &mut Timeline) -> EpochData {
@@ -233,12 +240,12 @@ impl Watcher {
         while self.answers.peek().is_some_and(|Reverse(answer)| answer.arrives <= self.now) {
             let Some(Reverse(answer)) = self.answers.pop() else { return };
             let Answer { arrives, from, epoch: number, question, payload } = answer;
-            if number == self.number {
+            if number == self.number && self.writer.is_some() {
                 let heard =
                     if question == Question::Jsz { &mut self.heard.jsz } else { &mut self.heard.statsz };
                 heard.insert(from);
             }
-            let payload = payload.as_bytes();
+            let payload = payload.as_slice();
             let heard = match question {
                 Question::Jsz => EpochInput::Jsz { epoch: number, payload },
                 Question::Statsz => EpochInput::Statsz { epoch: number, payload },
@@ -249,9 +256,9 @@ impl Watcher {
 
     fn ask(&mut self, timeline: &mut Timeline, own: usize, learning: bool, ask_statsz: bool) {
         for who in 0..timeline.system.servers.len() {
-            self.waiting.push((who, self.number, Question::Jsz));
+            self.waiting[who].push_back((self.number, Question::Jsz));
             if ask_statsz || (learning && who == own) {
-                self.waiting.push((who, self.number, Question::Statsz));
+                self.waiting[who].push_back((self.number, Question::Statsz));
             }
         }
         self.answer_waiting(timeline);
@@ -259,20 +266,27 @@ impl Watcher {
 
     /// Lets the servers answer the waiting questions if they can.
     fn answer_waiting(&mut self, timeline: &mut Timeline) {
-        let Some(own) = self.server else { return self.waiting.clear() };
+        let Some(own) = self.server else { return self.waiting.iter_mut().for_each(VecDeque::clear) };
         if timeline.system.servers[own].process == Process::Frozen {
             return;
         }
-        for (who, epoch, question) in std::mem::take(&mut self.waiting) {
-            let system = &mut timeline.system;
+        for who in 0..timeline.system.servers.len() {
+            if self.waiting[who].is_empty() {
+                continue;
+            }
+            let system = &timeline.system;
             let reachable = system.is_open(own, who);
             match system.servers[who].process {
-                Process::Runs if system.runs(who) && reachable => self.answer(timeline, who, epoch, question),
-                // Nothing waits on a closed route.
-                Process::Runs | Process::Frozen if reachable || system.holds_route(own, who) => {
-                    self.waiting.push((who, epoch, question));
+                Process::Runs if system.runs(who) && reachable => {
+                    while let Some((epoch, question)) = self.waiting[who].pop_front() {
+                        self.answer(timeline, who, epoch, question);
+                    }
                 }
-                Process::Runs | Process::LameDuck | Process::Frozen | Process::Gone => {}
+                Process::Runs | Process::Frozen if reachable || system.holds_route(own, who) => {}
+                // Nothing waits on a closed route.
+                Process::Runs | Process::LameDuck | Process::Frozen | Process::Gone => {
+                    self.waiting[who].clear()
+                }
             }
         }
     }
