@@ -104,6 +104,8 @@ pub const SILENCE_MIN: Duration = Duration::from_secs(2);
 pub const SILENT_EPOCHS_MIN: u32 = 2;
 /// Evidence that may be temporary counts when it appears in this many consecutive epochs.
 pub const STANDING_EPOCHS_MIN: u32 = 2;
+/// A leader asks its peers this often (nats-server `server/raft.go`, `hbIntervalDefault`).
+pub const LEADER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// A peer takes part if its leader has heard from it within this time. A heartbeat comes every second.
 pub const HEARD_LATELY: Duration = Duration::from_secs(2);
 /// If a leader has not heard from a silent peer in its term, this counts when it has led for this long. By

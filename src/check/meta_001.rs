@@ -9,8 +9,8 @@
 use super::cause;
 use super::{Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness};
 use crate::rules::{
-    Basis, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN, STANDSTILL_MIN,
-    UNLISTED_MIN,
+    Basis, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN,
+    STANDSTILL_MIN, UNLISTED_MIN,
 };
 use crate::view::{Answer, Contact, GroupView, PeerView};
 use crate::wire::Row;
@@ -115,12 +115,21 @@ fn stands_still(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bo
 fn is_missed_by_both(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact_silent;
     let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
+    // A leader that paused has asked nobody in that time. Its contact is then older than the peer's absence by
+    // more than the usual heartbeat, which our own last answer from the peer shows.
+    let answered_since = peer.symptoms.silence.zip(peer.last_heard).is_some_and(|(silence, heard)| {
+        let well_until = peer.symptoms.down_since.map_or(heard, |down| down.min(heard));
+        silence.until.since(well_until) + LEADER_HEARTBEAT < limit
+    });
+    let is_old = |ago| ago > limit && led_for(limit) && !answered_since;
     match (peer.leader_heard, peer.contact) {
-        (Some(ago), _) => ago > limit && led_for(limit),
+        (Some(ago), _) => is_old(ago),
         // The leader has not heard the peer in this term at all. Then our own clock counts, once the leader
         // has led for long enough to have heard every live peer.
         (None, Contact::Away(away)) => away > limit && led_for(LED_MIN),
-        (None, Contact::Fresh | Contact::Unknown) => false,
+        // The leader was hidden from us when its term began, and still calls an older contact current.
+        (None, Contact::Fresh) => peer.row.as_ref().and_then(Row::last_contact).is_some_and(is_old),
+        (None, Contact::Unknown) => false,
     }
 }
 

@@ -12,10 +12,11 @@ use super::{
 };
 use crate::name::{Name, join_some};
 use crate::rules::{
-    CLAIM_SETTLES_MAX, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
+    CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::stamp::human_duration;
 use crate::view::{Answer, GroupView, PeerView, Streak};
+use crate::wire::Row;
 
 pub(super) const CHECK: Check = Check {
     code: "META_006",
@@ -29,7 +30,7 @@ pub(super) const CHECK: Check = Check {
     run,
 };
 
-fn run(check: &Check, group: &GroupView, _: &Context<'_>, findings: &mut Vec<Finding>) {
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
     // A leader that only we cannot hear or read still leads. A newly elected one may have no list yet.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
@@ -49,6 +50,8 @@ fn run(check: &Check, group: &GroupView, _: &Context<'_>, findings: &mut Vec<Fin
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // A leader whose list cannot be counted still leads if a quorum follows it.
     let can_work = group.led && (enough || group.online.is_none());
+    let finding = Finding::new(check, group, None, Verdict::Unknown);
+    let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&finding));
     let verdict = match leaderless.or(short) {
         Some(_) => Verdict::Fault,
         None if hidden.is_some() => Verdict::Suspect,
@@ -73,7 +76,18 @@ fn run(check: &Check, group: &GroupView, _: &Context<'_>, findings: &mut Vec<Fin
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = [leaderless, short].into_iter().flatten().map(|streak| streak.since).min();
     }
-    findings.push(Finding { problem: problem.into(), ..Finding::new(check, group, None, verdict) });
+    findings.push(Finding { problem: problem.into(), verdict, ..finding });
+}
+
+/// Whether the quorum depends on silent peers that the leader has not heard lately either. A leader calls them
+/// current for 10 s, which is no evidence that a lost quorum is back.
+fn needs_old_contacts(group: &GroupView) -> bool {
+    let is_old = |peer: &&PeerView| {
+        let ago = peer.row.as_ref().and_then(Row::last_contact);
+        peer.online && peer.answer == Answer::None && ago.is_some_and(|ago| ago > HEARD_LATELY)
+    };
+    let old = group.peers.iter().filter(is_old).count() as u64;
+    group.online.zip(group.quorum).is_some_and(|(online, quorum)| online < quorum + old)
 }
 
 fn lasts(streak: Streak) -> bool {

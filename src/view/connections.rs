@@ -14,7 +14,7 @@ use super::history::SymptomHistory;
 use super::peer::{PeerEvidence, REPORTERS_MAX};
 use crate::epoch::EpochData;
 use crate::name::{Name, PeerId};
-use crate::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
+use crate::rules::{HEARD_LATELY, SILENCE_MIN, STANDING_EPOCHS_MIN};
 use crate::stamp::Stamp;
 use crate::wire::Statsz;
 
@@ -68,8 +68,14 @@ impl PeerEvidence<'_> {
         if held {
             // If all connections to the peer had closed, it was not frozen: it is being started.
             (history.disconnected_epochs, history.routes_held) = (0, lives || !reopened);
+            history.disconnected_since = None;
         } else if self.quorum_answers {
-            history.disconnected_epochs = history.disconnected_epochs.saturating_add(1);
+            // The silence of a peer that was only hidden from us says nothing about how long it has been gone.
+            let EpochData { opened, closed, .. } = *self.gathered;
+            let is_brief = history.leader_heard_until.is_some()
+                && closed.since(*history.disconnected_since.get_or_insert(opened)) < SILENCE_MIN;
+            history.disconnected_epochs =
+                if is_brief { 1 } else { history.disconnected_epochs.saturating_add(1) };
             // Connections that were held earlier in this silence show nothing any more.
             history.routes_held &= history.disconnected_epochs < STANDING_EPOCHS_MIN;
             history.routes_closed |= history.disconnected_epochs >= STANDING_EPOCHS_MIN;

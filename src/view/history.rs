@@ -167,6 +167,8 @@ pub(super) struct SymptomHistory {
     pub(super) leader_heard_until: Option<Stamp>,
     pub(super) silence: Option<Streak>,
     pub(super) disconnected_epochs: u32,
+    /// Since when no server has held a connection to it, if a leader still heard it earlier in this silence.
+    pub(super) disconnected_since: Option<Stamp>,
     /// For how many epochs of this silence no answering server held a connection to it, even if few answered.
     pub(super) closed_epochs: u32,
     pub(super) routes_held: bool,
@@ -228,6 +230,7 @@ impl GroupHistory {
                 no_contact_since: None,
                 unlisted: None,
                 disconnected_epochs: 0,
+                disconnected_since: None,
                 closed_epochs: 0,
                 routes_closed: false,
                 received: Received::default(),

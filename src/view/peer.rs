@@ -314,6 +314,7 @@ impl PeerEvidence<'_> {
             }
             (history.silence, history.disconnected_epochs, history.routes_held) = (None, 0, false);
             (history.routes_closed, history.closed_epochs, history.leader_heard_until) = (false, 0, None);
+            history.disconnected_since = None;
             history.received.clear();
         } else if self.member && self.others_answer && self.gathered.proves_absence() {
             history.silence = Some(Streak::again(history.silence, self.gathered));

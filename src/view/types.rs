@@ -235,7 +235,9 @@ impl GroupView {
     /// and the leader itself has recently heard that many. A leader that is cut off hears nobody, and a
     /// monitor that sees the system through that leader hears nobody either.
     pub fn has_majority(&self) -> bool {
-        self.quorum.is_some_and(|quorum| self.answering >= quorum && self.heard_by_leader >= quorum)
+        // A member that only we cannot hear backs the leader too.
+        let hidden = self.peers.iter().filter(|peer| peer.symptoms.leader_still_hears).count() as u64;
+        self.quorum.is_some_and(|quorum| self.answering + hidden >= quorum && self.heard_by_leader >= quorum)
     }
 
     /// Whether fewer enabled members answer than the quorum. An epoch that shows nothing of the group changes
