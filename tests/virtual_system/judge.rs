@@ -112,6 +112,10 @@ pub(super) struct Judge {
     leaderless: Spell,
     /// When there was last a leader, as far as the watcher can see.
     led_at: Ms,
+    /// The last real leader, and until when it led.
+    last_leader: (usize, Ms),
+    /// When the members last looked like those of a working group whose leader is hidden from the watcher.
+    misled_at: Ms,
     disagreement: Spell,
     /// The leader and the server that the watcher is connected to, while both stay the same.
     stays: (Option<usize>, Option<usize>),
@@ -152,6 +156,8 @@ impl Judge {
             servers: [Truth::default(); SERVERS_MAX],
             leaderless: Spell::default(),
             led_at: 0,
+            last_leader: (0, 0),
+            misled_at: 0,
             disagreement: Spell::default(),
             stays: (None, None),
             quorum_due: 0,
@@ -171,19 +177,11 @@ impl Judge {
             from.zip(leader).is_some_and(|(from, leader)| system.is_open(from, leader) && system.runs(from));
         let gap = self.interval + RETURNS_AFTER;
         self.leaderless.take(!sees_leader, now, gap);
-        self.led_at = if sees_leader { now } else { self.led_at };
         self.disagreement.take(disagree(system), now, gap);
         let unled = self.leaderless.stands && now >= self.leaderless.began + LEADERLESS_CONVICTS;
         let stays = sees_leader && self.stays == (leader, from);
         self.stays = (leader, from);
-        // If no member can be heard, no one can say that it has no leader. Then META_101 reports the group.
-        let testifies = |who: usize| {
-            system.agreed_members() & (1 << who) != 0
-                && system.takes_part(who)
-                && from.is_some_and(|from| system.runs(from) && system.is_open(from, who))
-        };
-        let quorum_lost = leader.is_none() && (0..system.servers.len()).any(testifies);
-        self.quorum_due = if quorum_lost { self.quorum_due + TICK } else { 0 };
+        self.tick_quorum(system, leader, from);
         for who in 0..system.servers.len() {
             let server = &system.servers[who];
             let truth = &mut self.servers[who];
@@ -213,7 +211,41 @@ impl Judge {
                 self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
             }
         }
-        if self.quorum_due > QUORUM_TOLD_WITHIN + 3 * self.interval && !self.quorum_is_told {
+    }
+
+    fn tick_quorum(&mut self, system: &System, leader: Option<usize>, from: Option<usize>) {
+        let now = system.now;
+        let reaches = |who| from.is_some_and(|from| system.runs(from) && system.is_open(from, who));
+        // A leader's list also shows the majority that it had just before the watcher reached it.
+        self.last_leader = leader.map_or(self.last_leader, |leader| (leader, now));
+        if reaches(self.last_leader.0) {
+            self.led_at = self.last_leader.1;
+        }
+        // If no member can be heard, no one can say that it has no leader. Then META_101 reports the group.
+        let testifies = |who: &usize| {
+            system.agreed_members() & (1 << who) != 0 && system.takes_part(*who) && reaches(*who)
+        };
+        let witnesses = || (0..system.servers.len()).filter(testifies);
+        if leader.is_some() || witnesses().next().is_none() {
+            self.quorum_due = 0;
+            return;
+        }
+        self.quorum_due += TICK;
+        // Members that still hear their leader cannot know that it does not hear them.
+        let misleads = |hidden: usize| {
+            let follows =
+                |who: &usize| system.servers[*who].raft.leader == Some(hidden) && system.hears(*who, hidden);
+            let needed = system.servers[hidden].raft.quorum() as usize - 1;
+            system.takes_part(hidden)
+                && !reaches(hidden)
+                && witnesses().filter(follows).count() >= needed.min(witnesses().count()).max(1)
+        };
+        if (0..system.servers.len()).any(misleads) {
+            self.misled_at = now;
+        }
+        let is_due = self.quorum_due > QUORUM_TOLD_WITHIN + 3 * self.interval
+            && now > self.misled_at + 3 * self.interval + self.slowest;
+        if is_due && !self.quorum_is_told {
             let what = format!("nobody has led for {} ms, and META_006 is not critical", self.quorum_due);
             self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
         }
@@ -291,7 +323,9 @@ impl Judge {
                 well.then_some((Rule::NobodyWellIsCritical, "it takes part"))
             }
             ("META_006", _) if begins => {
-                let led = !duration(self.leaderless, LEADERLESS_MIN);
+                // No election can help the only member of a group, so there is nothing to wait for.
+                let least = if system.agreed_members().count_ones() == 1 { 0 } else { LEADERLESS_MIN };
+                let led = !duration(self.leaderless, least);
                 led.then_some((Rule::NobodyWellIsCritical, "somebody leads a majority"))
             }
             ("META_002", _) if begins => {

@@ -338,7 +338,9 @@ impl System {
             let follows = |other: &usize| {
                 raft.is_member(*other) && self.takes_part(*other) && self.is_open(*who, *other)
             };
+            // Before 2.12.4, the only member of a group decides nothing (measured, 2.10.25 and 2.11.11).
             raft.leads
+                && (raft.quorum() > 1 || self.servers[*who].minor > 12)
                 && self.takes_part(*who)
                 && (0..self.servers.len()).filter(follows).count() as u32 >= raft.quorum()
         };
