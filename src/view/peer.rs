@@ -11,7 +11,9 @@ use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, Contact, Load, Opinion, PeerView, Route, Run, Streak, Symptoms};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
-use crate::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, Rules, STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
+use crate::rules::{
+    ANNOUNCED_FLAG_MAX, HEARD_LATELY, NAMESAKE_FLAG_MAX, Rules, STANDING_EPOCHS_MIN, STORAGE_SAID_MAX,
+};
 use crate::stamp::Stamp;
 use crate::wire::{AdvisoryKind, Meta, Reply, Row};
 
@@ -233,8 +235,11 @@ impl PeerEvidence<'_> {
     fn is_still_heard(&self, routes: &BTreeMap<Name, Route>, history: &mut SymptomHistory) -> bool {
         // A leader in its cluster that holds no route to it cannot have heard it, whatever its list shows.
         let cut_off = self.authority.is_some_and(|leader| routes.get(&leader.name) == Some(&Route::Lost));
+        // A peer that was only hidden from us at first may have failed since.
+        let limit = self.rules.lost_contact_silent.max(HEARD_LATELY);
+        let row = self.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
         let heard =
-            !cut_off && self.row.is_some_and(|row| leader_still_hears(row, history.silence, self.gathered));
+            !cut_off && row.is_some_and(|row| leader_still_hears(row, history.silence, self.gathered));
         if heard {
             history.leader_heard_until = Some(self.gathered.closed);
         }
