@@ -7,6 +7,7 @@ use metawatch::alert::{Reason, State};
 use metawatch::event::AlertEvent;
 use metawatch::pipeline::Pipeline;
 
+use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Trial, What};
 use super::watcher::{EpochEvents, LATE_MAX};
@@ -231,7 +232,8 @@ impl Judge {
             return;
         }
         self.quorum_due += TICK;
-        // Members that still hear their leader cannot know that it does not hear them.
+        // Members that still hear their leader cannot know that it does not hear them. When they no longer
+        // do, they name it until their election begins.
         let misleads = |hidden: usize| {
             let follows =
                 |who: &usize| system.servers[*who].raft.leader == Some(hidden) && system.hears(*who, hidden);
@@ -244,7 +246,7 @@ impl Judge {
             self.misled_at = now;
         }
         let is_due = self.quorum_due > QUORUM_TOLD_WITHIN + 3 * self.interval
-            && now > self.misled_at + 3 * self.interval + self.slowest;
+            && now > self.misled_at + ELECTION_MAX + 3 * self.interval + self.slowest;
         if is_due && !self.quorum_is_told {
             let what = format!("nobody has led for {} ms, and META_006 is not critical", self.quorum_due);
             self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
@@ -281,7 +283,7 @@ impl Judge {
 
     /// Checks that incidents follow each other, and that the events of each are numbered without gaps.
     fn in_order(&mut self, event: &AlertEvent) -> Option<(Rule, &'static str)> {
-        let peer = event.peer.as_ref().and_then(|peer| peer.name.clone()).unwrap_or_default();
+        let peer = event.peer.as_ref().map(|peer| peer.id.clone()).unwrap_or_default();
         let sequence = self.sequences.entry(event.incident.clone()).or_default();
         *sequence += 1;
         let follows = event.seq == *sequence;
@@ -378,10 +380,10 @@ fn slowest(trial: &Trial, is_meant: impl Fn(Option<usize>) -> bool) -> Ms {
     slow.max().unwrap_or(0)
 }
 
-/// Returns the server that an event is about.
+/// Returns the server that an event is about. After restarts, nobody may know its name.
 fn subject(system: &System, event: &AlertEvent) -> Option<usize> {
-    let name = event.peer.as_ref()?.name.as_deref()?;
-    system.servers.iter().position(|server| server.name == name)
+    let id = &event.peer.as_ref()?.id;
+    system.servers.iter().position(|server| server.id == *id)
 }
 
 /// Whether no server that the watcher can hear has a route to this server.

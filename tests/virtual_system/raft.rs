@@ -7,7 +7,7 @@ use super::system::{Ms, SERVERS_MAX, System, TICK};
 
 const HEARTBEAT: Ms = 1_000;
 const ELECTION_MIN: Ms = 4_000;
-const ELECTION_MAX: Ms = 9_000;
+pub(super) const ELECTION_MAX: Ms = 9_000;
 const QUORUM_LOST_AFTER: Ms = 10_000;
 
 /// What one server knows about the group. Sets of servers are stored as bits.
