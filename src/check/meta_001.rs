@@ -172,8 +172,11 @@ fn observed(group: &GroupView, peer: &PeerView, witnesses: &[Witness], context: 
     let silence = applies(Witness::Silence) && !peer.has_other_sign_of_life();
     let disabled = applies(Witness::Disabled);
     let announced = applies(Witness::Announced);
-    // The peer's own announcement outweighs what the leader has heard from it since.
-    if (silence && applies(Witness::Disconnected)) || (applies(Witness::Silence) && announced) {
+    // The peer's own announcement outweighs what the leader has heard from it since, unless it may have been
+    // started again while we did not watch.
+    let may_be_back = peer.symptoms.leader_still_hears && !peer.watched_since_heard;
+    if (silence && applies(Witness::Disconnected)) || (applies(Witness::Silence) && announced && !may_be_back)
+    {
         return true;
     }
     if (silence && applies(Witness::Standstill)) || (disabled && applies(Witness::OutOfStorage)) {
