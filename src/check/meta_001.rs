@@ -115,8 +115,8 @@ fn stands_still(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bo
 fn is_missed_by_both(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact_silent;
     let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
-    // A leader that paused has asked nobody in that time. Its contact is then older than the peer's absence by
-    // more than the usual heartbeat, which our own last answer from the peer shows.
+    // A leader that paused has asked nobody in that time. Its contact is then older than the peer's absence
+    // by more than the usual heartbeat, which our own last answer from the peer shows.
     let answered_since = peer.symptoms.silence.zip(peer.last_heard).is_some_and(|(silence, heard)| {
         let well_until = peer.symptoms.down_since.map_or(heard, |down| down.min(heard));
         silence.until.since(well_until) + LEADER_HEARTBEAT < limit

@@ -79,8 +79,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     findings.push(Finding { problem: problem.into(), verdict, ..finding });
 }
 
-/// Whether the quorum depends on silent peers that the leader has not heard lately either. A leader calls them
-/// current for 10 s, which is no evidence that a lost quorum is back.
+/// Whether the quorum depends on silent peers that the leader has not heard lately either. A leader calls
+/// them current for 10 s, which is no evidence that a lost quorum is back.
 fn needs_old_contacts(group: &GroupView) -> bool {
     let is_old = |peer: &&PeerView| {
         let ago = peer.row.as_ref().and_then(Row::last_contact);

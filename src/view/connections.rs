@@ -70,7 +70,7 @@ impl PeerEvidence<'_> {
             (history.disconnected_epochs, history.routes_held) = (0, lives || !reopened);
             history.disconnected_since = None;
         } else if self.quorum_answers {
-            // The silence of a peer that was only hidden from us says nothing about how long it has been gone.
+            // The silence of a peer that was only hidden from us does not show how long it has been gone.
             let EpochData { opened, closed, .. } = *self.gathered;
             let is_brief = history.leader_heard_until.is_some()
                 && closed.since(*history.disconnected_since.get_or_insert(opened)) < SILENCE_MIN;

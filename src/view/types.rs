@@ -231,11 +231,10 @@ impl GroupView {
         self.peer(id).map_or_else(|| label(None, id), PeerView::label)
     }
 
-    /// Whether a majority backs what the leader reports about contact: enough members for a quorum answer,
-    /// and the leader itself has recently heard that many. A leader that is cut off hears nobody, and a
-    /// monitor that sees the system through that leader hears nobody either.
+    /// Whether a majority backs what the leader reports about contact: enough members for a quorum answer or
+    /// are only hidden from us, and the leader itself has recently heard that many. A leader that is cut off
+    /// hears nobody, and a monitor that sees the system through that leader hears nobody either.
     pub fn has_majority(&self) -> bool {
-        // A member that only we cannot hear backs the leader too.
         let hidden = self.peers.iter().filter(|peer| peer.symptoms.leader_still_hears).count() as u64;
         self.quorum.is_some_and(|quorum| self.answering + hidden >= quorum && self.heard_by_leader >= quorum)
     }

@@ -98,7 +98,7 @@ impl Blocked {
     }
 }
 
-/// Who runs and who reaches whom, with sets of servers as bits. It is needed in every step and rarely changes.
+/// Who runs and who reaches whom, with sets of servers as bits. Every step needs it, few change it.
 #[derive(Default)]
 struct Reach {
     running: u32,
