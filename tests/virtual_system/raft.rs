@@ -7,7 +7,7 @@ use super::system::{Ms, SERVERS_MAX, System, TICK};
 
 const HEARTBEAT: Ms = 1_000;
 const ELECTION_MIN: Ms = 4_000;
-const ELECTION_MAX: Ms = 9_000;
+pub(super) const ELECTION_MAX: Ms = 9_000;
 const QUORUM_LOST_AFTER: Ms = 10_000;
 
 /// What one server knows about the group. Sets of servers are stored as bits.
@@ -73,7 +73,8 @@ impl Raft {
         self.members & (1 << who) != 0
     }
 
-    fn quorum(&self) -> u32 {
+    /// Returns the quorum. A removal without a majority does not change it.
+    pub(super) fn quorum(&self) -> u32 {
         self.members.count_ones() / 2 + 1
     }
 
@@ -82,15 +83,11 @@ impl Raft {
     /// 2.15.1).
     pub(super) fn listed(&self, who: usize, minor: u32) -> u32 {
         match (self.proposed, minor) {
+            _ if !self.leads => self.members,
             (0, _) => self.members,
             (_, ..=11) => 1 << who,
             (proposed, _) => self.members & !proposed,
         }
-    }
-
-    /// Returns the quorum that 2.15 reports. A removal without a majority does not change it.
-    pub(super) fn quorum_told(&self) -> Option<i64> {
-        (self.proposed != 0).then(|| i64::from(self.quorum()))
     }
 
     /// Returns how long ago the leader heard from a peer, and whether that was in this term.
@@ -341,7 +338,9 @@ impl System {
             let follows = |other: &usize| {
                 raft.is_member(*other) && self.takes_part(*other) && self.is_open(*who, *other)
             };
+            // Before 2.12.4, the only member of a group decides nothing (measured, 2.10.25 and 2.11.11).
             raft.leads
+                && (raft.quorum() > 1 || self.servers[*who].minor > 12)
                 && self.takes_part(*who)
                 && (0..self.servers.len()).filter(follows).count() as u32 >= raft.quorum()
         };
