@@ -36,7 +36,7 @@ impl GroupCase<'_> {
     fn bring_back(&self, nobody: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
-            say(format!("restart {off}: a removed server keeps its JetStream off until it is restarted"))
+            say(format!("restart {off} with JetStream enabled; after a removal it stays off until a restart"))
         });
         let missing = join_some(self.missing.iter().cloned());
         let missing = if missing.is_empty() && off.is_empty() { nobody.to_owned() } else { missing };

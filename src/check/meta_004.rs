@@ -47,7 +47,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             let limit = human_duration(limits.snapshot_warning);
             (words(), vec![format!("less than {limit} is normal")])
         });
-        if finding.verdict != Verdict::Fault || !is_old(&usage, context.now) {
+        if finding.verdict != Verdict::Fault || !is_old(&usage, took, context.now) {
             return Some(finding);
         }
         let age = human_duration(CHANGE_SHOWN);
@@ -55,11 +55,11 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     });
 }
 
-/// Whether the last snapshot is too old to matter.
-fn is_old(usage: &Usage, now: Stamp) -> bool {
+/// Whether the last snapshot ended too long ago to matter. Servers report when it began.
+fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
     let now = u64::try_from(now.wall_ns()).unwrap_or(0) / 1_000_000_000;
     let written = usage.snapshot_time.get().filter(|written| *written > 0);
-    written.is_some_and(|written| now.saturating_sub(written) >= CHANGE_SHOWN.as_secs())
+    written.is_some_and(|written| now.saturating_sub(written) >= (took + CHANGE_SHOWN).as_secs())
 }
 
 /// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.

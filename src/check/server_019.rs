@@ -10,6 +10,7 @@
 use super::level::{compare, each_member};
 use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit};
 use crate::name::bytes;
+use crate::rules::STORAGE_BELIEVED_MAX;
 use crate::stamp::human_duration;
 use crate::view::{GroupView, Load, PeerView};
 
@@ -41,7 +42,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             bytes: load.usage.max_storage.get()?,
             called: "its JetStream storage limit",
             critical: Some(context.rules.limits.storage_critical),
-            share_max: u64::MAX,
+            share_max: STORAGE_BELIEVED_MAX,
         };
         share(finding, peer, load, &room, context, CauseKind::StorageFilling)
     });

@@ -359,7 +359,12 @@ impl Coordinator {
         if self.batches_in_flight > 0 || self.again.is_some() {
             return None;
         }
-        match self.election.state_messages(now, max_payload)? {
+        let Some(messages) = self.election.state_messages(now, max_payload) else {
+            // A state that could not be sent may have nobody left to go to.
+            self.telling_since.take_if(|_| !self.election.has_changed());
+            return None;
+        };
+        match messages {
             Ok(messages) => {
                 self.batches_in_flight += 1;
                 self.telling_until = end;

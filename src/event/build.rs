@@ -292,16 +292,20 @@ fn advice_for(
         down.filter(|peer| matches!(peer.answer, Answer::None | Answer::Disabled) && peer.id.is_valid());
     let reported = diagnosis.iter().flat_map(|diagnosis| diagnosis.missing.iter().cloned());
     let missing: BTreeSet<String> = down.map(PeerView::label).chain(reported).collect();
-    let (off, missing) = missing.into_iter().partition(|name| is_off(view, &group.domain, name));
+    let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
     let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
     let together = together.into_iter().collect();
     advice::for_group(cause, &advice::GroupCase { missing, off, together, diagnosis })
 }
 
-/// Whether a server with this name in this domain answers that its JetStream is off.
-fn is_off(view: &ClusterView, domain: &Name, name: &str) -> bool {
-    let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));
-    let first = view.servers.partition_point(|server| order(server).is_lt());
-    let mut of_this_name = view.servers[first..].iter().take_while(|server| order(server).is_eq());
-    of_this_name.any(|server| server.part == Part::Disabled)
+/// Whether the server of a group with this name answers that its JetStream is off. It may have no domain then.
+fn is_off(view: &ClusterView, group: &GroupView, name: &str) -> bool {
+    [&group.domain, &Name::default()].into_iter().any(|domain| {
+        let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));
+        let first = view.servers.partition_point(|server| order(server).is_lt());
+        let mut of_this_name = view.servers[first..].iter().take_while(|server| order(server).is_eq());
+        let belongs =
+            |server: &ServerView| *domain == group.domain || group.clusters.contains(&server.cluster);
+        of_this_name.any(|server| server.part == Part::Disabled && belongs(server))
+    })
 }

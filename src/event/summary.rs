@@ -225,7 +225,7 @@ pub(super) fn group_fault(
             "has lost its quorum, and peers were removed without a majority: the JetStream API does not work"
         }
         Some(CauseKind::LeaderAlone) => "is down to one member, the JetStream API does not work",
-        Some(CauseKind::TooFewMembers) if is_new(diagnosis) => {
+        Some(CauseKind::TooFewMembers) if is_new(diagnosis) && !group.had_list => {
             "has not elected a leader yet, the JetStream API does not work"
         }
         Some(CauseKind::GroupUnheard) => "does not answer at all",

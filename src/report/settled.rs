@@ -70,12 +70,12 @@ impl Settled {
 }
 
 /// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
-/// without the peer, for long enough.
+/// without the peer, for long enough. A flag that was meant for a namesake goes away in that time.
 fn settles(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group);
     let peer = finding.peer.and_then(|id| group?.peer(id));
     peer.is_some_and(|peer| match finding.verdict {
-        Verdict::Unknown => peer.symptoms.unlisted.is_some(),
+        Verdict::Unknown => peer.symptoms.unlisted.is_some() || peer.contradicts_its_flag(),
         Verdict::Suspect => {
             let takes_no_part = matches!(peer.answer, Answer::None | Answer::Disabled);
             takes_no_part && peer.row.is_some() && !peer.has_other_sign_of_life()

@@ -248,7 +248,13 @@ impl Merge<'_> {
 
     /// Whether a server of the same cluster answers that is no member of any group.
     fn neighbours_answer(&self, group: &GroupHistory) -> bool {
-        group.clusters.iter().any(|cluster| self.reply_index.has_non_member(&group.domain, cluster))
+        // A server without a `jetstream` block has no domain. If sites share the name of its cluster, it may
+        // be at any of them. The history lacks the group that is being merged.
+        let is_shared = |cluster| self.history.groups().any(|(_, other)| other.clusters.contains(cluster));
+        group.clusters.iter().any(|cluster| {
+            self.reply_index.has_non_member(&group.domain, cluster)
+                || (self.reply_index.has_non_member(&Name::default(), cluster) && !is_shared(cluster))
+        })
     }
 
     /// Returns the view of the group without its peers and its clocks.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{GroupView, NAMED_MAX, PeerView};
 use crate::epoch::EpochData;
-use crate::name::printable;
-use crate::rules::Rules;
+use crate::name::{bytes, printable};
+use crate::rules::{Rules, STORAGE_BELIEVED_MAX};
 use crate::stamp::human_duration;
 use crate::wire::{Advisory, AdvisoryKind};
 
@@ -22,10 +22,11 @@ pub(super) fn of_epoch(
     let of_a_peer = |advisory: &&Advisory| groups.iter().any(|group| group.peer(advisory.peer).is_some());
     let reports =
         gathered.advisories.iter().map(|(_, advisory)| advisory).filter(of_a_peer).filter_map(in_words);
-    // An unchanged group has no peer that is behind.
+    // An unchanged group has no peer that is behind, and none whose storage is nearly full.
     let changed = groups.iter().zip(unchanged).filter(|(_, unchanged)| !**unchanged);
-    let of_peers =
-        changed.flat_map(|(group, _)| &group.peers).filter_map(|peer| behind(peer, rules.limits.behind));
+    let of_peers = changed
+        .flat_map(|(group, _)| &group.peers)
+        .flat_map(|peer| behind(peer, rules.limits.behind).into_iter().chain(overfull(peer)));
     reports.chain(groups.iter().filter_map(rescued)).chain(of_peers).take(NAMED_MAX).collect()
 }
 
@@ -62,4 +63,14 @@ fn behind(peer: &PeerView, limit: Duration) -> Option<String> {
     let grows = if last > first { format!(", up from {first}") } else { String::new() };
     let duration = human_duration(streak.duration());
     Some(format!("{} has not been current for {duration}, {last} operations behind{grows}", peer.label()))
+}
+
+/// Describes a storage that is too far above its limit to be believed.
+fn overfull(peer: &PeerView) -> Option<String> {
+    let usage = &peer.load.as_ref()?.usage;
+    let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);
+    (stored.saturating_mul(100) / limit > STORAGE_BELIEVED_MAX).then(|| {
+        let (name, stored, limit) = (peer.label(), bytes(stored), bytes(limit));
+        format!("{name} reports that it stores {stored} although its limit is {limit}: this is not judged")
+    })
 }

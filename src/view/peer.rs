@@ -134,7 +134,7 @@ impl PeerEvidence<'_> {
         if answer == Answer::Member && self.row.is_none() {
             history.contact_lost = false;
         }
-        let flagged = self.flag(answer, history);
+        let flagged = self.flag(id, answer, history);
         let Connections { routes, more_routes, gateways } = self.connections(id, answers_statsz, history);
         self.storage(id, answer, history);
         self.membership(id, answer, history);
@@ -355,7 +355,7 @@ impl PeerEvidence<'_> {
     /// Whether the peer is flagged offline. Also counts for how many epochs, and remembers whether the flag
     /// came too soon to be set by the server's periodic check, which needs 150 s of silence. A flag outlives
     /// its row while the list lacks the peer without an agreed removal.
-    fn flag(&self, answer: Answer, history: &mut SymptomHistory) -> bool {
+    fn flag(&self, id: PeerId, answer: Answer, history: &mut SymptomHistory) -> bool {
         if self.unagreed_removal && history.flag_epochs > 0 && answer == Answer::None {
             history.flag_epochs = history.flag_epochs.saturating_add(1);
             return true;
@@ -368,6 +368,11 @@ impl PeerEvidence<'_> {
             history.flag_announced &= answer == Answer::None;
             return false;
         };
+        if self.may_flag_a_namesake(id, answer, history) {
+            // Until the flag counts, a peer that falls silent is judged by the other evidence alone.
+            (history.flag_epochs, history.flag_announced) = (1, false);
+            return answer == Answer::Member;
+        }
         if history.flag_epochs == 0 {
             let heard = match self.server {
                 Some(server) => Some(self.gathered.closed.since(server.last_heard)),
@@ -377,10 +382,19 @@ impl PeerEvidence<'_> {
             };
             history.flag_announced = row.name.is_some() && heard.is_some_and(|ago| ago <= ANNOUNCED_FLAG_MAX);
         }
-        // The flag may be meant for a namesake that has stopped. If the peer answers, it does not count for now.
-        let is_mistaken = answer == Answer::Member && history.namesake_stopped.is_some();
-        history.flag_epochs = if is_mistaken { 1 } else { history.flag_epochs.saturating_add(1) };
+        history.flag_epochs = history.flag_epochs.saturating_add(1);
         true
+    }
+
+    /// Whether the flag of the peer may be meant for a server of the same name that has stopped elsewhere.
+    fn may_flag_a_namesake(&self, id: PeerId, answer: Answer, history: &mut SymptomHistory) -> bool {
+        let answers = answer == Answer::Member;
+        // A single check, or a watcher that has just started, has not heard the announcement.
+        if answers && history.flag_epochs == 0 && self.reply_index.is_missing_somewhere(id) {
+            history.namesake_stopped.get_or_insert(self.gathered.closed);
+        }
+        let is_new = history.flag_epochs < STANDING_EPOCHS_MIN;
+        history.namesake_stopped.is_some() && (answers || (is_new && history.announced.is_none()))
     }
 
     /// Tracks whether the leader's complete list has the peer.

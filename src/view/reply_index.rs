@@ -15,6 +15,8 @@ pub(super) struct ReplyIndex<'a> {
     gathered: &'a EpochData,
     /// The domains and clusters from which a server answered that is no member of any group.
     with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
+    /// The ids of the servers that should have answered and did not.
+    missing: OnceCell<BTreeSet<PeerId>>,
     statsz: BTreeMap<&'a Name, BTreeMap<&'a Name, Vec<&'a Statsz>>>,
     statsz_of: BTreeMap<PeerId, Vec<&'a Statsz>>,
     announcements: BTreeMap<PeerId, Vec<(Stamp, &'a Announcement)>>,
@@ -38,7 +40,15 @@ impl<'a> ReplyIndex<'a> {
         for (at, advisory) in &gathered.advisories {
             advisories.entry(advisory.peer).or_default().push((*at, advisory));
         }
-        Self { gathered, with_non_members: OnceCell::new(), statsz, statsz_of, announcements, advisories }
+        Self {
+            gathered,
+            with_non_members: OnceCell::new(),
+            missing: OnceCell::new(),
+            statsz,
+            statsz_of,
+            announcements,
+            advisories,
+        }
     }
 
     /// Returns how a peer answered. `known` is what is remembered of its server, and `group` holds the
@@ -54,7 +64,19 @@ impl<'a> ReplyIndex<'a> {
         let mut replies = self.gathered.replies_of(server).peekable();
         if replies.peek().is_none() {
             // A server that was heard is alive. If its answer cannot be read, there is no reply.
-            return if self.gathered.heard(server) { Answer::Unreadable } else { Answer::None };
+            if self.gathered.heard(server) {
+                return Answer::Unreadable;
+            }
+            // A server that was started without its `jetstream` block has no domain either (measured, 2.15.1).
+            let without_domain = ServerKey { domain: Name::default(), peer: server.peer };
+            let is_off = |reply: &Reply| {
+                reply.jetstream == JetStream::Disabled && group.contains(&reply.server.cluster)
+            };
+            return if self.gathered.replies_of(&without_domain).any(is_off) {
+                Answer::Disabled
+            } else {
+                Answer::None
+            };
         }
         // If two servers have the same name, the member counts.
         if replies.clone().any(|reply| answer_of(reply) == Answer::Member) {
@@ -67,6 +89,12 @@ impl<'a> ReplyIndex<'a> {
             (None, _) => true,
         };
         replies.find(own).map_or(Answer::None, answer_of)
+    }
+
+    /// Whether a server with this id, in whichever domain, should have answered and did not.
+    pub(super) fn is_missing_somewhere(&self, peer: PeerId) -> bool {
+        let missing = || self.gathered.missing().map(|missing| missing.key.peer).collect();
+        self.missing.get_or_init(missing).contains(&peer)
     }
 
     /// Whether a server of this cluster answered that is no member of any group.

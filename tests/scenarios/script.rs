@@ -195,6 +195,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["lists", peer] => server.also_lists.push((*peer).to_owned()),
         ["is", "forged"] => server.forged = true,
         ["renamed", name] => (server.name, server.run) = ((*name).to_owned(), server.run + 1),
+        ["has", "no", "domain"] => server.domain.clear(),
         ["domain", domain] => server.domain = (*domain).to_owned(),
         ["cluster", cluster] => server.cluster = (*cluster).to_owned(),
         ["has", field, reported] => has(server, field, reported)?,
