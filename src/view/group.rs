@@ -14,7 +14,7 @@ use super::membership::{
 use super::opinions::Opinions;
 use super::peer::{self, PeerEvidence};
 use super::reply_index::ReplyIndex;
-use super::unchanged::is_settled;
+use super::unchanged::{is_calm, is_settled};
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
@@ -56,6 +56,7 @@ pub(super) fn merge_all(
             let reported = inconsistent.reported;
             let (view, gone) = merge.group(&key, replies, &mut group, inconsistent);
             group.settled = inconsistent.reported == reported && is_settled(&view, &group, gathered);
+            group.calm = is_calm(&view, &group);
             for peer in gone {
                 history.forget_peer(&ServerKey { peer, domain: group.domain.clone() }, &key);
             }

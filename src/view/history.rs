@@ -137,6 +137,8 @@ pub(super) struct GroupHistory {
     /// Whether the same answers would lead to the same view again, except for times: see
     /// [`super::unchanged`].
     pub(super) settled: bool,
+    /// Whether it has no recent change to report, and no load that is tracked over time.
+    pub(super) calm: bool,
 }
 
 /// One peer of a group.

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::GroupView;
-use super::history::GroupHistory;
+use super::history::History;
 use super::unchanged::is_calm;
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::Name;
@@ -141,21 +141,29 @@ impl RunHistory {
     }
 }
 
-/// Updates the loads of a group in which only times and loads have changed. Returns whether a load has.
+/// Updates the loads and the recent changes of a group in which only times and loads have changed. Returns
+/// whether the checks must look at it again.
 pub(super) fn renew(
     view: &mut GroupView,
-    group: &mut GroupHistory,
+    history: &mut History,
     gathered: &EpochData,
     rules: &Rules,
 ) -> bool {
-    let mut changed = false;
+    for peer in &mut view.peers {
+        if let Some(load) = peer.load.as_mut().filter(|load| load.run != Run::Same) {
+            let server = history.server(&ServerKey { peer: peer.id, domain: view.domain.clone() });
+            load.run = server.map_or(Run::First, |server| server.runs.view(gathered.closed));
+        }
+    }
+    let Some(group) = history.group_mut(&view.key) else { return false };
+    let mut changed = !group.calm;
     for peer in &mut view.peers {
         let key = ServerKey { peer: peer.id, domain: view.domain.clone() };
         let Some(history) = group.peers.get_mut(&peer.id) else { continue };
         let reply = gathered.reply(&key, &mut history.reply_place);
         let usage = reply.and_then(|reply| reply.jetstream.usage());
         let (Some(usage), Some(load)) = (usage, &mut peer.load) else { continue };
-        if load.usage == *usage {
+        if load.usage == *usage && history.storage.is_idle() {
             continue;
         }
         changed = true;
@@ -167,7 +175,7 @@ pub(super) fn renew(
     }
     if changed {
         group.changes.finish(view, view.pending, gathered, rules);
-        group.settled = is_calm(view, group);
+        group.calm = is_calm(view, group);
     }
     changed
 }

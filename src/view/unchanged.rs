@@ -87,7 +87,7 @@ impl Unchanged {
     }
 
     /// Updates the views of the unchanged groups from the previous epoch, and returns them ordered by key.
-    /// Also returns the keys of those groups in which no load of a member has changed either.
+    /// Also returns the keys of those groups that are calm ([`is_calm`]) and in which no load has changed.
     pub(super) fn renew(
         &self,
         last: Vec<GroupView>,
@@ -99,7 +99,10 @@ impl Unchanged {
         let renewed = last.into_iter().filter(|view| self.has(&view.domain)).filter_map(|mut view| {
             let group = history.group_mut(&view.key).filter(|group| group.settled)?;
             renew(&mut view, group, gathered, &mut ages);
-            if !gathered.new_loads || !super::load::renew(&mut view, group, gathered, rules) {
+            let was_calm = group.calm;
+            let has_changed =
+                (gathered.new_loads || !was_calm) && super::load::renew(&mut view, history, gathered, rules);
+            if !has_changed {
                 same.push(view.key.clone());
             }
             Some(view)
@@ -169,11 +172,7 @@ pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &Epoc
         && view.outsiders.is_empty();
     let all = group.members.len() == view.peers.len() && group.peers.len() == view.peers.len();
     let remembered = group.last_online.as_ref().map(|(online, _)| online) == view.last_online.as_ref();
-    led && agreed
-        && all
-        && is_calm(view, group)
-        && remembered
-        && view.peers.iter().all(|peer| is_well(peer, gathered))
+    led && agreed && all && remembered && view.peers.iter().all(|peer| is_well(peer, gathered))
 }
 
 /// Whether there is no recent change to report, and no load that is tracked over time.
