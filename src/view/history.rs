@@ -164,6 +164,8 @@ pub(super) struct SymptomHistory {
     pub(super) no_contact_since: Option<Stamp>,
     /// Whether it last answered that its JetStream is off.
     pub(super) off: bool,
+    /// In how many epochs it has answered so while a leader still listed it.
+    pub(super) off_while_listed: u32,
     pub(super) contact_lost: bool,
     /// The last epoch of this silence in which a leader still heard the peer.
     pub(super) leader_heard_until: Option<Stamp>,

@@ -139,7 +139,7 @@ impl MembershipEvidence<'_> {
 
     /// Whether enough members of the previous group could have agreed on the smaller list. Listed members
     /// count if they answer, or if the leader has heard them since they stopped answering us. Removed members
-    /// count if they answer that they take no part.
+    /// count if they answer that they take no part, unless they did so before their removal.
     fn is_agreed(
         &self,
         group: &GroupHistory,
@@ -167,7 +167,9 @@ impl MembershipEvidence<'_> {
         let is_out = |id: &&PeerId| {
             let server = ServerKey { peer: **id, domain: group.domain.clone() };
             let answer = self.reply_index.of(&server, self.history.server(&server), &group.clusters);
-            matches!(answer, Answer::Disabled | Answer::Standalone)
+            let was_off =
+                group.peers.get(id).is_some_and(|peer| peer.symptoms.off_while_listed >= STANDING_EPOCHS_MIN);
+            matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off
         };
         let agreeing = listed.iter().filter(agrees).count() + lacks.iter().filter(is_out).count();
         // The quorum that the leader reports shrinks only after an agreed removal (measured, 2.15.1).

@@ -248,9 +248,13 @@ impl PeerEvidence<'_> {
     /// Tracks whether its JetStream is off. When it takes part again, the leader could not hear it before.
     fn switched_on(&self, answer: Answer, history: &mut SymptomHistory, back_since: &mut Option<Stamp>) {
         match answer {
-            Answer::Disabled | Answer::Standalone => history.off = true,
+            Answer::Disabled | Answer::Standalone => {
+                history.off = true;
+                history.off_while_listed = history.off_while_listed.saturating_add(self.row.is_some().into());
+            }
             Answer::Member if std::mem::take(&mut history.off) => {
                 (*back_since, history.no_contact_since) = (Some(self.gathered.opened), None);
+                history.off_while_listed = 0;
             }
             Answer::Member | Answer::None | Answer::Unreadable => {}
         }
