@@ -1,6 +1,7 @@
 //! One verdict on a whole system, with its reasons: the content of `metawatch check` in every format.
 
 pub mod exposition;
+mod healthy;
 pub mod json;
 pub mod lines;
 pub mod nagios;

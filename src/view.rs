@@ -181,7 +181,8 @@ impl Inconsistencies {
 /// At most this many missing servers, bad replies and notes are listed.
 const NAMED_MAX: usize = 32;
 
-fn facts(gathered: &EpochData, history: &History) -> EpochFacts {
+/// Returns the facts and numbers of an epoch.
+pub(crate) fn facts(gathered: &EpochData, history: &History) -> EpochFacts {
     let missing = gathered.missing().take(NAMED_MAX).map(|missing| {
         let name = missing.name.as_ref().or_else(|| history.name_of(&missing.key));
         name.cloned().unwrap_or_else(|| Name::new(&label(None, missing.key.peer)))

@@ -7,6 +7,7 @@ use metawatch::alert::AlertRules;
 use metawatch::check::CHECKS;
 use metawatch::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
 use metawatch::pipeline::{Pipeline, Step};
+use metawatch::report::CheckReport;
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 use serde_json::{Value, json};
@@ -338,4 +339,50 @@ fn random_histories_lead_to_the_same_with_and_without_a_memory() {
         unchanged = (unchanged.0 + answers, unchanged.1 + groups);
     }
     assert!(unchanged.0 > 1_000 && unchanged.1 > 200, "hardly anything was unchanged: {unchanged:?}");
+}
+
+/// Returns enough groups for several parts, each in its own domain and all with the same names.
+fn many_domains(random: &mut Random) -> World {
+    let names = ["s0", "s1", "s2"];
+    let group = |number| {
+        // A group without a domain wants the same key as one in the domain `default`.
+        let domain = match number {
+            0 => String::new(),
+            1 if random.one_in(10) => "default".to_owned(),
+            _ => format!("d{number}"),
+        };
+        let minor = [10, 12, 14, 15][random.below(4)];
+        let servers = names.map(|name| server(name, &format!("c{number}"), &domain, minor)).into();
+        Group {
+            servers,
+            members: names.map(String::from).into(),
+            leader: Some("s0".into()),
+            ..Group::default()
+        }
+    };
+    World { groups: (0..25).map(group).collect(), ..World::default() }
+}
+
+#[test]
+fn a_system_that_is_healthy_in_all_parts_gets_the_report_of_its_whole_view() {
+    let (now, mut healthy) = (Stamp::new(0, 0), 0);
+    for seed in 0..200 {
+        let mut random = Random::new(seed);
+        let mut world = many_domains(&mut random);
+        for _ in 0..random.below(4) {
+            change(&mut world, &mut random);
+        }
+        let mut pipeline = pipeline(Duration::from_secs(1));
+        let plan = pipeline.plan(1, now, Duration::from_secs(5));
+        let (gathered, _) = gather(plan, now, now, LastReplies::default(), &|epoch, number| {
+            for payload in world.jsz() {
+                epoch.receive(now, EpochInput::Jsz { epoch: number, payload: payload.as_bytes() });
+            }
+        });
+        let Some(of_parts) = CheckReport::of_healthy(&gathered, pipeline.settings()) else { continue };
+        let whole = CheckReport::of_problems(&pipeline.step(&gathered), 1, pipeline.alert_table());
+        check_same(&format!("seed {seed}"), &format!("{whole:#?}"), &format!("{of_parts:#?}"));
+        healthy += 1;
+    }
+    assert!((40..160).contains(&healthy), "{healthy} of 200 systems were healthy");
 }

@@ -161,7 +161,10 @@ pub fn groups(step: &Step) -> Vec<Item> {
     if groups.len() > GROUPS_NAMED_MAX {
         let led = groups.iter().filter(|group| group.authority.is_some()).count();
         let outcome = if led == groups.len() { Outcome::Ok } else { Outcome::Warning };
-        let text = format!("{}, {led} of the groups have a leader", event::sums(&step.view));
+        let text = format!(
+            "{}, {led} of the groups have a leader",
+            event::sums(step.view.groups.len(), &step.view.epoch)
+        );
         return vec![Item::new("group", outcome, text)];
     }
     groups.iter().map(|seen| group(seen, step)).collect()

@@ -308,7 +308,7 @@ fn summary_of_many(
     status: Status,
     unwell: &[&GroupView],
 ) -> String {
-    let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view));
+    let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view.groups.len(), &view.epoch));
     for group in unwell.iter().take(WORST_NAMED_MAX) {
         let online = super::summary::peers_online(group, check::impact(group, findings));
         text.push_str(&format!("; {}: {online}", group.key));

@@ -7,7 +7,7 @@ use crate::check::{Cause, CauseKind, Check, Finding, Grounds, Impact, Witness};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
-use crate::view::{ClusterView, GroupView, PeerView};
+use crate::view::{EpochFacts, GroupView, PeerView};
 
 /// How many answers of servers a summary quotes ...
 const QUOTED_MAX: usize = 2;
@@ -241,13 +241,13 @@ pub const GROUPS_NAMED_MAX: usize = 4;
 pub const WORST_NAMED_MAX: usize = 3;
 
 /// Returns totals such as `1,112 groups, 9,999 of 10,001 servers answered`.
-pub fn sums(view: &ClusterView) -> String {
+pub fn sums(groups: usize, epoch: &EpochFacts) -> String {
     let number = |number: usize| thousands(number as u64);
     format!(
         "{} groups, {} of {} servers answered",
-        number(view.groups.len()),
-        number(view.epoch.heard),
-        number(view.epoch.expected)
+        number(groups),
+        number(epoch.heard),
+        number(epoch.expected)
     )
 }
 

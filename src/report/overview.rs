@@ -12,7 +12,7 @@ pub(super) fn table(step: &Step, style: Style) -> String {
     let (view, findings) = (&step.view, &step.findings);
     let unwell = check::unhealthy_groups(view, findings);
     let well = view.groups.len() - unwell.len();
-    let sums = event::sums(view);
+    let sums = event::sums(view.groups.len(), &view.epoch);
     let head = format!("{sums}; {} of the groups are healthy", thousands(well as u64));
     let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "LEFT", "ANSWER", "VERDICT"];
     let mut rows: Vec<Vec<Cell>> = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];

@@ -72,7 +72,7 @@ fn summary_of_many(
     unknown: &[String],
 ) -> String {
     let unwell = check::unhealthy_groups(view, findings);
-    let mut parts = vec![event::sums(view)];
+    let mut parts = vec![event::sums(view.groups.len(), &view.epoch)];
     for group in unwell.iter().take(event::WORST_NAMED_MAX) {
         let of_group = |judged: &&FindingReport| judged.group == group.key.as_str() && judged.is_bad();
         let heads = first_of(judged.iter().filter(of_group).map(|bad| bad.summary.as_str()), HEADS_MAX);

@@ -4,7 +4,9 @@ mod docs;
 mod doctor;
 mod live;
 
+use std::convert::Infallible;
 use std::hash::BuildHasher;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::Path;
 
 use crate::alert::AlertRules;
@@ -22,7 +24,7 @@ use crate::shell::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::offline;
-use crate::shell::one_shot::Observation;
+use crate::shell::one_shot::{Observation, Shortcut};
 use crate::shell::replay::{self, ReplaySink};
 use crate::shell::report::{self, Out};
 use crate::shell::service_manager::NotifyOptions;
@@ -122,26 +124,33 @@ fn one_shot_settings(flags: &RuleFlags, monitor: Monitor) -> Settings {
     Settings { rules: rules(flags), life: AlertRules::default(), monitor, prefix: PREFIX.to_owned() }
 }
 
+/// Looks at the system, and returns a report with as much as this format shows.
+fn check_report(flags: &CheckFlags, format: CheckFormat, place: &Place<'_>) -> Result<CheckReport, Failure> {
+    let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
+    let shortcut: Shortcut<_> = if only_problems && flags.selection.groups.is_empty() {
+        CheckReport::of_healthy
+    } else {
+        |_, _| None
+    };
+    let mut observation = match observe(flags.from.as_deref(), &flags.rules, place, Depth::Verdict, shortcut)?
+    {
+        Continue(observation) => observation,
+        Break(report) => return Ok(report),
+    };
+    selection::only_groups(&mut observation.step, &flags.selection.groups)?;
+    let judge = if only_problems { CheckReport::of_problems } else { CheckReport::new };
+    let report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
+    // The process ends soon, and then the system frees this memory at once.
+    std::mem::forget(observation);
+    Ok(report)
+}
+
 fn check(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let observation =
-        observe(flags.from.as_deref(), &flags.rules, place, Depth::Verdict).and_then(|mut observation| {
-            selection::only_groups(&mut observation.step, &flags.selection.groups)?;
-            Ok(observation)
-        });
     let usual =
         if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
     let format = flags.format.unwrap_or(usual);
-    let (report, failure) = match observation {
-        Ok(observation) => {
-            let judge = match format {
-                CheckFormat::Nagios | CheckFormat::Text => CheckReport::of_problems,
-                CheckFormat::Json | CheckFormat::Prometheus => CheckReport::new,
-            };
-            let report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
-            // The process ends soon, and then the system frees this memory at once.
-            std::mem::forget(observation);
-            (report, None)
-        }
+    let (report, failure) = match check_report(flags, format, place) {
+        Ok(report) => (report, None),
         Err(failure) => (CheckReport::failed(&failure.to_string()), Some(failure)),
     };
     let login = if flags.from.is_none() {
@@ -191,7 +200,8 @@ fn view(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result<(), Failu
         return live::watch(&config, settings, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict };
-    let Observation { mut step, .. } = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
+    let Continue(Observation { mut step, .. }) =
+        observe(flags.from.as_deref(), &flags.rules, place, depth, |_, _| None::<Infallible>)?;
     selection::only_groups(&mut step, &flags.selection.groups)?;
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     if shown == Shown::Problems {
@@ -218,21 +228,22 @@ enum Depth {
 }
 
 /// Looks at the content of a file, or at the servers.
-fn observe(
+fn observe<T>(
     path: Option<&Path>,
     flags: &RuleFlags,
     place: &Place<'_>,
     depth: Depth,
-) -> Result<Observation, Failure> {
+    shortcut: Shortcut<T>,
+) -> Result<ControlFlow<T, Observation>, Failure> {
     match path {
         Some(path) => {
             let settings = one_shot_settings(flags, monitor(place.name(), "file"));
-            offline::observe(path, settings, &mut report::warn)
+            offline::observe(path, settings, &mut report::warn).map(Continue)
         }
         None => {
             let config = place.config()?;
             let settings = one_shot_settings(flags, monitor(config.name.clone(), instance()));
-            live::observe(&config, settings, matches!(depth, Depth::Verdict), place.quiet)
+            live::observe(&config, settings, matches!(depth, Depth::Verdict), place.quiet, shortcut)
         }
     }
 }

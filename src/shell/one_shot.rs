@@ -1,10 +1,13 @@
 //! One look at the cluster, for commands that give one answer.
 
+use std::convert::Infallible;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use async_nats::Client;
 
 use crate::alert::AlertTable;
+use crate::epoch::EpochData;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::report::settled::{ELECTION, More, Settled};
 use crate::shell::clock::Clock;
@@ -48,8 +51,22 @@ pub struct Observation {
 pub async fn observe(
     config: &ConnectConfig,
     settings: Settings,
-    mut how: ObserveUntil<'_>,
+    how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
+    let Continue(observation) = observe_unless(config, settings, how, |_, _| None::<Infallible>).await?;
+    Ok(observation)
+}
+
+/// Returns a result from the first epoch alone, if it can.
+pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
+
+/// Does the same as [`observe`], unless `shortcut` has a result.
+pub async fn observe_unless<T>(
+    config: &ConnectConfig,
+    settings: Settings,
+    mut how: ObserveUntil<'_>,
+    shortcut: Shortcut<T>,
+) -> Result<ControlFlow<T, Observation>, Failure> {
     let clock = Clock::new();
     // If a server freezes, half of the time is left for another one.
     let ping_interval = (config.timeout / 6).max(PING_INTERVAL_MIN);
@@ -57,7 +74,11 @@ pub async fn observe(
     let link = connect(config, Retry::Once).await?;
     let mut collector = Collector::new(link, clock, CollectorOptions::default()).await;
     let mut pipeline = Pipeline::new(settings);
-    let mut observation = observe_with(&mut collector, clock, config, &mut pipeline, &mut how).await?;
+    let mut observation =
+        match observe_with(&mut collector, clock, config, &mut pipeline, &mut how, shortcut).await? {
+            Continue(observation) => observation,
+            Break(result) => return Ok(Break(result)),
+        };
     if matches!(how, ObserveUntil::UntilSettled { .. }) {
         if ask(&mut pipeline, &observation.step, collector.client().clone(), clock).await {
             let number = u64::from(observation.epochs) + 1;
@@ -73,7 +94,7 @@ pub async fn observe(
     }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);
-    Ok(observation)
+    Ok(Continue(observation))
 }
 
 /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
@@ -92,13 +113,14 @@ async fn ask(pipeline: &mut Pipeline, step: &Step, client: Client, clock: Clock)
     learned
 }
 
-async fn observe_with<P: Transport>(
+async fn observe_with<P: Transport, T>(
     collector: &mut Collector<P>,
     clock: Clock,
     config: &ConnectConfig,
     pipeline: &mut Pipeline,
     how: &mut ObserveUntil<'_>,
-) -> Result<Observation, Failure> {
+    shortcut: Shortcut<T>,
+) -> Result<ControlFlow<T, Observation>, Failure> {
     let (mut settled, mut reported) = (Settled::default(), false);
     let mut last: Option<Observation> = None;
     // The clock was created when the look began.
@@ -112,9 +134,15 @@ async fn observe_with<P: Transport>(
                 continue;
             }
             // What was seen before still counts; it is only not final.
-            return last.ok_or_else(|| trouble.failure(&config.inbox_prefix));
+            return last.map(Continue).ok_or_else(|| trouble.failure(&config.inbox_prefix));
         }
         epochs += 1;
+        if number == 1
+            && let Some(result) = shortcut(&gathered, pipeline.settings())
+        {
+            std::mem::forget(gathered);
+            return Ok(Break(result));
+        }
         let step = pipeline.step(&gathered);
         let more = match how {
             ObserveUntil::Once => More::No,
@@ -127,7 +155,7 @@ async fn observe_with<P: Transport>(
             (More::No, _) | (_, ObserveUntil::Once) => {
                 // The process ends soon, and then the system frees this memory at once.
                 std::mem::forget(gathered);
-                return Ok(observation);
+                return Ok(Continue(observation));
             }
             (More::ForALeader | More::ForCertainty, ObserveUntil::UntilSettled { progress }) if !reported => {
                 reported = true;

@@ -1,5 +1,7 @@
 //! The commands that connect to servers. Each runs in a runtime of its own.
 
+use std::ops::ControlFlow;
+
 use tokio::sync::Notify;
 
 use crate::doctor::Item;
@@ -17,18 +19,19 @@ use crate::shell::doctor;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::forward;
 use crate::shell::listen::{self, ListenEnd, ListenEvent, ListenOptions};
-use crate::shell::one_shot::{self, Observation, ObserveUntil};
+use crate::shell::one_shot::{self, Observation, ObserveUntil, Shortcut};
 use crate::shell::report::{self, Out};
 use crate::shell::watch::{self, Observer};
 use crate::status::SystemStatus;
 
 /// Looks at the cluster for one epoch, or until every verdict is final.
-pub(super) fn observe(
+pub(super) fn observe<T>(
     config: &ConnectConfig,
     settings: Settings,
     until_settled: bool,
     quiet: bool,
-) -> Result<Observation, Failure> {
+    shortcut: Shortcut<T>,
+) -> Result<ControlFlow<T, Observation>, Failure> {
     let mut progress = |message: &str| {
         if !quiet {
             report::note(message);
@@ -39,7 +42,7 @@ pub(super) fn observe(
     } else {
         ObserveUntil::Once
     };
-    block_on(one_shot::observe(config, settings, how))
+    block_on(one_shot::observe_unless(config, settings, how, shortcut))
 }
 
 /// Watches until SIGINT or SIGTERM.

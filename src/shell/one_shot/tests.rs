@@ -27,7 +27,11 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let mut progress = |text: &str| reported.push(text.to_owned());
     let mut how = ObserveUntil::UntilSettled { progress: &mut progress };
     let observation =
-        observe_with(&mut collector, clock, &config, &mut Pipeline::new(settings), &mut how).await;
+        observe_with(&mut collector, clock, &config, &mut Pipeline::new(settings), &mut how, |_, _| {
+            None::<Infallible>
+        })
+        .await
+        .map(|Continue(observation)| observation);
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 
