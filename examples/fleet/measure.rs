@@ -60,7 +60,7 @@ pub(crate) async fn run(plan: &Plan) -> io::Result<()> {
         checks.push((*servers, *group, check(&real, &shape, plan).await?));
         drop(fleet);
     }
-    say("one check, whole process (wall median / CPU mean), each in turn")?;
+    say("one check, whole process (medians), each in turn")?;
     say("  servers  groups of   program                              wall         CPU   × bare: wall, CPU")?;
     for (servers, group, costs) in checks {
         let (base_wall, base_cpu) =
@@ -136,8 +136,10 @@ async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'sta
         programs.push(Tool::new("nats server report jetstream", nats, &report));
     }
     let mut walls = vec![Samples::default(); programs.len()];
+    let mut cpus = walls.clone();
     for _ in 0..plan.runs {
-        for (program, wall) in programs.iter().zip(&mut walls) {
+        for ((program, wall), cpu) in programs.iter().zip(&mut walls).zip(&mut cpus) {
+            cpu.push(Duration::from_secs_f64(tools::cpu_of_runs(program, &home, 2).await?));
             let begun = Instant::now();
             let status = program.command(&home).status().await?;
             wall.push(begun.elapsed());
@@ -147,11 +149,8 @@ async fn check(real: &Real, shape: &Shape, plan: &Plan) -> io::Result<Vec<(&'sta
             }
         }
     }
-    let mut costs = Vec::new();
-    for (program, wall) in programs.iter().zip(&walls) {
-        costs.push((program.label, wall.median(), tools::cpu_of_runs(program, &home, plan.runs).await?));
-    }
-    Ok(costs)
+    let costs = programs.iter().zip(walls).zip(cpus);
+    Ok(costs.map(|((program, wall), cpu)| (program.label, wall.median(), cpu.median())).collect())
 }
 
 /// Returns the CPU seconds of all threads of a process, as counted by the scheduler.
