@@ -154,9 +154,9 @@ pub const RELEASE_PERCENT: u64 = 90;
 /// If the streams of a server store more than this share of what they reserve, in percent, there are streams
 /// that reserve nothing, and the share means nothing.
 pub const STORAGE_SHARE_MAX: u64 = 200;
-/// If a server stores more than this share of its limit, in percent, its numbers are taken for damaged. A
-/// restart with a disk that is 99.8 % full stays below it.
-pub const STORAGE_BELIEVED_MAX: u64 = 100_000;
+/// If a server stores more than its limit and more than this many bytes, a petabyte, its numbers are taken for
+/// damaged. The share shows no damage: a restart with a full disk can lower the limit to almost nothing.
+pub const STORAGE_BELIEVED_MAX: u64 = 1_000_000_000_000_000;
 /// The growth rate of a storage is reported after this long.
 pub const GROWTH_MIN: Duration = Duration::from_secs(60);
 /// The growth rate is measured over at most this long.

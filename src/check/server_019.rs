@@ -42,7 +42,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             bytes: load.usage.max_storage.get()?,
             called: "its JetStream storage limit",
             critical: Some(context.rules.limits.storage_critical),
-            share_max: STORAGE_BELIEVED_MAX,
+            share_max: u64::MAX,
         };
         share(finding, peer, load, &room, context, CauseKind::StorageFilling)
     });
@@ -57,7 +57,7 @@ pub(super) fn share(
     context: &Context<'_>,
     kind: CauseKind,
 ) -> Option<Finding> {
-    let stored = load.usage.storage.get()?;
+    let stored = load.usage.storage.get().filter(|stored| *stored <= room.bytes.max(STORAGE_BELIEVED_MAX))?;
     // Both values are below 2^60, so a hundred times as much fits in 128 bits.
     let value = u64::try_from(u128::from(stored) * 100 / u128::from(room.bytes).max(1)).ok();
     let value = value.filter(|share| room.bytes > 0 && *share <= room.share_max)?;

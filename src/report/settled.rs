@@ -70,7 +70,7 @@ impl Settled {
 }
 
 /// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
-/// without the peer, for long enough. A flag that was meant for a namesake goes away in that time.
+/// without the peer, for long enough. A flag that was meant for a namesake usually goes away in that time.
 fn settles(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group);
     let peer = finding.peer.and_then(|id| group?.peer(id));

@@ -227,7 +227,7 @@ impl Merge<'_> {
             return Answer::None;
         }
         let server = ServerKey { peer, domain: group.domain.clone() };
-        self.reply_index.of(&server, self.history.server(&server), &group.clusters)
+        self.reply_index.of(&server, self.history, &group.clusters)
     }
 
     /// Restarts the clocks if nothing was seen of the group for a while. Also tracks since when no member is
@@ -251,7 +251,12 @@ impl Merge<'_> {
     fn neighbours_answer(&self, group: &GroupHistory) -> bool {
         // A server without a `jetstream` block has no domain. If sites share the name of its cluster, it may
         // be at any of them. The history lacks the group that is being merged.
-        let is_shared = |cluster| self.history.groups().any(|(_, other)| other.clusters.contains(cluster));
+        let has_namesake =
+            |peer: &PeerId| self.gathered.heard(&ServerKey { domain: Name::default(), peer: *peer });
+        let is_shared = |cluster| {
+            group.members.iter().any(has_namesake)
+                || self.history.groups().any(|(_, other)| other.clusters.contains(cluster))
+        };
         group.clusters.iter().any(|cluster| {
             self.reply_index.has_non_member(&group.domain, cluster)
                 || (self.reply_index.has_non_member(&Name::default(), cluster) && !is_shared(cluster))
@@ -381,6 +386,7 @@ impl Merge<'_> {
                 cluster_by_routes: cluster_by_routes.as_ref(),
                 gathered: self.gathered,
                 reply_index: self.reply_index,
+                history: self.history,
                 rules: self.rules,
                 authority: view.authority.as_ref(),
                 led_for: view.led_for,
@@ -415,7 +421,7 @@ impl Merge<'_> {
         let named: BTreeMap<PeerId, &Name> = named.collect();
         let unreadable = |(peer, name): (PeerId, &Name)| {
             let server = ServerKey { peer, domain: group.domain.clone() };
-            let answer = self.reply_index.of(&server, self.history.server(&server), &group.clusters);
+            let answer = self.reply_index.of(&server, self.history, &group.clusters);
             (answer == Answer::Unreadable).then(|| name.clone())
         };
         named.into_iter().find_map(unreadable)

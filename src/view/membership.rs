@@ -166,7 +166,7 @@ impl MembershipEvidence<'_> {
         };
         let is_out = |id: &&PeerId| {
             let server = ServerKey { peer: **id, domain: group.domain.clone() };
-            let answer = self.reply_index.of(&server, self.history.server(&server), &group.clusters);
+            let answer = self.reply_index.of(&server, self.history, &group.clusters);
             let was_off =
                 group.peers.get(id).is_some_and(|peer| peer.symptoms.off_while_listed >= STANDING_EPOCHS_MIN);
             matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off

@@ -69,7 +69,7 @@ fn behind(peer: &PeerView, limit: Duration) -> Option<String> {
 fn overfull(peer: &PeerView) -> Option<String> {
     let usage = &peer.load.as_ref()?.usage;
     let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);
-    (stored.saturating_mul(100) / limit > STORAGE_BELIEVED_MAX).then(|| {
+    (stored > limit.max(STORAGE_BELIEVED_MAX)).then(|| {
         let (name, stored, limit) = (peer.label(), bytes(stored), bytes(limit));
         format!("{name} reports that it stores {stored} although its limit is {limit}: this is not judged")
     })

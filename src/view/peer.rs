@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::connections::Connections;
 use super::contact::{TermLength, contact_in_term};
-use super::history::{OutOfStorage, PeerHistory, ServerHistory, SymptomHistory};
+use super::history::{History, OutOfStorage, PeerHistory, ServerHistory, SymptomHistory};
 use super::opinions::ReportedOpinion;
 use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, Contact, Load, Opinion, PeerView, Route, Run, Streak, Symptoms};
@@ -25,6 +25,7 @@ pub(super) const REPORTERS_MAX: usize = 64;
 pub(super) struct PeerEvidence<'a> {
     pub(super) gathered: &'a EpochData,
     pub(super) reply_index: &'a ReplyIndex<'a>,
+    pub(super) history: &'a History,
     pub(super) rules: &'a Rules,
     pub(super) authority: Option<&'a Authority>,
     /// How long the authoritative leader has led; `None` if it already led when we began to watch.
@@ -124,7 +125,7 @@ impl PeerEvidence<'_> {
         history: &mut SymptomHistory,
         back_since: &mut Option<Stamp>,
     ) -> (Contact, Symptoms) {
-        self.switched_off(answer, history);
+        self.switched_off(id, answer, history);
         let answers_statsz = self.answers_statsz(id);
         self.announcement(id, answer != Answer::None || answers_statsz, history);
         self.silence(answer, history, back_since);
@@ -190,7 +191,7 @@ impl PeerEvidence<'_> {
             None if self.moved => Answer::None,
             None => {
                 let server = ServerKey { peer: id, domain: self.domain.clone() };
-                self.reply_index.of(&server, self.server, self.clusters)
+                self.reply_index.of(&server, self.history, self.clusters)
             }
         }
     }
@@ -237,12 +238,14 @@ impl PeerEvidence<'_> {
 
     /// Tracks whether its JetStream has been off since its server was restarted: after a stop or a silence,
     /// or in another run than the one that was a member.
-    fn switched_off(&self, answer: Answer, history: &mut SymptomHistory) {
+    fn switched_off(&self, id: PeerId, answer: Answer, history: &mut SymptomHistory) {
         let another_run =
             self.server.is_some_and(|server| !server.member_run.is_empty() && server.member_run != server.id);
+        let key = ServerKey { domain: self.domain.clone(), peer: id };
+        let lost_domain = || self.reply_index.is_off_without_domain(&key, self.history);
         let was_away = history.announced.is_some() || history.silence.is_some();
-        history.off_since_start =
-            answer == Answer::Disabled && (another_run || was_away || history.off_since_start);
+        history.off_since_start = answer == Answer::Disabled
+            && (another_run || was_away || history.off_since_start || lost_domain());
     }
 
     /// Tracks whether its JetStream is off. When it takes part again, the leader could not hear it before.
@@ -264,8 +267,9 @@ impl PeerEvidence<'_> {
     fn is_still_heard(&self, routes: &BTreeMap<Name, Route>, history: &mut SymptomHistory) -> bool {
         // A leader in its cluster that holds no route to it cannot have heard it, whatever its list shows.
         let cut_off = self.authority.is_some_and(|leader| routes.get(&leader.name) == Some(&Route::Lost));
-        // A peer that was only hidden from us at first may have failed since.
-        let limit = self.rules.lost_contact_silent.max(HEARD_LATELY);
+        // A peer that was only hidden from us at first may have failed since. Its silence cannot confirm when,
+        // so it gets a little more time than others.
+        let limit = self.rules.lost_contact_silent + HEARD_LATELY;
         let row = self.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
         let heard =
             !cut_off && row.is_some_and(|row| leader_still_hears(row, history.silence, self.gathered));
@@ -330,7 +334,7 @@ impl PeerEvidence<'_> {
             // peer.
             let same_run = self.server.is_none_or(|known| known.id == server.id || known.id.is_empty());
             if server.domain == *self.domain && same_run {
-                history.announced = Some((*at, announcement.kind));
+                (history.announced, history.namesake_stopped) = (Some((*at, announcement.kind)), None);
             } else {
                 history.namesake_stopped = Some(*at);
             }
@@ -394,11 +398,16 @@ impl PeerEvidence<'_> {
     fn may_flag_a_namesake(&self, id: PeerId, answer: Answer, history: &mut SymptomHistory) -> bool {
         let answers = answer == Answer::Member;
         // A single check, or a watcher that has just started, has not heard the announcement.
-        if answers && history.flag_epochs == 0 && self.reply_index.is_missing_somewhere(id) {
+        let first_heard = self.server.and_then(|server| server.first_heard);
+        let has_just_begun =
+            first_heard.is_some_and(|first| self.gathered.closed.since(first) <= NAMESAKE_FLAG_MAX);
+        if answers && has_just_begun && history.flag_epochs == 0 && self.reply_index.is_missing_somewhere(id)
+        {
             history.namesake_stopped.get_or_insert(self.gathered.closed);
         }
         let is_new = history.flag_epochs < STANDING_EPOCHS_MIN;
-        history.namesake_stopped.is_some() && (answers || (is_new && history.announced.is_none()))
+        history.namesake_stopped.is_some()
+            && (answers || (is_new && answer == Answer::None && history.announced.is_none()))
     }
 
     /// Tracks whether the leader's complete list has the peer.

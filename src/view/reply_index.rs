@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Answer;
-use super::history::ServerHistory;
+use super::history::History;
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
@@ -51,44 +51,43 @@ impl<'a> ReplyIndex<'a> {
         }
     }
 
-    /// Returns how a peer answered. `known` is what is remembered of its server, and `group` holds the
-    /// clusters from which its group answers. A server outside the group can have the same name (such as a
+    /// Returns how a peer answered. `group` holds the clusters from which its group answers.
+    /// A server outside the group can have the same name (such as a
     /// leaf node that is named like a server of the hub). The reply of such a server is not the peer's
     /// answer.
-    pub(super) fn of(
-        &self,
-        server: &ServerKey,
-        known: Option<&ServerHistory>,
-        group: &BTreeSet<Name>,
-    ) -> Answer {
+    pub(super) fn of(&self, server: &ServerKey, history: &History, group: &BTreeSet<Name>) -> Answer {
         let mut replies = self.gathered.replies_of(server).peekable();
         if replies.peek().is_none() {
             // A server that was heard is alive. If its answer cannot be read, there is no reply.
             if self.gathered.heard(server) {
                 return Answer::Unreadable;
             }
-            // A server that was started without its `jetstream` block has no domain either (measured, 2.15.1).
-            let without_domain = ServerKey { domain: Name::default(), peer: server.peer };
-            let is_off = |reply: &Reply| {
-                reply.jetstream == JetStream::Disabled && group.contains(&reply.server.cluster)
-            };
-            return if self.gathered.replies_of(&without_domain).any(is_off) {
-                Answer::Disabled
-            } else {
-                Answer::None
-            };
+            return if self.is_off_without_domain(server, history) { Answer::Disabled } else { Answer::None };
         }
         // If two servers have the same name, the member counts.
         if replies.clone().any(|reply| answer_of(reply) == Answer::Member) {
             return Answer::Member;
         }
-        let member = known.filter(|known| known.member && !known.cluster.is_empty());
+        let member = history.server(server).filter(|known| known.member && !known.cluster.is_empty());
         let own = |reply: &&Reply| match (member, &reply.jetstream) {
             (Some(member), _) => member.cluster == reply.server.cluster,
             (None, JetStream::Standalone) => group.is_empty() || group.contains(&reply.server.cluster),
             (None, _) => true,
         };
         replies.find(own).map_or(Answer::None, answer_of)
+    }
+
+    /// Whether a member was started again without its `jetstream` block. It has no domain then (measured,
+    /// 2.15.1). A server of that name that has answered beside the member is another one.
+    pub(super) fn is_off_without_domain(&self, member: &ServerKey, history: &History) -> bool {
+        let key = ServerKey { domain: Name::default(), peer: member.peer };
+        let (Some(old), Some(new)) = (history.server(member), history.server(&key)) else { return false };
+        let follows = new.first_heard.is_some_and(|first| !old.last_heard.has_reached(first));
+        // Another watcher passes on only the members, so what answered beside them is not known.
+        let was_watched = old.first_heard.is_some() || history.watched_since(old.last_heard);
+        let is_off =
+            |reply: &Reply| reply.jetstream == JetStream::Disabled && reply.server.cluster == old.cluster;
+        follows && was_watched && self.gathered.replies_of(&key).any(is_off)
     }
 
     /// Whether a server with this id, in whichever domain, should have answered and did not.

@@ -1,12 +1,11 @@
 //! Reuses the views of the groups that have not changed since the previous epoch.
 //!
 //! In a healthy system almost every reply says the same as the previous one, apart from times. If this holds
-//! for all members of a group, the group is not merged again: its view and its findings are those of the
-//! previous epoch, with the new times. **Invariant:** merging the group again would give the same result.
-//! There are three conditions:
+//! for all members of a group, the group is not merged again: its view is that of the previous epoch, with the
+//! new times and loads. If it is calm ([`is_calm`]) and has the same loads, its findings are reused, too.
+//! **Invariant:** merging the group again would give the same result. There are three conditions:
 //!
-//! - The group is settled ([`is_settled`]): its view depends on nothing but these replies, and none of its
-//!   clocks runs except the one that shows since when enough of its members answer.
+//! - The group is settled ([`is_settled`]): who takes part in it depends on nothing but these replies.
 //! - Every server of its domain gave one answer in the previous epoch and one in this epoch. Both answers are
 //!   the same apart from the sequence number, how long ago the leader heard each peer, and the load of the
 //!   server ([`crate::epoch::Respondent::unchanged`]). Nothing else arrived about any of these servers.
@@ -152,7 +151,7 @@ fn renew(
 
 /// Whether the same replies would lead to the same view of a group again, apart from times. The group must
 /// have one leader with a complete list in which every peer is current. Every peer must answer as a member.
-/// There must be no suspicion, no remembered evidence against a peer, and no count in progress.
+/// There must be no suspicion, and no remembered evidence against a peer.
 pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &EpochData) -> bool {
     let led = view.authority.as_ref().is_some_and(|leader| {
         leader.complete && leader.accounts_for_all && leader.uncertain == 0 && view.claimants.len() == 1

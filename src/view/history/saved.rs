@@ -16,6 +16,7 @@ use super::{
 };
 use crate::epoch::{REPLIES_MAX, ServerKey};
 use crate::name::{Name, PeerId};
+use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, millis};
 use crate::view::Streak;
 use crate::view::contact::TermStart;
@@ -128,6 +129,9 @@ struct SavedPeer {
     flag_announced: bool,
     #[serde(default, skip_serializing_if = "is_false")]
     off_since_start: bool,
+    /// Whether its JetStream was off while a leader still listed it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    off_while_listed: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster_by_routes: Option<Name>,
 }
@@ -316,6 +320,7 @@ impl SavedPeer {
             flag_epochs: symptoms.flag_epochs,
             flag_announced: symptoms.flag_announced,
             off_since_start: symptoms.off_since_start,
+            off_while_listed: symptoms.off_while_listed >= STANDING_EPOCHS_MIN,
             cluster_by_routes: symptoms.cluster_by_routes.clone(),
         }
     }
@@ -328,6 +333,7 @@ impl SavedPeer {
                 peer.lameduck_ms.is_some(),
                 peer.down_ms.is_some(),
                 peer.flag_epochs > 0,
+                peer.off_while_listed,
             ];
             (peer.id, peer.outside, peer.unmet, peer.flag_announced, peer.off_since_start, stands)
         };
@@ -352,6 +358,8 @@ impl SavedPeer {
             announced: shutdown.or(lameduck),
             down_since: self.down_ms.map(ago),
             off_since_start: self.off_since_start,
+            off: self.off_while_listed,
+            off_while_listed: if self.off_while_listed { STANDING_EPOCHS_MIN } else { 0 },
             cluster_by_routes: self.cluster_by_routes,
             ..SymptomHistory::default()
         };

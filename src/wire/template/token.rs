@@ -23,7 +23,7 @@ fn ends<const N: usize>(text: &[u8]) -> Option<(&[u8; N], &[u8; N])> {
 }
 
 /// Returns the length of the integer at the beginning of the text.
-#[inline]
+#[inline(always)]
 pub(super) fn number(text: &[u8]) -> Option<usize> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let length = digits.iter().position(|byte| !byte.is_ascii_digit())?;
@@ -49,7 +49,7 @@ pub(super) fn natural(text: &[u8], value: &mut u64) -> Option<usize> {
 }
 
 /// Reads an integer. Returns its length.
-#[inline]
+#[inline(always)]
 pub(super) fn integer(text: &[u8], value: &mut i64) -> Option<usize> {
     let size = text.strip_prefix(b"-").unwrap_or(text);
     let mut amount = 0;
