@@ -272,7 +272,9 @@ impl GroupHistory {
         let is_followed = |(leader, count): (&PeerId, &u64)| {
             // The leader counts too. A member that was just started names no leader for a moment.
             let known = self.followers_of(*leader, members) + u64::from(self.members.contains(leader));
-            *count == members.len() as u64 || self.quorum.is_some_and(|quorum| known.max(*count) >= quorum)
+            // A server that was removed keeps naming its last leader, and is no part of a quorum.
+            let voters = if self.knows_all { known } else { known.max(*count) };
+            *count == members.len() as u64 || self.quorum.is_some_and(|quorum| voters >= quorum)
         };
         followers.iter().any(is_followed)
     }
