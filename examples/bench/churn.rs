@@ -56,7 +56,10 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
             progress(&format!("  {:.0} minutes: {}", begun.elapsed().as_secs_f64() / 60.0, tally.summary()));
         }
     }
-    scene.end().await?;
+    // What was counted is worth printing even if the cluster has broken down.
+    if let Err(error) = scene.end().await {
+        progress(&error.to_string());
+    }
     let last = epoch_of(&mut watch).await;
     let calm = tokio::time::timeout(CALM, watch.expect_status(Status::Ok)).await.is_ok();
     let truth = witness.truth().with(&scene.away);

@@ -175,6 +175,10 @@ impl Scene {
 
     /// Ends the stress and waits until all is well.
     pub(crate) async fn end(&mut self) -> io::Result<()> {
+        self.busy = Busy::default();
+        if self.stress == Stress::Wan {
+            self.cluster.names().iter().for_each(|name| self.cluster.routes(name, Mode::Pass));
+        }
         self.cluster.wait_until_well().await
     }
 
@@ -292,7 +296,9 @@ impl Scene {
 
     /// Requests this many new streams and the deletion of those before them. This makes the meta layer busy.
     async fn create_streams(&mut self, streams: usize) {
-        let (old, new) = (self.streams.0..self.streams.1, self.streams.1..self.streams.1 + streams);
+        // Names are used again, so that streams whose deletion was lost in an election do not pile up.
+        let first = self.streams.1 % (4 * streams);
+        let (old, new) = (self.streams.0..self.streams.1, first..first + streams);
         let asked = async {
             for number in old {
                 let subject = format!("$JS.API.STREAM.DELETE.C{number}");
