@@ -109,12 +109,18 @@ pub enum JetStream {
 }
 
 impl JetStream {
+    /// Returns what a member reports about its meta group.
+    pub fn meta(&self) -> Option<&Meta> {
+        if let Self::Member(meta) = self { Some(meta) } else { None }
+    }
+
+    fn meta_mut(&mut self) -> Option<&mut Meta> {
+        if let Self::Member(meta) = self { Some(meta) } else { None }
+    }
+
     /// Returns the load of a member.
     pub fn usage(&self) -> Option<&Usage> {
-        match self {
-            Self::Member(meta) => Some(&meta.usage),
-            Self::Standalone | Self::Disabled => None,
-        }
+        self.meta().map(|meta| &meta.usage)
     }
 }
 

@@ -12,7 +12,7 @@ use super::{JetStream, Meta, Reject, RejectReason, Reply, Row, Usage, UsageField
 use crate::name::{Name, PeerId};
 use crate::stamp::parse_wall_ns;
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct JszReply<'a> {
     #[serde(borrow)]
     pub(super) server: Object<Server<'a>>,
@@ -20,17 +20,6 @@ pub(super) struct JszReply<'a> {
     pub(super) data: Option<Object<JszData<'a>>>,
     #[serde(borrow)]
     pub(super) error: Option<Object<ApiError<'a>>>,
-}
-
-impl JszReply<'_> {
-    /// Returns a copy without its strings.
-    pub(super) fn without_texts(&self) -> JszReply<'static> {
-        JszReply {
-            server: Object(Server { seq: self.server.0.seq, ..Server::default() }),
-            data: self.data.as_ref().map(|Object(data)| Object(data.without_texts())),
-            error: None,
-        }
-    }
 }
 
 #[derive(Deserialize)]
@@ -43,7 +32,7 @@ pub(super) struct StatszReply<'a> {
     pub(super) error: Option<Object<ApiError<'a>>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Server<'a> {
     #[serde(borrow)]
     pub(super) name: Cow<'a, str>,
@@ -76,7 +65,7 @@ impl Server<'_> {
     }
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct ApiError<'a> {
     #[serde(default)]
     pub(super) code: i64,
@@ -101,7 +90,7 @@ fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::E
     bool::deserialize(deserializer).map(Some)
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct JszData<'a> {
     #[serde(default = "absent", deserialize_with = "flag")]
     pub(super) disabled: Option<bool>,
@@ -115,14 +104,14 @@ pub(super) struct JszData<'a> {
     pub(super) meta_cluster: Option<Object<MetaCluster<'a>>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Config<'a> {
     #[serde(borrow, default)]
     pub(super) domain: Cow<'a, str>,
     pub(super) max_storage: Option<Amount>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct MetaCluster<'a> {
     #[serde(borrow, default)]
     pub(super) name: Cow<'a, str>,
@@ -141,7 +130,7 @@ pub(super) struct MetaCluster<'a> {
     pub(super) snapshot: Option<Object<Snapshot>>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Snapshot {
     #[serde(default, deserialize_with = "time")]
     pub(super) last_time: Option<Amount>,
@@ -162,7 +151,7 @@ fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Amount>, D:
     Ok(time.map(|time| Amount(seconds(&time))))
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Replica<'a> {
     #[serde(borrow, default)]
     pub(super) name: Cow<'a, str>,
@@ -179,38 +168,6 @@ pub(super) struct Replica<'a> {
 }
 
 impl JszData<'_> {
-    fn without_texts(&self) -> JszData<'static> {
-        let config = |Object(config): &Object<Config<'_>>| Config {
-            domain: Cow::default(),
-            max_storage: config.max_storage,
-        };
-        let meta_cluster = |Object(meta): &Object<MetaCluster<'_>>| meta.without_texts();
-        JszData {
-            disabled: self.disabled,
-            storage: self.storage,
-            reserved_storage: self.reserved_storage,
-            streams: self.streams,
-            consumers: self.consumers,
-            config: self.config.as_ref().map(config).map(Object),
-            meta_cluster: self.meta_cluster.as_ref().map(meta_cluster).map(Object),
-        }
-    }
-
-    /// Returns the place of one number of the server's load.
-    pub(super) fn amount(&mut self, field: UsageField) -> Option<&mut Option<Amount>> {
-        let meta = self.meta_cluster.as_mut().map(|Object(meta)| meta);
-        Some(match field {
-            UsageField::Streams => &mut self.streams,
-            UsageField::Consumers => &mut self.consumers,
-            UsageField::Storage => &mut self.storage,
-            UsageField::ReservedStorage => &mut self.reserved_storage,
-            UsageField::MaxStorage => &mut self.config.as_mut()?.0.max_storage,
-            UsageField::Pending => &mut meta?.pending,
-            UsageField::Snapshot => &mut meta?.snapshot.as_mut()?.0.last_duration,
-            UsageField::SnapshotTime => &mut meta?.snapshot.as_mut()?.0.last_time,
-        })
-    }
-
     pub(super) fn into_reply(self, mut server: super::Server, mut flaws: Flaws) -> Result<Reply, Reject> {
         if server.domain.is_empty()
             && let Some(Object(config)) = &self.config
@@ -260,26 +217,6 @@ fn take((name, field, amount): (&str, UsageField, Option<Amount>), usage: &mut U
 }
 
 impl MetaCluster<'_> {
-    fn without_texts(&self) -> MetaCluster<'static> {
-        let row = |Object(row): &Object<Replica<'_>>| {
-            let Replica { offline, current, active, lag, .. } = *row;
-            Object(Replica { name: Cow::default(), peer: Cow::default(), offline, current, active, lag })
-        };
-        let replicas = |list: &Bounded<Object<Replica<'_>>>| Bounded {
-            entries: list.entries.iter().map(row).collect(),
-            unread: list.unread,
-        };
-        MetaCluster {
-            cluster_size: self.cluster_size,
-            quorum_needed: self.quorum_needed,
-            rescue: self.rescue,
-            pending: self.pending,
-            snapshot: self.snapshot.clone(),
-            replicas: self.replicas.as_ref().map(replicas),
-            ..MetaCluster::default()
-        }
-    }
-
     fn into_meta(self, server: &super::Server, mut usage: Usage, flaws: &mut Flaws) -> Meta {
         let replicas = self.replicas.unwrap_or_default();
         let sent = replicas.entries.len() + replicas.unread;
@@ -312,8 +249,7 @@ impl MetaCluster<'_> {
 
 impl Replica<'_> {
     fn into_row(self, flaws: &mut Flaws) -> Option<Row> {
-        // `server/jetstream_cluster.go` writes this text in place of an unknown name.
-        let known = !self.name.is_empty() && !self.name.starts_with("Server name unknown");
+        let known = is_name(&self.name);
         let reported = match (&*self.peer, known) {
             ("", true) => Some(PeerId::of_server(&self.name)),
             ("", false) => id_in_words(&self.name),
@@ -334,6 +270,11 @@ impl Replica<'_> {
             lag: self.lag,
         })
     }
+}
+
+/// Whether the text in a row is a name. `server/jetstream_cluster.go` writes a sentence for an unknown one.
+pub(super) fn is_name(text: &str) -> bool {
+    !text.is_empty() && !text.starts_with("Server name unknown")
 }
 
 /// Returns the id in `Server name unknown at this time (peerID: …)`. 2.9.0 has no separate field for it.

@@ -10,15 +10,12 @@
 mod scan;
 mod token;
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::fields::Flaws;
-use super::json::{JszReply, Replica, seconds};
-use super::shapes::{Amount, Object};
-use super::{JetStream, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageField, decode_jsz, jsz, strict};
-use crate::name::Name;
+use super::json::{JszReply, is_name, seconds};
+use super::{JetStream, Meta, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageField, decode_jsz, strict};
+use crate::name::{Name, PeerId};
 use token::{after_prefix, integer, natural, number, string};
 
 /// Larger replies are left to the decoder. Leaders of about 2,000 peers send such replies.
@@ -34,7 +31,7 @@ pub struct Template {
     fixed: Box<[u8]>,
     gaps: Box<[Gap]>,
     /// What the decoder produces for such a reply, without its strings.
-    blank: JszReply<'static>,
+    blank: Reply,
 }
 
 /// A position at which the replies of one template differ.
@@ -117,12 +114,11 @@ impl Template {
         if payload.len() > TEMPLATE_BYTES_MAX || !reply.flaws.is_empty() {
             return None;
         }
-        let Ok(Ok(json)) = strict::<JszReply<'_>>(payload) else { return None };
+        strict::<JszReply<'_>>(payload).ok()?.ok()?;
         let (fixed, gaps) = scan::scan(payload)?;
-        let template = Self { fixed, gaps, blank: json.without_texts() };
-        // Check that the scan saw the same as the decoder.
-        let read = jsz(template.read(payload)?, Flaws::default());
-        (read.as_ref() == Ok(reply)).then_some(template)
+        let template = Self { fixed, gaps, blank: blank(reply.clone()) };
+        // The scan must have seen the same as the decoder, and the decoder must have derived no name or id.
+        (template.read(std::str::from_utf8(payload).ok()?)? == *reply).then_some(template)
     }
 
     /// Compares a payload with the template. Calls `fill` for each gap whose value the decoder uses, with the
@@ -151,17 +147,32 @@ impl Template {
         (*rest == self.fixed[from..]).then_some(())
     }
 
-    /// Reads a payload; `None` if it does not fit.
-    fn read<'a>(&self, payload: &'a [u8]) -> Option<JszReply<'a>> {
-        // Checking the text once as a whole saves checking each string.
-        let text = std::str::from_utf8(payload).ok()?;
-        let mut json: JszReply<'a> = self.blank.clone();
-        let mut rows = 0;
-        self.walk(payload, |value, rest| {
-            rows += usize::from(value == Value::Row);
-            fill(&mut json, value, rows, text.get(text.len() - rest.len()..)?)
+    /// Reads a payload; `None` if it does not fit, or has a value that only the decoder can judge.
+    fn read(&self, payload: &str) -> Option<Reply> {
+        let mut reply = self.blank.clone();
+        let (mut rows, mut usage) = (0, Usage::default());
+        self.walk(payload.as_bytes(), |value, rest| match value {
+            Value::Text(field) => {
+                let start = payload.len() - rest.len();
+                let text = payload.get(start..start + string(rest)?)?;
+                set_text(&mut reply, field, rows, text).map(|()| text.len())
+            }
+            Value::Row => {
+                rows += 1;
+                Some(0)
+            }
+            Value::Sequence => natural(rest, &mut reply.server.sequence),
+            Value::Active => integer(rest, &mut row_of(&mut reply, rows)?.active_ns),
+            Value::Lag => natural(rest, &mut row_of(&mut reply, rows)?.lag),
+            Value::Usage(field) => set_usage(&mut usage, field, rest),
+            Value::Number | Value::String => None,
         })?;
-        Some(json)
+        if let Some(meta) = reply.jetstream.meta_mut() {
+            meta.usage = usage;
+        }
+        let is_usual =
+            |meta: &Meta| meta.leader.is_some() == meta.leader_id.is_some() && !meta.tells_nothing();
+        reply.jetstream.meta().is_none_or(is_usual).then_some(reply)
     }
 
     /// Whether a payload repeats the `last` reply, which was read with this template. The sequence number,
@@ -191,79 +202,70 @@ impl Template {
                 let mut lag = 0;
                 natural(rest, &mut lag).filter(|_| row.is_some_and(|row| row.lag == lag))
             }
-            Value::Usage(field) => {
-                let mut amount = 0;
-                // An invalid number is a flaw, which only the decoder reports.
-                amount_of(field, rest, &mut amount).filter(|_| usage.set(field, amount))
-            }
+            Value::Usage(field) => set_usage(usage, field, rest),
             Value::Number | Value::String => None,
         });
         repeats.is_some()
     }
 }
 
-/// Stores the value of a gap and returns its length. `rows` is the number of rows that began before it.
-fn fill<'a>(json: &mut JszReply<'a>, value: Value, rows: usize, text: &'a str) -> Option<usize> {
-    let rest = text.as_bytes();
-    match value {
-        Value::Sequence => natural(rest, &mut json.server.0.seq),
-        Value::Text(field) => {
-            let length = string(rest)?;
-            *place_of(json, field, rows)? = Cow::Borrowed(text.get(..length)?);
-            Some(length)
-        }
-        Value::Active => integer(rest, &mut row_of(json, rows)?.active),
-        Value::Lag => natural(rest, &mut row_of(json, rows)?.lag),
-        Value::Usage(field) => {
-            let mut amount = 0;
-            let length = amount_of(field, rest, &mut amount)?;
-            *json.data.as_mut()?.0.amount(field)? = Some(Amount(amount));
-            Some(length)
-        }
-        Value::Row => Some(0),
-        Value::Number | Value::String => None,
+/// Removes the strings that the decoder may have derived from others, and those that are costly to copy.
+fn blank(mut reply: Reply) -> Reply {
+    (reply.server.id, reply.server.domain) = Default::default();
+    if let Some(meta) = reply.jetstream.meta_mut() {
+        (meta.leader, meta.leader_id) = (None, None);
+        let nobody = PeerId::of_server("");
+        meta.rows.iter_mut().for_each(|row| (row.name, row.peer) = (None, nobody));
     }
+    reply
 }
 
-/// Reads a number of the server's load. Returns its length.
-fn amount_of(field: UsageField, rest: &[u8], amount: &mut i64) -> Option<usize> {
-    if field != UsageField::SnapshotTime {
-        return integer(rest, amount);
+/// Stores a string. `rows` is the number of rows that began before it.
+fn set_text(reply: &mut Reply, field: Text, rows: usize, text: &str) -> Option<()> {
+    let server = &mut reply.server;
+    match field {
+        Text::Name if text.is_empty() => return None,
+        Text::Name => (server.name, server.peer) = (Name::new(text), PeerId::of_server(text)),
+        Text::Id => server.id = Name::new(text),
+        Text::Cluster => server.cluster = Name::new(text),
+        Text::Domain | Text::Leader if text.is_empty() => {}
+        Text::ConfigDomain if !server.domain.is_empty() => {}
+        Text::Domain | Text::ConfigDomain => server.domain = Name::new(text),
+        Text::Version => server.version = Name::new(text),
+        Text::MetaCluster => reply.jetstream.meta_mut()?.cluster = Name::new(text),
+        Text::Leader => reply.jetstream.meta_mut()?.leader = Some(Name::new(text)),
+        Text::LeaderId => {
+            reply.jetstream.meta_mut()?.leader_id = PeerId::parse(text).filter(PeerId::is_valid)
+        }
+        Text::RowName => row_of(reply, rows)?.name = is_name(text).then(|| Name::new(text)),
+        Text::RowPeer => row_of(reply, rows)?.peer = PeerId::parse(text)?,
     }
-    let length = string(rest)?;
-    *amount = seconds(std::str::from_utf8(&rest[..length]).ok()?);
-    Some(length)
+    Some(())
 }
 
-fn row_of<'j, 'a>(json: &'j mut JszReply<'a>, rows: usize) -> Option<&'j mut Replica<'a>> {
-    let Object(meta) = json.data.as_mut()?.0.meta_cluster.as_mut()?;
-    meta.replicas.as_mut()?.entries.get_mut(rows.checked_sub(1)?).map(|Object(row)| row)
+/// Stores a number of the server's load and returns its length. An invalid number is a flaw, which only the
+/// decoder reports.
+fn set_usage(usage: &mut Usage, field: UsageField, rest: &[u8]) -> Option<usize> {
+    let mut amount = 0;
+    let length = if field == UsageField::SnapshotTime {
+        let length = string(rest)?;
+        amount = seconds(std::str::from_utf8(&rest[..length]).ok()?);
+        length
+    } else {
+        integer(rest, &mut amount)?
+    };
+    usage.set(field, amount).then_some(length)
 }
 
-fn place_of<'j, 'a>(json: &'j mut JszReply<'a>, text: Text, rows: usize) -> Option<&'j mut Cow<'a, str>> {
-    Some(match text {
-        Text::Name => &mut json.server.0.name,
-        Text::Id => &mut json.server.0.id,
-        Text::Cluster => &mut json.server.0.cluster,
-        Text::Domain => &mut json.server.0.domain,
-        Text::Version => &mut json.server.0.ver,
-        Text::ConfigDomain => &mut json.data.as_mut()?.0.config.as_mut()?.0.domain,
-        Text::MetaCluster => &mut json.data.as_mut()?.0.meta_cluster.as_mut()?.0.name,
-        Text::Leader => &mut json.data.as_mut()?.0.meta_cluster.as_mut()?.0.leader,
-        Text::LeaderId => &mut json.data.as_mut()?.0.meta_cluster.as_mut()?.0.peer,
-        Text::RowName => &mut row_of(json, rows)?.name,
-        Text::RowPeer => &mut row_of(json, rows)?.peer,
-    })
+fn row_of(reply: &mut Reply, rows: usize) -> Option<&mut Row> {
+    reply.jetstream.meta_mut()?.rows.get_mut(rows.checked_sub(1)?)
 }
 
 /// Returns the string of the last reply at this position, if it was kept as it was sent. A name that was
 /// shortened or derived from another one never equals the new payload.
 fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a [u8]> {
     let server = &last.server;
-    let meta = match &last.jetstream {
-        JetStream::Member(meta) => Some(meta),
-        JetStream::Standalone | JetStream::Disabled => None,
-    };
+    let meta = last.jetstream.meta();
     let optional = |name: &'a Option<Name>| name.as_ref().map_or(&[][..], Name::as_bytes);
     Some(match text {
         Text::Name => server.name.as_bytes(),
@@ -300,10 +302,11 @@ impl Templates {
     /// reply, if it has one.
     pub fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
         let Self(known) = self;
-        for (template, uses) in known.iter_mut().filter(|_| payload.len() <= REPLY_BYTES_MAX) {
-            if let Some(json) = template.read(payload) {
-                let reply = jsz(json, Flaws::default())?;
-                let template = reply.flaws.is_empty().then(|| Arc::clone(template));
+        // Checking the text once as a whole saves checking each string.
+        let text = std::str::from_utf8(payload).ok().filter(|text| text.len() <= REPLY_BYTES_MAX);
+        for (template, uses) in known.iter_mut() {
+            if let Some(reply) = text.and_then(|text| template.read(text)) {
+                let template = Some(Arc::clone(template));
                 *uses = uses.saturating_add(1);
                 known.sort_by_key(|(_, uses)| Reverse(*uses));
                 return Ok((reply, template));
@@ -353,7 +356,7 @@ mod tests {
     #[track_caller]
     fn fits(text: &str) -> bool {
         let template = template(REPLY).unwrap();
-        let read = template.read(text.as_bytes()).map(|json| jsz(json, Flaws::default()));
+        let read = template.read(text).map(Ok);
         read.inspect(|read| assert_eq!(*read, decode_jsz(text.as_bytes()), "{text}")).is_some()
     }
 
@@ -385,16 +388,12 @@ mod tests {
         for (from, to) in [
             ("\"s2\"", "\"s4\""),
             ("\"s2\"", "\"Server name unknown at this time (peerID: x)\""),
-            ("\"s1\",\"peer\"", "\"\",\"peer\""),
-            ("k2My6qdB", "fqA4S4SK"),
-            ("3ahZoO2Q", ""),
             ("3ahZoO2Q", "no id of a peer"),
             ("\"N1\"", "\"N2\""),
-            ("\"name\":\"s1\"", "\"name\":\"\""),
             ("2.15.1", "größe"),
+            ("\"s1\",\"peer\":\"k2My6qdB\"", "\"\",\"peer\":\"fqA4S4SK\""),
+            ("\"d\"", "\"\""),
             ("\"lag\":3", "\"lag\":4"),
-            ("\"storage\":8", "\"storage\":-8"),
-            ("\"last_duration\":5", "\"last_duration\":86400000000001"),
         ] {
             let text = REPLY.replace(from, to);
             assert!(text != REPLY && fits(&text) && !repeats(&text), "{to}");
@@ -405,6 +404,12 @@ mod tests {
             ("\"s2\"", "\"s2"),
             ("true", "false"),
             ("-12", "-0"),
+            ("\"s1\",\"peer\"", "\"\",\"peer\""),
+            ("k2My6qdB", "fqA4S4SK"),
+            ("3ahZoO2Q", ""),
+            ("\"name\":\"s1\"", "\"name\":\"\""),
+            ("\"storage\":8", "\"storage\":-8"),
+            ("\"last_duration\":5", "\"last_duration\":86400000000001"),
         ] {
             assert!(!fits(&REPLY.replace(from, to)), "{to}");
         }
