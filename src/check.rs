@@ -237,7 +237,7 @@ pub struct Context<'a> {
     /// When the epoch ended. Checks use this as the current time.
     pub now: Stamp,
     /// Whether there is an open alert about the subject of a finding.
-    open: &'a dyn Fn(&Finding) -> bool,
+    pub(crate) open: &'a dyn Fn(&Finding) -> bool,
 }
 
 impl Context<'_> {

@@ -54,7 +54,7 @@
 //! - Caches save work and never change the result: a reply that repeats the last one is decoded to the same
 //!   value except for its times, and a group whose members all repeat themselves would be merged to the same
 //!   view ([`wire::Template`], [`view::merge_after`]). Likewise, a single check of many healthy domains
-//!   gives the same report from a few domains at a time ([`report::CheckReport::of_healthy`]).
+//!   gives the same report from one domain at a time ([`report::CheckReport::of_healthy`]).
 //! - Every list of servers is ordered by domain first, so one pass matches two of them ([`epoch::ServerKey`]).
 //!
 //! **Evidence**

@@ -10,6 +10,7 @@ mod connections;
 mod contact;
 mod group;
 mod grouping;
+mod healthy;
 mod history;
 mod leader;
 mod load;
@@ -33,6 +34,7 @@ use unchanged::Unchanged;
 
 pub use changes::{LeaderChange, Removed, Shrunk};
 pub use contact::TermLength;
+pub use healthy::healthy_group;
 pub use history::{AlertedGroup, History, HistoryTimes, SavedHistory, read_leniently};
 pub use load::{Growth, Load, Restart, Run};
 pub use streak::Streak;

@@ -10,6 +10,7 @@ use metawatch::pipeline::{Pipeline, Step};
 use metawatch::report::CheckReport;
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
+use metawatch::view::healthy_group;
 use serde_json::{Value, json};
 
 use crate::model::{Answers, Group, World, announcement, server};
@@ -363,6 +364,39 @@ fn many_domains(random: &mut Random) -> World {
     World { groups: (0..25).map(group).collect(), ..World::default() }
 }
 
+/// Compares each group that is taken straight from the replies with the merged one. Returns how many there are.
+#[track_caller]
+fn check_healthy_groups(place: &str, gathered: &EpochData, step: &Step, rules: &Rules) -> usize {
+    let domains = gathered.replies.chunk_by(|one, other| one.server.domain == other.server.domain);
+    let groups: Vec<_> = domains.filter_map(|replies| healthy_group(replies, gathered, rules)).collect();
+    for group in &groups {
+        let mut merged = step.view.group(&group.key).expect("the same key").clone();
+        merged.named_leaders.clear();
+        merged.peers.iter_mut().for_each(|peer| peer.opinions.clear());
+        check_same(place, &format!("{merged:#?}"), &format!("{group:#?}"));
+    }
+    groups.len()
+}
+
+#[test]
+fn real_replies_that_count_as_healthy_give_the_merged_view() {
+    let (now, mut healthy) = (Stamp::new(0, 0), 0);
+    for file in files("recordings", ".ndjson.gz") {
+        for (number, line) in lines(&read(&file)).iter().enumerate().step_by(3) {
+            let mut pipeline = pipeline(Duration::from_secs(1));
+            let plan = pipeline.plan(1, now, Duration::from_secs(5));
+            let (gathered, _) = gather(plan, now, now, LastReplies::default(), &|epoch, number| {
+                for payload in &line.replies {
+                    epoch.receive(now, EpochInput::Jsz { epoch: number, payload });
+                }
+            });
+            let (place, step) = (format!("{}:{number}", file.display()), pipeline.step(&gathered));
+            healthy += check_healthy_groups(&place, &gathered, &step, &pipeline.settings().rules);
+        }
+    }
+    assert!(healthy > 100, "only {healthy} groups were healthy");
+}
+
 #[test]
 fn a_system_that_is_healthy_in_all_parts_gets_the_report_of_its_whole_view() {
     let (now, mut healthy) = (Stamp::new(0, 0), 0);
@@ -380,7 +414,9 @@ fn a_system_that_is_healthy_in_all_parts_gets_the_report_of_its_whole_view() {
             }
         });
         let Some(of_parts) = CheckReport::of_healthy(&gathered, pipeline.settings()) else { continue };
-        let whole = CheckReport::of_problems(&pipeline.step(&gathered), 1, pipeline.alert_table());
+        let step = pipeline.step(&gathered);
+        check_healthy_groups(&format!("seed {seed}"), &gathered, &step, &pipeline.settings().rules);
+        let whole = CheckReport::of_problems(&step, 1, pipeline.alert_table());
         check_same(&format!("seed {seed}"), &format!("{whole:#?}"), &format!("{of_parts:#?}"));
         healthy += 1;
     }

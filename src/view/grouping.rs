@@ -135,7 +135,8 @@ fn home(component: &Component<'_>, homes: &Homes) -> Name {
     }
 }
 
-fn base_key(domain: &Name) -> Name {
+/// Returns the key of the first group in a domain.
+pub(super) fn base_key(domain: &Name) -> Name {
     if domain.is_empty() { Name::new("default") } else { domain.clone() }
 }
 

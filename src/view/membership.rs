@@ -21,7 +21,7 @@ use crate::wire::{Meta, Reply, Row, decides_alone};
 /// At most this many peers are remembered, apart from those that an epoch shows or a complete list has.
 const PEERS_MAX: usize = 4_096;
 /// At most this many clusters of one group are remembered.
-const CLUSTERS_MAX: usize = 256;
+pub(super) const CLUSTERS_MAX: usize = 256;
 /// A smaller list without an agreed removal is accepted after this long, if all its peers answer, follow its
 /// leader and report its size. They are then a group that works.
 const HELD_MAX: Duration = Duration::from_secs(600);

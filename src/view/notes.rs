@@ -66,7 +66,7 @@ fn behind(peer: &PeerView, limit: Duration) -> Option<String> {
 }
 
 /// Describes a storage that is too far above its limit to be believed.
-fn overfull(peer: &PeerView) -> Option<String> {
+pub(super) fn overfull(peer: &PeerView) -> Option<String> {
     let usage = &peer.load.as_ref()?.usage;
     let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);
     (stored > limit.max(STORAGE_BELIEVED_MAX)).then(|| {
