@@ -7,7 +7,7 @@ use crate::check::{Cause, CauseKind, Check, Finding, Grounds, Impact, Witness};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
-use crate::view::{EpochFacts, GroupView, PeerView};
+use crate::view::{Answer, EpochFacts, GroupView, PeerView};
 
 /// How many answers of servers a summary quotes ...
 const QUOTED_MAX: usize = 2;
@@ -274,7 +274,10 @@ pub fn without_a_list(group: &GroupView) -> String {
         None if group.followed => {
             let named: BTreeSet<String> =
                 group.named_leaders.values().flatten().map(ToString::to_string).collect();
-            format!("the leader {} does not answer metawatch", join_some(named))
+            let leader = group.silent_leader.and_then(|leader| group.peer(leader));
+            let is_off = leader.is_some_and(|leader| leader.answer == Answer::Disabled);
+            let state = if is_off { "has its JetStream off" } else { "does not answer metawatch" };
+            format!("the leader {} {state}", join_some(named))
         }
         None => "no leader".to_owned(),
     }
