@@ -118,16 +118,15 @@ impl<'a> Successors<'a> {
                 && !are_two(history, *peer, &group.domain, &view.domain)
         };
         let in_its_place = group.clusters.iter().filter_map(|cluster| self.0.get(cluster)).flatten();
-        !group.members.is_empty()
-            && in_its_place.into_iter().any(|view| {
-                let whole = view.authority.as_ref().is_some_and(|authority| authority.complete);
-                if view.domain == group.domain {
-                    // A cluster has one group per domain. Its servers may have been installed anew.
-                    return whole;
-                }
-                let members = group.members.iter().filter(|peer| is_member(view, peer)).count();
-                members * 2 > group.members.len()
-            })
+        in_its_place.into_iter().any(|view| {
+            let whole = view.authority.as_ref().is_some_and(|authority| authority.complete);
+            if view.domain == group.domain {
+                // A cluster has one group per domain. Its servers may have been installed anew.
+                return whole;
+            }
+            let members = group.members.iter().filter(|peer| is_member(view, peer)).count();
+            members * 2 > group.members.len()
+        })
     }
 }
 

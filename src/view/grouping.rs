@@ -85,6 +85,7 @@ pub(super) fn link<'a>(
     for component in joined {
         let key = match component.remembered() {
             Some((key, _)) if !(component.stands_alone && groups.contains_key(key)) => key.clone(),
+            None if completes_first_group(&component, history) => base_key(&component.domain()),
             _ => free_key(&component, history, &groups),
         };
         join(&mut groups, key, component);
@@ -100,6 +101,15 @@ pub(super) fn link<'a>(
         join(&mut groups, key, component);
     }
     (groups, strays)
+}
+
+/// Whether unknown members without a list belong to the first group of their domain: they are in its cluster,
+/// and not all of its members are known. This happens when watching began on one side of a partition.
+fn completes_first_group(component: &Component<'_>, history: &History) -> bool {
+    let domain = component.domain();
+    let Some(group) = history.group(&base_key(&domain)) else { return false };
+    let is_inside = component.members.iter().any(|(reply, _)| group.clusters.contains(&reply.server.cluster));
+    is_inside && group.domain == domain && !group.knows_all && !component.stands_alone
 }
 
 fn join<'a>(groups: &mut BTreeMap<Name, GroupReplies<'a>>, key: Name, component: Component<'a>) {
