@@ -14,7 +14,7 @@ mod servers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::name::Name;
+use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 use crate::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
 use announced::Announced;
@@ -80,6 +80,8 @@ pub enum EpochInput<'a> {
         /// The epoch number in the subject of the reply.
         epoch: u64,
     },
+    /// The requests were sent through the server with this name; empty if that is not known.
+    ConnectedTo(&'a str),
     /// A message on our inbox that belongs to no request.
     Unexpected,
     /// Further replies to epochs that have ended.
@@ -100,6 +102,7 @@ pub enum EpochInput<'a> {
 pub struct Epoch {
     plan: Plan,
     opened: Stamp,
+    connected_to: Option<PeerId>,
     last_reply: Stamp,
     servers: Servers,
     replies: Replies,
@@ -142,6 +145,7 @@ impl Epoch {
         Self {
             plan,
             opened: now,
+            connected_to: None,
             last_reply: now,
             servers,
             replies: Replies::default(),
@@ -175,6 +179,9 @@ impl Epoch {
             EpochInput::Event { at, subject, payload } => self.receive_event(at, subject, payload),
             EpochInput::NoResponders { epoch } => self.refused |= epoch == self.plan.number,
             EpochInput::Late { replies } => self.counts.late = self.counts.late.saturating_add(replies),
+            EpochInput::ConnectedTo(name) => {
+                self.connected_to = (!name.is_empty()).then(|| PeerId::of_server(name));
+            }
             EpochInput::Unexpected => self.counts.unexpected += 1,
             EpochInput::Dropped => self.counts.dropped += 1,
             EpochInput::Disconnected => self.disconnected = true,
@@ -238,6 +245,7 @@ impl Epoch {
             opened: self.opened,
             closed: now,
             ended,
+            connected_to: self.connected_to,
             asked_statsz: self.plan.ask_statsz,
             statsz: self.statsz.into_values().collect(),
             conflicts,

@@ -160,6 +160,7 @@ impl RecordedEpoch<'_> {
         let plan = Plan { ask_statsz: self.statsz.is_some(), ..plan(opened) };
         let number = plan.number;
         let mut epoch = Epoch::open(plan, opened);
+        epoch.receive(opened, EpochInput::ConnectedTo(self.connected_to.as_deref().unwrap_or_default()));
         for event in &self.events {
             let at = parse_wall_ns(&event.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, opened));
             let payload = event.payload.get().as_bytes();

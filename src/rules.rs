@@ -100,6 +100,12 @@ impl Default for Rules {
 /// Silence counts when this much time has passed since the first missed epoch. This is longer than the 1.0 to
 /// 1.6 s without replies after a lost gateway or a lost route that recovers by itself.
 pub const SILENCE_MIN: Duration = Duration::from_secs(2);
+/// Missing routes confirm a silence when they have been missing for this long. They are first asked for in the
+/// epoch after the first missed one, so this has usually passed when the silence counts.
+pub const DISCONNECTED_MIN: Duration = Duration::from_millis(900);
+/// A lost route gets this long to recover by itself (measured: 1.0 to 1.6 s). It is a little less than
+/// [`SILENCE_MIN`], because epochs do not open exactly on time.
+pub const RECONNECT_MAX: Duration = Duration::from_millis(1_950);
 /// Silence counts when a peer has missed this many consecutive epochs.
 pub const SILENT_EPOCHS_MIN: u32 = 2;
 /// Evidence that may be temporary counts when it appears in this many consecutive epochs.

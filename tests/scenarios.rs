@@ -53,6 +53,7 @@ fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened: Stamp) ->
     let learning = plan.learning;
     let answered = matches!(script.around, Around::Usual | Around::Dropped);
     let mut epoch = Epoch::open(plan, opened);
+    epoch.receive(opened, EpochInput::ConnectedTo(&script.connected_to));
     let events: Vec<(String, Stamp, String)> = script
         .announced
         .iter()
@@ -87,6 +88,7 @@ fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened: Stamp) ->
     let statsz = asked.then_some(statsz);
     let interval = pipeline.settings().rules.interval.as_millis();
     let recorded = json!({"v": 1, "epoch": number, "opened": opened.to_string(), "ended": ended,
+        "connected_to": script.connected_to,
         "elapsed_ms": ELAPSED.as_millis(), "interval_ms": interval, "replies": raw(&jsz),
         "statsz": statsz.as_deref().map(raw), "events": events.iter().map(recorded_event).collect::<Vec<_>>()});
     (pipeline.step(&epoch.close(closed, ended)), format!("{recorded}\n"))

@@ -6,12 +6,15 @@
 //! 90 s; measured 142 to 239 s). So this check also uses other evidence ([`Witness`]): two independent
 //! witnesses that agree are a fault too.
 
+use std::time::Duration;
+
 use super::cause;
 use super::{Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness};
 use crate::rules::{
     Basis, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN,
     STANDSTILL_MIN, UNLISTED_MIN,
 };
+use crate::stamp::Stamp;
 use crate::view::{Answer, Contact, GroupView, PeerView};
 use crate::wire::Row;
 
@@ -110,18 +113,15 @@ fn stands_still(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bo
 /// caller checks.
 ///
 /// Measured on 216 recordings of 2.10.25, 2.12.8 and 2.15.1 with pauses, starved CPUs, load, slow networks
-/// and stalled disks: this never counted against a live peer, nor against one that paused for less than 3.5
-/// s.
+/// and stalled disks: such a contact never counted against a live peer, nor against one that paused for less
+/// than 3.5 s.
 fn is_missed_by_both(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
     let limit = context.rules.lost_contact_silent;
     let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
-    // A leader that paused has asked nobody in that time. Its contact is then older than the peer's absence
-    // by more than the usual heartbeat, which our own last answer from the peer shows.
-    let answered_since = peer.symptoms.silence.zip(peer.last_heard).is_some_and(|(silence, heard)| {
-        let well_until = peer.symptoms.down_since.map_or(heard, |down| down.min(heard));
-        silence.until.since(well_until) + LEADER_HEARTBEAT < limit
-    });
-    let is_old = |ago| ago > limit && led_for(limit) && !answered_since;
+    // The last contact is up to a heartbeat older than the peer's absence. It is older still if the leader
+    // paused before, and asked nobody. So we must have missed the peer for the rest of the time ourselves.
+    let is_brief = missed_for(peer).is_some_and(|missed| missed + LEADER_HEARTBEAT < limit);
+    let is_old = |ago| ago > limit && led_for(limit) && !is_brief;
     match (peer.leader_heard, peer.contact) {
         (Some(ago), _) => is_old(ago),
         // The leader has not heard the peer in this term at all. Then our own clock counts, once the leader
@@ -131,6 +131,15 @@ fn is_missed_by_both(group: &GroupView, peer: &PeerView, context: &Context<'_>) 
         (None, Contact::Fresh) => peer.row.as_ref().and_then(Row::last_contact).is_some_and(is_old),
         (None, Contact::Unknown) => false,
     }
+}
+
+/// Returns for how long a silent peer has given us no answer as a member; `None` if it never answered.
+fn missed_for(peer: &PeerView) -> Option<Duration> {
+    let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
+    // Its last answers do not count if it had JetStream off or was flagged by then.
+    let down_earlier = peer.symptoms.down_since.filter(|down| !down.has_reached(heard));
+    let since = down_earlier.into_iter().chain(peer.symptoms.stalled_since).fold(silence.since, Stamp::min);
+    Some(silence.until.since(since))
 }
 
 fn judge(
@@ -193,7 +202,12 @@ fn observed(group: &GroupView, peer: &PeerView, witnesses: &[Witness], context: 
     // A missing quorum is weak evidence against one peer. A silence that may be a slow answer is not enough
     // beside it.
     let limit = context.rules.lost_contact_silent;
-    let short = silence && peer.symptoms.silence.is_some_and(|silence| silence.duration() <= limit);
+    let without_any_answer = peer.symptoms.silence.map(|silence| {
+        silence
+            .until
+            .since(peer.symptoms.statsz_until.map_or(silence.since, |until| until.max(silence.since)))
+    });
+    let short = silence && without_any_answer.is_some_and(|duration| duration <= limit);
     let corroborated = peer.symptoms.contact_lost_earlier
         || announced
         || applies(Witness::Hearsay)

@@ -15,7 +15,7 @@ use crate::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::stamp::human_duration;
-use crate::view::{Answer, GroupView, PeerView, Streak};
+use crate::view::{Answer, GroupView, PeerView, Route, Streak};
 use crate::wire::Row;
 
 pub(super) const CHECK: Check = Check {
@@ -79,12 +79,14 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     findings.push(Finding { problem: problem.into(), verdict, ..finding });
 }
 
-/// Whether the quorum depends on silent peers that the leader has not heard lately either. A leader calls
-/// them current for 10 s, which is no evidence that a lost quorum is back.
+/// Whether the quorum depends on silent peers that the leader has not heard lately either, or has no route to.
+/// A leader calls them current for 10 s, which is no evidence that a lost quorum is back.
 fn needs_old_contacts(group: &GroupView) -> bool {
     let is_old = |peer: &&PeerView| {
         let ago = peer.row.as_ref().and_then(Row::last_contact);
-        peer.online && peer.answer == Answer::None && ago.is_some_and(|ago| ago > HEARD_LATELY)
+        let route = group.authority.as_ref().and_then(|leader| peer.symptoms.routes.get(&leader.name));
+        let is_lost = route == Some(&Route::Lost) || ago.is_some_and(|ago| ago > HEARD_LATELY);
+        peer.online && peer.answer == Answer::None && is_lost
     };
     let old = group.peers.iter().filter(is_old).count() as u64;
     group.online.zip(group.quorum).is_some_and(|(online, quorum)| online < quorum + old)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Conflict, ServerKey};
-use crate::name::Name;
+use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 use crate::wire::{Advisory, Announcement, Reject, Reply, Server, Statsz};
 
@@ -72,6 +72,8 @@ pub struct EpochData {
     pub closed: Stamp,
     /// Why it ended.
     pub ended: Ended,
+    /// The server through which the requests were sent, if that is known.
+    pub connected_to: Option<PeerId>,
     /// The replies, one for each run of a server, in an order that does not depend on their arrival.
     pub replies: Vec<Arc<Reply>>,
     /// Whether servers were asked for their routes: all, or those of the domains with a silent member.

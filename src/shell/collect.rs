@@ -168,6 +168,7 @@ impl<P: Transport> Collector<P> {
         let (generation, opened) = (self.transport.generation(), self.clock.now());
         let last_replies = std::mem::take(&mut self.last_replies);
         let mut open = Open { number, generation, epoch: Epoch::open_after(plan, opened, last_replies) };
+        open.epoch.receive(opened, EpochInput::ConnectedTo(&self.capture.connected_to));
         self.tell_backlog(&mut open);
         if may_ask {
             self.ask(number, learning, filters).await;

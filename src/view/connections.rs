@@ -14,7 +14,7 @@ use super::history::SymptomHistory;
 use super::peer::{PeerEvidence, REPORTERS_MAX};
 use crate::epoch::EpochData;
 use crate::name::{Name, PeerId};
-use crate::rules::{HEARD_LATELY, SILENCE_MIN, STANDING_EPOCHS_MIN};
+use crate::rules::{DISCONNECTED_MIN, HEARD_LATELY, RECONNECT_MAX, SILENCE_MIN, STANDING_EPOCHS_MIN};
 use crate::stamp::Stamp;
 use crate::wire::Statsz;
 
@@ -70,10 +70,7 @@ impl PeerEvidence<'_> {
             (history.disconnected_epochs, history.routes_held) = (0, lives || !reopened);
             history.disconnected_since = None;
         } else if self.quorum_answers {
-            // The silence of a peer that was only hidden from us does not show how long it has been gone.
-            let EpochData { opened, closed, .. } = *self.gathered;
-            let is_brief = history.leader_heard_until.is_some()
-                && closed.since(*history.disconnected_since.get_or_insert(opened)) < SILENCE_MIN;
+            let is_brief = self.is_briefly_disconnected(history);
             history.disconnected_epochs =
                 if is_brief { 1 } else { history.disconnected_epochs.saturating_add(1) };
             // Connections that were held earlier in this silence show nothing any more.
@@ -89,6 +86,19 @@ impl PeerEvidence<'_> {
         } else {
             Connections { routes: reported, more_routes: more, ..Connections::default() }
         }
+    }
+
+    /// Remembers since when no server has held a connection to the peer. Returns whether it may only be a lost
+    /// route that recovers by itself.
+    fn is_briefly_disconnected(&self, history: &mut SymptomHistory) -> bool {
+        let EpochData { opened, closed, .. } = *self.gathered;
+        // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
+        // other silence may have begun with a lost answer, for which an epoch waited for seconds.
+        let least = if history.leader_heard_until.is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
+        let disconnected_for = closed.since(*history.disconnected_since.get_or_insert(opened));
+        // A request that finds no route is lost at once. The peer may return while the epoch waits for others.
+        let asked_for = history.silence.map_or(Duration::ZERO, |silence| opened.since(silence.since));
+        disconnected_for < least || asked_for < RECONNECT_MAX
     }
 }
 

@@ -69,7 +69,7 @@ fn frame(leader: &Reply, list: &Meta, gathered: &EpochData, rules: &Rules) -> Op
         && complete(list)
         && !list.rescue
         && list.quorum_needed.is_none_or(|needed| needed == list.size / 2 + 1)
-        && pending <= Some(rules.limits.pending);
+        && pending.is_none_or(|pending| pending <= rules.limits.pending);
     let server = &leader.server;
     is_usual.then(|| GroupView {
         key: base_key(&server.domain),

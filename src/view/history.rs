@@ -126,9 +126,9 @@ pub(super) struct GroupHistory {
     pub(super) unheard: Option<Streak>,
     /// The peers that were last known to be online, and when that was.
     pub(super) last_online: Option<(BTreeSet<PeerId>, Stamp)>,
-    /// Who was online before a time in which we saw nothing of the group. They may have agreed to a removal
-    /// in that time. Empty after the next complete list.
-    pub(super) online_before_gap: BTreeSet<PeerId>,
+    /// The same before a time in which we saw nothing of the group. These peers may have agreed to a removal
+    /// in that time. `None` after the next complete list.
+    pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
     pub(super) changes: Changes,
     pub(super) first_heard: Option<Stamp>,
@@ -169,9 +169,13 @@ pub(super) struct SymptomHistory {
     pub(super) contact_lost: bool,
     /// The last epoch of this silence in which a leader still heard the peer.
     pub(super) leader_heard_until: Option<Stamp>,
+    /// The last epoch of this silence in which it answered `STATSZ`.
+    pub(super) statsz_until: Option<Stamp>,
     pub(super) silence: Option<Streak>,
+    /// The first epoch since its last answer in which we were connected to it and no server answered.
+    pub(super) stalled_since: Option<Stamp>,
     pub(super) disconnected_epochs: u32,
-    /// Since when no server has held a connection to it, if a leader still heard it earlier in this silence.
+    /// Since when no server has held a connection to it.
     pub(super) disconnected_since: Option<Stamp>,
     /// For how many epochs of this silence no answering server held a connection to it, even if few answered.
     pub(super) closed_epochs: u32,
@@ -221,9 +225,7 @@ impl GroupHistory {
         self.settled = false;
         (self.leaderless, self.claimed, self.short, self.enough) = (None, None, None, None);
         (self.disagreement, self.sizes, self.unheard) = (None, None, None);
-        if let Some((online, _)) = self.last_online.take() {
-            self.online_before_gap = online;
-        }
+        self.online_before_gap = self.last_online.take().or(self.online_before_gap.take());
         if let Some(held) = &mut self.unagreed_removal {
             held.streak.since = held.streak.until;
         }

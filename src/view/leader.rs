@@ -211,10 +211,11 @@ impl GroupHistory {
         let sizes = members.values().map(|(_, meta)| meta.size).filter(|size| *size > 0);
         self.sizes = differ(sizes).then(|| Streak::again(self.sizes, gathered));
         // A peer whose row or flag cannot be read may be online. So may one that has just come back: its
-        // leader hears it within a heartbeat.
+        // leader hears it within a heartbeat, and its flag remains for a moment.
         let is_back = |peer: &&PeerView| {
             let lately = |back| gathered.closed.since(back) <= HEARD_LATELY;
-            !peer.online && peer.answer == Answer::Member && peer.back_since.is_some_and(lately)
+            let answers_again = peer.answer == Answer::Member && peer.back_since.is_some_and(lately);
+            !peer.online && (answers_again || peer.contradicts_its_flag())
         };
         let uncertain = view.authority.as_ref().map_or(0, |authority| authority.uncertain)
             + view.peers.iter().filter(is_back).count() as u64;

@@ -10,13 +10,13 @@ use std::time::Duration;
 use super::group::Members;
 use super::history::{GroupHistory, History};
 use super::opinions::Opinions;
-use super::peer::leader_still_hears;
+use super::peer::{HEARD_LATER_MIN, leader_still_hears};
 use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, PeerView, Streak, UnagreedRemoval};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
-use crate::rules::STANDING_EPOCHS_MIN;
-use crate::wire::{Meta, Reply, Row, decides_alone};
+use crate::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
+use crate::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 
 /// At most this many peers are remembered, apart from those that an epoch shows or a complete list has.
 const PEERS_MAX: usize = 4_096;
@@ -96,7 +96,7 @@ impl MembershipEvidence<'_> {
         let lacks: BTreeSet<PeerId> = group.members.difference(&listed).copied().collect();
         let is_smaller = group.has_list && !lacks.is_empty();
         let is_agreed = !is_smaller || self.is_agreed(group, &listed, &lacks, meta);
-        group.online_before_gap.clear();
+        group.online_before_gap = None;
         if !is_agreed {
             let streak = group.unagreed_removal.as_ref().map(|held| held.streak);
             let streak = Streak::again(streak, self.gathered);
@@ -139,7 +139,7 @@ impl MembershipEvidence<'_> {
 
     /// Whether enough members of the previous group could have agreed on the smaller list. Listed members
     /// count if they answer, or if the leader has heard them since they stopped answering us. Removed members
-    /// count if they answer that they take no part, unless they did so before their removal.
+    /// count if they have left. A smaller group that has shown that it works needs no such count.
     fn is_agreed(
         &self,
         group: &GroupHistory,
@@ -160,22 +160,59 @@ impl MembershipEvidence<'_> {
             };
             // After a restart, it is not known who else was a member.
             (group.members.contains(*id) || !group.knows_all)
-                && (self.members.contains_key(*id)
+                && (self.may_have_voted(**id, meta)
                     || self.list.get(*id).is_some_and(heard)
-                    || group.online_before_gap.contains(*id))
+                    || self.was_online_in_gap(group, **id))
         };
-        let is_out = |id: &&PeerId| {
-            let server = ServerKey { peer: **id, domain: group.domain.clone() };
-            let answer = self.reply_index.of(&server, self.history, &group.clusters);
-            let was_off =
-                group.peers.get(id).is_some_and(|peer| peer.symptoms.off_while_listed >= STANDING_EPOCHS_MIN);
-            matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off
-        };
+        let is_out = |id: &&PeerId| self.has_left(group, **id);
         let agreeing = listed.iter().filter(agrees).count() + lacks.iter().filter(is_out).count();
         // The quorum that the leader reports shrinks only after an agreed removal (measured, 2.15.1).
         let lowered = meta.quorum_needed.and_then(|reported| u64::try_from(reported).ok());
         let lowered = lowered.is_some_and(|reported| reported > 0 && reported < needed && !meta.rescue);
-        lowered || agreeing as u64 >= needed || self.works(group, listed, meta)
+        lowered
+            || agreeing as u64 >= needed
+            || (lacks.len() == 1 && self.has_elected(group, listed, meta))
+            || self.works(group, listed, meta)
+    }
+
+    /// Whether a member answers and may have agreed to the leader's list. One that has just come back cannot
+    /// have: it still reports the old size, and the leader has not heard it lately.
+    fn may_have_voted(&self, id: PeerId, list: &Meta) -> bool {
+        let ago = self.list.get(&id).and_then(|row| row.last_contact());
+        let is_unheard = ago.is_some_and(|ago| ago > HEARD_LATELY);
+        self.members.get(&id).is_some_and(|(_, own)| own.size <= list.size || !is_unheard)
+    }
+
+    /// Whether a member may have agreed in a time in which we saw nothing. It cannot have if the leader lost
+    /// it when we did.
+    fn was_online_in_gap(&self, group: &GroupHistory, id: PeerId) -> bool {
+        let Some((online, until)) = &group.online_before_gap else { return false };
+        let ago = self.list.get(&id).and_then(|row| row.last_contact());
+        online.contains(&id)
+            && ago.is_none_or(|ago| ago + HEARD_LATER_MIN < self.gathered.opened.since(*until))
+    }
+
+    /// Whether a removed member answers that it takes no part, and has no other reason for that: it did not do
+    /// so before its removal, and its disk is not full.
+    fn has_left(&self, group: &GroupHistory, id: PeerId) -> bool {
+        let server = ServerKey { peer: id, domain: group.domain.clone() };
+        let answer = self.reply_index.of(&server, self.history, &group.clusters);
+        let was_off = group.peers.get(&id).map(|peer| &peer.symptoms).is_some_and(|symptoms| {
+            symptoms.off_while_listed >= STANDING_EPOCHS_MIN || symptoms.out_of_storage.is_some()
+        });
+        let is_full = self.reply_index.advisories_of(id).iter().any(|(_, advisory)| {
+            advisory.domain == group.domain && matches!(advisory.kind, AdvisoryKind::OutOfStorage { .. })
+        });
+        matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off && !is_full
+    }
+
+    /// Whether a majority of the smaller group knows its size, and has just elected another leader. The removal
+    /// took effect then, even if some of those who agreed to it are out of sight.
+    fn has_elected(&self, group: &GroupHistory, listed: &BTreeSet<PeerId>, list: &Meta) -> bool {
+        let knows = |id: &&PeerId| self.members.get(id).is_some_and(|(_, own)| own.size == list.size);
+        group.changes.last_leader().is_some_and(|last| Some(last) != list.leader_id)
+            && group.unagreed_removal.is_none()
+            && listed.intersection(&group.members).filter(knows).count() > (listed.len() / 2).max(1)
     }
 
     /// Whether a smaller list without an agreed removal has been that of a working group for [`HELD_MAX`].

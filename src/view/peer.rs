@@ -13,7 +13,8 @@ use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rare::Rare;
 use crate::rules::{
-    ANNOUNCED_FLAG_MAX, HEARD_LATELY, NAMESAKE_FLAG_MAX, Rules, STANDING_EPOCHS_MIN, STORAGE_SAID_MAX,
+    ANNOUNCED_FLAG_MAX, HEARD_LATELY, NAMESAKE_FLAG_MAX, Rules, SILENCE_MIN, STANDING_EPOCHS_MIN,
+    STORAGE_SAID_MAX,
 };
 use crate::stamp::Stamp;
 use crate::wire::{AdvisoryKind, Meta, Reply, Row};
@@ -129,6 +130,9 @@ impl PeerEvidence<'_> {
         let answers_statsz = self.answers_statsz(id);
         self.announcement(id, answer != Answer::None || answers_statsz, history);
         self.silence(answer, history, back_since);
+        self.stalled(id, answer, history);
+        let statsz_until = answers_statsz.then_some(self.gathered.closed).or(history.statsz_until);
+        history.statsz_until = history.silence.and(statsz_until);
         self.switched_on(answer, history, back_since);
         let lost_earlier = history.contact_lost;
         let contact = history.contact(self.row, self.gathered, self.led_for, self.rules);
@@ -150,8 +154,10 @@ impl PeerEvidence<'_> {
             flag_announced: history.flag_announced,
             leader_still_hears,
             answers_statsz,
+            statsz_until: history.statsz_until,
             contact_lost_earlier: self.authority.is_none() && lost_earlier && history.contact_lost,
             silence: history.silence,
+            stalled_since: history.stalled_since,
             disconnected_epochs: history.disconnected_epochs,
             routes,
             more_routes,
@@ -360,6 +366,21 @@ impl PeerEvidence<'_> {
         }
     }
 
+    /// Tracks the epochs in which nobody answered. They count only against the server that we asked through,
+    /// which may be any if a recording does not name it.
+    fn stalled(&self, id: PeerId, answer: Answer, history: &mut SymptomHistory) {
+        let EpochData { connected_to, heard, opened, .. } = *self.gathered;
+        // Moving to another server takes less than this. In a longer gap the peer may have been well.
+        let gap_max = self.rules.interval * 3 + SILENCE_MIN;
+        let gap =
+            history.silence.zip(history.stalled_since).map(|(silence, since)| silence.since.since(since));
+        if answer != Answer::None || gap.is_some_and(|gap| gap > gap_max) {
+            history.stalled_since = None;
+        } else if heard == 0 && self.gathered.proves_absence() && connected_to.is_none_or(|own| own == id) {
+            history.stalled_since.get_or_insert(opened);
+        }
+    }
+
     /// Whether the peer is flagged offline. Also counts for how many epochs, and remembers whether the flag
     /// came too soon to be set by the server's periodic check, which needs 150 s of silence. A flag outlives
     /// its row while the list lacks the peer without an agreed removal.
@@ -432,7 +453,7 @@ impl PeerEvidence<'_> {
 
 /// The leader must have heard the peer more than this long after the start of the first epoch that the peer
 /// missed. The peer may have died while that epoch waited for it.
-const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
+pub(super) const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
 
 /// Whether the leader has heard the peer since it stopped answering us, by comparing the ages of both. A
 /// leader that lost the peer at the same moment has an older contact.

@@ -356,10 +356,14 @@ pub struct Symptoms {
     pub leader_still_hears: bool,
     /// Whether it answered the request for its routes (`STATSZ`) in this epoch.
     pub answers_statsz: bool,
+    /// The end of the last epoch of this silence in which it did so.
+    pub statsz_until: Option<Stamp>,
     /// Whether the last leader that reported on it had lost contact, and it has shown no life since.
     pub contact_lost_earlier: bool,
     /// The consecutive epochs that it has missed while others of its group answered.
     pub silence: Option<Streak>,
+    /// The first epoch since its last answer in which we were connected to it and no server answered.
+    pub stalled_since: Option<Stamp>,
     /// For how many consecutive epochs no server of its cluster had a route to it.
     pub disconnected_epochs: u32,
     /// Whether each server of its cluster holds a route to it, if this epoch asked. Only the first ones are

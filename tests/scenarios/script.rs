@@ -26,6 +26,8 @@ pub(crate) struct Script {
     pub(crate) around: Around,
     pub(crate) announced: Vec<(Server, String, bool)>,
     pub(crate) statsz: bool,
+    /// The server that metawatch is connected to; empty if the script does not say.
+    pub(crate) connected_to: String,
     /// Whether metawatch restarts before the epoch and keeps only its saved state.
     pub(crate) restarts: bool,
     step: Option<Duration>,
@@ -87,6 +89,7 @@ impl Script {
             ["connection", "lost"] => self.around = Around::Disconnected,
             ["messages", "dropped"] => self.around = Around::Dropped,
             ["metawatch", "restarts"] => self.restarts = true,
+            ["connected", "to", name] => self.connected_to = name.to_owned(),
             ["no", "STATSZ"] => self.statsz = false,
             ["nobody", "leads"] => self.world.groups[0].leader = None,
             ["nobody", "leads", domain] => self.group_of(domain)?.leader = None,

@@ -9,7 +9,7 @@ use metawatch::pipeline::Pipeline;
 
 use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
-use super::trial::{Trial, What};
+use super::trial::{Happening, Trial, What};
 use super::watcher::{EpochEvents, LATE_MAX};
 
 /// A leader hears from a returned peer within one heartbeat. Shorter returns do not count.
@@ -18,6 +18,9 @@ const RETURNS_AFTER: Ms = 1_100;
 const OUTDATED_MAX: Ms = 1_500;
 /// A server may be reported as gone after this long if its connections were closed.
 const CRASH_MIN: Ms = 1_900;
+/// The same if its answers had already failed to arrive just before. Its silence then began earlier, and only
+/// the missing routes show when it went.
+const CRASH_OF_UNHEARD_MIN: Ms = 700;
 /// Any other absent server may be reported after this long: pauses of 3.5 s may page, pauses of 4 s and more
 /// do.
 const AWAY_MIN: Ms = 2_900;
@@ -92,6 +95,8 @@ struct Truth {
     least: Ms,
     /// The time in which it gives no answer as a member.
     silent: Spell,
+    /// Whether its answers have failed to reach the watcher while it took part, and none has since.
+    unheard: bool,
     /// How long the absence should have been reported.
     due: Ms,
     /// Whether its alert is critical.
@@ -107,8 +112,7 @@ struct Alert {
 pub(super) struct Judge {
     interval: Ms,
     slowest: Ms,
-    /// How long each server takes to answer at worst.
-    slow: [Ms; SERVERS_MAX],
+    happenings: Vec<Happening>,
     servers: [Truth; SERVERS_MAX],
     leaderless: Spell,
     /// When there was last a leader, as far as the watcher can see.
@@ -148,12 +152,12 @@ impl Judge {
     pub(super) fn new(trial: &Trial) -> Self {
         Self {
             interval: trial.interval,
-            slowest: slowest(trial, |_| true).max(if trial.lossy > 0 { LATE_MAX } else { trial.delay }),
-            // A lost answer can come just before a crash.
-            slow: std::array::from_fn(|who| {
-                let slow = slowest(trial, |slow| slow.is_none_or(|slow| slow == who));
-                slow.max(if trial.lossy > 0 { trial.interval } else { 0 })
+            slowest: slowest(trial.happenings.iter(), None).max(if trial.lossy > 0 {
+                LATE_MAX
+            } else {
+                trial.delay
             }),
+            happenings: trial.happenings.clone(),
             servers: [Truth::default(); SERVERS_MAX],
             leaderless: Spell::default(),
             led_at: 0,
@@ -168,6 +172,11 @@ impl Judge {
             broken: None,
             counts: Counts::default(),
         }
+    }
+
+    /// Learns whether an answer gets through. If it does not, the watcher misses the server until the next one.
+    pub(super) fn answered(&mut self, who: usize, arrives: bool) {
+        self.servers[who].unheard = !arrives;
     }
 
     /// Observes the system. `from` is the server that the watcher is connected to.
@@ -195,12 +204,16 @@ impl Judge {
             if away {
                 let least = if server.announced || (system.runs(who) && !server.jetstream) {
                     0
-                } else if unled || is_disconnected(system, who, from) {
+                } else if is_disconnected(system, who, from) {
+                    if truth.unheard { CRASH_OF_UNHEARD_MIN } else { CRASH_MIN }
+                } else if unled {
                     CRASH_MIN
                 } else {
                     AWAY_MIN
                 };
                 truth.least = if truth.away.began == before.began { truth.least.min(least) } else { least };
+            } else if !heard || from.is_some_and(|from| !system.runs(from)) {
+                truth.unheard = true;
             }
             truth.silent.take(!(system.takes_part(who) && heard), now, 0);
             let member = leader.is_some_and(|leader| system.servers[leader].raft.is_member(who));
@@ -314,19 +327,25 @@ impl Judge {
         self.counts.critical += u64::from(begins);
         self.counts.suspected += u64::from(event.reason == Reason::Suspected);
         let duration = |spell: Spell, least| spell.duration(since).is_some_and(|duration| duration >= least);
+        let is_recent = |happening: &&Happening| {
+            happening.at <= reported.closed && happening.at + happening.lasts + AWAY_MIN >= since
+        };
+        let slow = slowest(self.happenings.iter().filter(is_recent), who);
         match (event.check.as_str(), who) {
             ("META_001", Some(who)) if begins => {
                 let truth = &self.servers[who];
                 // A leader without contact to the peer may know more about it than we do.
                 let least = if event.reason == Reason::Reported { 0 } else { truth.least };
                 // Answers that were on their way when it went are missed, too.
-                let least = least.saturating_sub(self.slow[who]);
+                let least = least.saturating_sub(slow);
                 let well = !duration(truth.away, least);
                 well.then_some((Rule::NobodyWellIsCritical, "it takes part"))
             }
             ("META_006", _) if begins => {
                 // No election can help the only member of a group, so there is nothing to wait for.
                 let least = if system.agreed_members().count_ones() == 1 { 0 } else { LEADERLESS_MIN };
+                // The answer of a member that has just returned may still be on its way.
+                let least = least.saturating_sub(slow);
                 let led = !duration(self.leaderless, least);
                 led.then_some((Rule::NobodyWellIsCritical, "somebody leads a majority"))
             }
@@ -371,11 +390,11 @@ impl Judge {
     }
 }
 
-/// Returns the longest time that slow servers take to answer, of those that are meant.
-fn slowest(trial: &Trial, is_meant: impl Fn(Option<usize>) -> bool) -> Ms {
-    let slow = trial.happenings.iter().filter_map(|happening| {
+/// Returns the longest time that this server, or any, takes to answer in these happenings.
+fn slowest<'a>(happenings: impl Iterator<Item = &'a Happening>, server: Option<usize>) -> Ms {
+    let slow = happenings.filter_map(|happening| {
         let What::SlowAnswers(who, ms) = happening.what else { return None };
-        is_meant(who).then_some(ms)
+        who.zip(server).is_none_or(|(who, server)| who == server).then_some(ms)
     });
     slow.max().unwrap_or(0)
 }

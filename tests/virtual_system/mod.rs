@@ -117,7 +117,7 @@ impl Sum {
 
     /// Runs the trials of these seeds on all cores.
     fn of_all(seeds: &Range<u64>) -> Self {
-        let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get().min(8));
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
         std::thread::scope(|scope| {
             let part = |offset| seeds.clone().skip(offset).step_by(threads);
             let running: Vec<_> =

@@ -20,6 +20,8 @@ const LONG_OVER: i64 = 12_000;
 #[derive(Default)]
 pub(super) struct Heard {
     pub(super) opened: Ms,
+    /// The server that the questions went through, and whether there still was a connection at the end.
+    pub(super) connected_to: Option<usize>,
     pub(super) connected: bool,
     /// The servers that answered each question in time.
     pub(super) jsz: BTreeSet<usize>,
@@ -70,6 +72,7 @@ impl Writer {
         if !heard.connected {
             clauses.push("connection lost".to_owned());
         } else if heard.jsz.is_empty() {
+            clauses.extend(heard.connected_to.map(|own| format!("connected to {}", self.servers[own])));
             clauses.push("nobody answers".to_owned());
         } else {
             self.leader(heard, group, &mut clauses);

@@ -18,6 +18,7 @@ use crate::model::Group;
 use crate::scenarios::BEGIN_NS;
 use crate::support::{Random, pipeline};
 
+/// The longest time that an epoch waits.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// If an epoch ends this much later than allowed, the process was stopped. The daemon then does not count
 /// silence.
@@ -195,6 +196,8 @@ impl Watcher {
         let mut epoch = Epoch::open_after(plan, stamp(self.now), std::mem::take(&mut self.last_replies));
         self.receive(&mut epoch);
         if let Some(own) = self.server {
+            epoch.receive(stamp(self.now), EpochInput::ConnectedTo(&timeline.system.servers[own].name));
+            self.heard.connected_to = Some(own);
             self.ask(timeline, own, learning, ask_statsz);
         }
         loop {
@@ -298,8 +301,12 @@ impl Watcher {
             Question::Jsz => self.replies.jsz(&mut timeline.system, who),
             Question::Statsz => self.replies.statsz(&mut timeline.system, who),
         };
-        if self.lossy > 0 && self.random.one_in(self.lossy) {
-            match self.random.below(3) {
+        let mishap = (self.lossy > 0 && self.random.one_in(self.lossy)).then(|| self.random.below(3));
+        if question == Question::Jsz {
+            timeline.judge.answered(who, !matches!(mishap, Some(0 | 1)));
+        }
+        if let Some(mishap) = mishap {
+            match mishap {
                 0 => return,
                 1 => arrives += 300 + self.random.below(LATE_MAX as usize - 300) as Ms,
                 _ => {

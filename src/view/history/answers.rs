@@ -158,17 +158,16 @@ impl History {
     }
 
     /// Takes in that a server was alive at this moment: it answered a question that was sent then, however
-    /// late. Its silence cannot have begun before, and its group is heard.
+    /// late. Its silence cannot have begun before, an earlier stop is over, and its group is heard.
     fn was_alive(&mut self, server: &ServerKey, at: Stamp) {
         let group_of = self.group_of.get(&server.domain);
         let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };
         let Some(group) = self.groups.get_mut(group) else { return };
         group.unheard = None;
-        if let Some(symptoms) = group.peers.get_mut(&server.peer).map(|peer| &mut peer.symptoms)
-            && let Some(silence) = symptoms.silence
-        {
-            let silence = Some(Streak { since: silence.since.max(at), ..silence });
-            *symptoms = SymptomHistory { silence, ..symptoms.take() }.into();
+        if let Some(symptoms) = group.peers.get_mut(&server.peer).map(|peer| &mut peer.symptoms) {
+            let silence = symptoms.silence.map(|silence| Streak { since: silence.since.max(at), ..silence });
+            let announced = symptoms.announced.filter(|(announced, _)| *announced > at);
+            *symptoms = SymptomHistory { silence, announced, stalled_since: None, ..symptoms.take() }.into();
         }
     }
 }
