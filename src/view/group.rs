@@ -252,10 +252,9 @@ impl Merge<'_> {
         // be at any of them. The history lacks the group that is being merged.
         let has_namesake =
             |peer: &PeerId| self.gathered.heard(&ServerKey { domain: Name::default(), peer: *peer });
-        let is_shared = |cluster| {
-            group.members.iter().any(has_namesake)
-                || self.history.groups().any(|(_, other)| other.clusters.contains(cluster))
-        };
+        let all = || self.history.groups().map(|(_, other)| other).chain([group]);
+        let is_shared =
+            |cluster| group.members.iter().any(has_namesake) || self.reply_index.is_shared(cluster, all());
         group.clusters.iter().any(|cluster| {
             self.reply_index.has_non_member(&group.domain, cluster)
                 || (self.reply_index.has_non_member(&Name::default(), cluster) && !is_shared(cluster))

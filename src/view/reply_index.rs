@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Answer;
-use super::history::History;
+use super::history::{GroupHistory, History};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
@@ -15,6 +15,8 @@ pub(super) struct ReplyIndex<'a> {
     gathered: &'a EpochData,
     /// The domains and clusters from which a server answered that is no member of any group.
     with_non_members: OnceCell<BTreeSet<(Name, Name)>>,
+    /// The names of clusters that several groups have.
+    shared_clusters: OnceCell<BTreeSet<Name>>,
     /// The ids of the servers that should have answered and did not.
     missing: OnceCell<BTreeSet<PeerId>>,
     statsz: BTreeMap<&'a Name, BTreeMap<&'a Name, Vec<&'a Statsz>>>,
@@ -43,6 +45,7 @@ impl<'a> ReplyIndex<'a> {
         Self {
             gathered,
             with_non_members: OnceCell::new(),
+            shared_clusters: OnceCell::new(),
             missing: OnceCell::new(),
             statsz,
             statsz_of,
@@ -103,6 +106,19 @@ impl<'a> ReplyIndex<'a> {
             others.map(|reply| (reply.server.domain.clone(), reply.server.cluster.clone())).collect()
         });
         clusters.contains(&(domain.clone(), cluster.clone()))
+    }
+
+    /// Whether several of all `groups` have a cluster of this name. They are looked at once in an epoch.
+    pub(super) fn is_shared<'g>(
+        &self,
+        cluster: &Name,
+        groups: impl Iterator<Item = &'g GroupHistory>,
+    ) -> bool {
+        let shared = self.shared_clusters.get_or_init(|| {
+            let mut seen = BTreeSet::new();
+            groups.flat_map(|group| &group.clusters).filter(|name| !seen.insert(*name)).cloned().collect()
+        });
+        shared.contains(cluster)
     }
 
     /// Returns the answers to `STATSZ` from the servers of one cluster.
