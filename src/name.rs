@@ -73,6 +73,7 @@ impl PeerId {
     }
 
     /// Returns the bytes of [`Self::as_str`], for less work.
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         let unused = u128::from_be_bytes(self.0).trailing_zeros() as usize / 8;
         &self.0[..PEER_ID_BYTES_MAX - unused]

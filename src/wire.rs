@@ -234,6 +234,7 @@ enum UsageField {
 
 impl Usage {
     /// Sets a number to the value that was sent. If that value is invalid, removes it and returns false.
+    #[inline]
     fn set(&mut self, field: UsageField, number: i64) -> bool {
         let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
         let believed = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);

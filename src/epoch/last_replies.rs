@@ -28,6 +28,8 @@ pub struct LastReplies {
     #[expect(clippy::disallowed_types, reason = "see above")]
     /// Where the reply of a run is in `known`. This is only a hint.
     places: HashMap<IdEnd, usize>,
+    /// The place after that of the last reply. Servers tend to answer in the same order each time.
+    next: usize,
     templates: Templates,
     changes: Changes,
     /// The servers that the last epoch expected.
@@ -38,6 +40,7 @@ pub struct LastReplies {
 /// The last reply of one server.
 #[derive(Debug)]
 struct Known {
+    run: IdEnd,
     reply: Arc<Reply>,
     /// The template of the reply, if it has one.
     template: Option<Arc<Template>>,
@@ -72,13 +75,15 @@ impl LastReplies {
 
     /// Reads a reply to the epoch with this number.
     pub(super) fn read(&mut self, epoch: u64, payload: &[u8]) -> Result<Read, Reject> {
-        let Self { known, places, templates, changes, .. } = self;
+        let Self { known, places, next, templates, changes, .. } = self;
         if !self.is_kept {
             let reply = Arc::new(templates.decode_jsz(payload)?.0);
             return Ok(Read { reply, unchanged: false, new_load: false, hint: None, known: None });
         }
         let run = id_end(payload);
-        let place = places.get(&run).copied();
+        let is_next = known.get(*next).is_some_and(|known| known.run == run);
+        let place = if is_next { Some(*next) } else { places.get(&run).copied() };
+        *next = place.map_or(0, |place| place + 1);
         let mut last = place.and_then(|place| known.get_mut(place));
         if let Some(again) = last.as_deref_mut().filter(|last| last.epoch >= epoch) {
             again.alone = false;
@@ -119,7 +124,15 @@ impl LastReplies {
         }
         self.places.insert(run, self.known.len());
         let reply = Arc::clone(reply);
-        self.known.push(Known { reply, template, epoch, alone: true, hint: None, lists_expected: false });
+        self.known.push(Known {
+            run,
+            reply,
+            template,
+            epoch,
+            alone: true,
+            hint: None,
+            lists_expected: false,
+        });
         Some(self.known.len() - 1)
     }
 

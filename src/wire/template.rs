@@ -189,7 +189,7 @@ impl Template {
         let repeats = self.walk(payload, |value, rest| match value {
             Value::Text(text) => {
                 let reported = reported(text, last, row)?;
-                rest.starts_with(reported).then_some(reported.len())
+                after_prefix(rest, reported).map(|_| reported.len())
             }
             Value::Row => {
                 row = rows.next();
@@ -245,6 +245,7 @@ fn set_text(reply: &mut Reply, field: Text, rows: usize, text: &str) -> Option<(
 
 /// Stores a number of the server's load and returns its length. An invalid number is a flaw, which only the
 /// decoder reports.
+#[inline(always)]
 fn set_usage(usage: &mut Usage, field: UsageField, rest: &[u8]) -> Option<usize> {
     let mut amount = 0;
     let length = if field == UsageField::SnapshotTime {
@@ -263,6 +264,7 @@ fn row_of(reply: &mut Reply, rows: usize) -> Option<&mut Row> {
 
 /// Returns the string of the last reply at this position, if it was kept as it was sent. A name that was
 /// shortened or derived from another one never equals the new payload.
+#[inline(always)]
 fn reported<'a>(text: Text, last: &'a Reply, row: Option<&'a Row>) -> Option<&'a [u8]> {
     let server = &last.server;
     let meta = last.jetstream.meta();

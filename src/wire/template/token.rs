@@ -5,10 +5,11 @@ const DIGITS_MAX: usize = 19;
 
 /// Does the same as `strip_prefix`. The texts between two gaps are short, and comparing them in place costs
 /// less than calling `memcmp`.
-#[inline]
+#[inline(always)]
 pub(super) fn after_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
     let is_equal = match prefix.len() {
+        4..=7 => ends::<4>(start) == ends(prefix),
         8..=16 => ends::<8>(start) == ends(prefix),
         17..=32 => ends::<16>(start) == ends(prefix),
         _ => start == prefix,
