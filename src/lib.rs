@@ -112,71 +112,36 @@
 //!
 //! | to add | change |
 //! |---|---|
-//! | a check | one file in `check/`, one row in [`check::CHECKS`], one scenario in `tests/scenarios` |
+//! | a check | one file in `check/`, one row in [`check::CHECKS`], one scenario in `tests/data/scenarios` |
 //! | a fact about the servers | a field in [`wire`] and one in [`view`] |
 //! | an endpoint to ask | a variant of [`epoch::EpochInput`] and a request in `shell::collect` |
 //! | an output | a module beside `shell::publish` |
 //! | a visible value | a field of [`status::SystemStatus`], `screen::layout` and `status/page/page.js` |
 //! | an HTTP path | a row of `shell::http::answer` |
 
-// Values that every stage uses.
-pub mod name;
-pub mod rare;
-pub mod rules;
-pub mod stamp;
+// The layers. Each imports only from those above it.
+mod base;
+pub use base::{name, rare, rules, stamp};
 
-// The stages, in the order of the data path.
-pub mod wire;
+mod observe;
+pub use observe::{epoch, view, wire};
 
-pub mod epoch;
+mod decide;
+pub use decide::{advice, alert, cadence, check, diagnosis};
 
-pub mod view;
-
-pub mod check;
-
-// Further questions to the servers about published alerts, and advice on what to do.
-pub mod diagnosis;
-
-pub mod advice;
-
-pub mod alert;
-
-pub mod event;
-
-// When the next epoch opens.
-pub mod cadence;
-
-// What survives the loss of a watcher, and which of several watchers is active.
-pub mod outbox;
-
-pub mod replicated_state;
-
-pub mod election;
-
-// Which system is monitored.
-pub mod system;
+mod publish;
+pub use publish::{event, outbox, replicated_state, system};
 
 pub mod pipeline;
 
-// The decisions of a running watcher.
-pub mod daemon;
+mod present;
+pub use present::{report, screen, status};
 
-// One verdict on the whole system, for a one-time check.
-pub mod report;
+mod watcher;
+pub use watcher::{daemon, election};
 
-// Forwarding alerts to the tools that notify people.
-pub mod forward;
-
-// What an installation lacks for a watcher to work.
-pub mod doctor;
-
-// The state of the system, as a document, a web page and a terminal screen.
-pub mod status;
-
-pub mod screen;
-
-// Epochs from a file instead of live servers.
-pub mod recording;
+mod tools;
+pub use tools::{doctor, forward, recording};
 
 /// Everything that awaits, reads a clock, prints or talks to a server.
 #[cfg(feature = "shell")]

@@ -5,38 +5,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod captures;
-#[cfg(feature = "cli")]
-mod cases;
 #[cfg(feature = "cli")]
 mod cli;
 #[cfg(feature = "cli")]
 #[expect(unreachable_pub, reason = "the harness is shared with the examples")]
+#[path = "support/cluster/mod.rs"]
 mod cluster;
-mod contract;
-#[cfg(feature = "cli")]
-mod contradictions;
-mod daemon;
-#[cfg(feature = "cli")]
-mod deploy;
-mod election;
-mod hostile;
-#[cfg(feature = "cli")]
-mod http;
-mod inherited;
+mod core;
 #[cfg(feature = "cli")]
 mod live;
-mod many;
-mod metrics;
-mod model;
-#[cfg(feature = "cli")]
-mod mutations;
-mod recordings;
-mod scenarios;
-mod schedules;
-mod sidecars;
-mod status;
+mod simulation;
 mod support;
-mod systems;
-mod unchanged;
-mod virtual_system;

@@ -1,4 +1,4 @@
-//! Measures the figures of the README.
+//! Measures the figures of docs/figures.md.
 //!
 //! `cargo build --release && cargo run --release --example bench -- all`
 
@@ -11,7 +11,7 @@ mod bare;
 mod check;
 mod churn;
 #[expect(unreachable_pub, dead_code, reason = "the tests use the rest of the harness")]
-#[path = "../../tests/cluster/mod.rs"]
+#[path = "../../tests/support/cluster/mod.rs"]
 mod cluster;
 mod core;
 mod delivery;
@@ -20,13 +20,13 @@ mod epoch;
 mod faults;
 mod figures;
 #[expect(dead_code, reason = "the tests use the rest of the simulation")]
-#[path = "../../tests/election/fleet.rs"]
+#[path = "../../tests/simulation/election/fleet.rs"]
 mod fleet;
 mod hardship;
 mod memory;
 mod stress;
 #[expect(dead_code, reason = "the simulation needs its random numbers alone")]
-#[path = "../../tests/support.rs"]
+#[path = "../../tests/support/mod.rs"]
 mod support;
 #[expect(unreachable_pub, dead_code, reason = "the simulated fleet uses the rest")]
 #[path = "../fleet/system.rs"]

@@ -1,4 +1,4 @@
-//! A simulated fleet of servers on a real nats-server, and what it costs to monitor it. See README.md.
+//! A simulated fleet of servers on a real nats-server, and what it costs to monitor it. See docs/figures.md.
 //!
 //! `cargo build --release && cargo run --release --example fleet -- measure`
 
@@ -6,7 +6,7 @@
 
 mod bare;
 #[expect(unreachable_pub, dead_code, unused_imports, reason = "the tests use the rest of the harness")]
-#[path = "../../tests/cluster/mod.rs"]
+#[path = "../../tests/support/cluster/mod.rs"]
 mod cluster;
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../bench/figures.rs"]

@@ -1,44 +1,30 @@
 //! The I/O layer: connections, files, HTTP and the command line. Decisions are made in [`crate::daemon`] and
 //! [`crate::pipeline`].
 
-pub mod atomic_file;
 pub mod clock;
 pub mod failure;
 
-pub mod config;
+mod nats;
+pub use nats::{collect, config, connect, follow_up, listen, peer_channel, publish, service};
 
-pub mod connect;
-
-pub mod collect;
-
-pub mod record;
-
-pub mod publish;
-
-pub mod service;
-
-pub mod state_file;
-
-pub mod peer_channel;
-
-#[cfg(test)]
-pub(crate) mod fake_server;
-
-pub mod follow_up;
-
-pub mod service_manager;
-
-pub mod daemon;
-
-pub mod one_shot;
-
-pub mod doctor;
+mod files;
+pub use files::{atomic_file, record, state_file};
+#[cfg(feature = "cli")]
+pub use files::{offline, replay};
 
 pub mod http;
+pub mod service_manager;
 
-pub mod listen;
-
+// The loops that carry out what the core decides.
+pub mod daemon;
+pub mod doctor;
 pub mod forward;
+pub mod one_shot;
+
+#[cfg(feature = "cli")]
+mod terminal;
+#[cfg(feature = "cli")]
+pub use terminal::{report, watch};
 
 // The command line.
 #[cfg(feature = "cli")]
@@ -47,13 +33,3 @@ pub mod cli;
 pub mod commands;
 #[cfg(all(unix, feature = "cli"))]
 pub mod demo;
-#[cfg(feature = "cli")]
-pub mod offline;
-#[cfg(feature = "cli")]
-pub mod replay;
-#[cfg(feature = "cli")]
-pub mod report;
-#[cfg(feature = "cli")]
-mod unpack;
-#[cfg(feature = "cli")]
-pub mod watch;

@@ -1,7 +1,12 @@
 //! The command line, tested with the real binary.
 
+pub(crate) mod cases;
+pub(crate) mod contradictions;
+pub(crate) mod deploy;
 mod files;
 mod formats;
+pub(crate) mod http;
+pub(crate) mod mutations;
 mod usage;
 mod verdicts;
 

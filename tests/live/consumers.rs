@@ -221,7 +221,7 @@ async fn check_waits(language: &str, command: Option<Command>, address: impl Fn(
     cluster.stop(&name).await.unwrap();
     tokio::time::sleep(Duration::from_secs(4)).await;
     cluster.boot(&name).unwrap();
-    let kept = include_str!("../events/v1/meta_001-firing-observed.json");
+    let kept = include_str!("../data/events/v1/meta_001-firing-observed.json");
     let mut event: AlertEvent = serde_json::from_str(kept).unwrap();
     event.summary = "s7 is offline".to_owned();
     let mut heard = None;

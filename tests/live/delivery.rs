@@ -199,7 +199,7 @@ async fn wrong_credentials_for_alerts_are_told_and_the_watching_goes_on() {
     assert_eq!(sidecar.log().matches("alerts: not connected").count(), 1, "{}", sidecar.log());
 }
 
-const FIRING: &str = include_str!("../events/v1/meta_001-firing-reported.json");
+const FIRING: &str = include_str!("../data/events/v1/meta_001-firing-reported.json");
 
 /// Returns the events of many incidents, each with this many events. The incidents take turns.
 fn burst(incidents: u64, events: u64) -> Vec<Outgoing> {

@@ -21,7 +21,7 @@ use crate::cluster::{Cluster, LONG, Layout};
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const ALERTMANAGER: &str = "prometheus-alertmanager";
 const SECRET: &str = "s3cr3t-t0k3n";
-const EVENT: &str = include_str!("../events/v1/meta_001-firing-observed.json");
+const EVENT: &str = include_str!("../data/events/v1/meta_001-firing-observed.json");
 
 /// A running `metawatch forward`. It ends when this value is dropped.
 pub(super) struct Forwarder {

@@ -16,8 +16,8 @@ use super::helper::Helper;
 use super::three;
 use crate::cluster::LONG;
 use crate::cluster::watch::Watching;
-use crate::model::{Answers, World};
-use crate::status::{Looking, group};
+use crate::core::status::{Looking, group};
+use crate::simulation::model::{Answers, World};
 
 /// Returns an address that is free at the moment.
 fn free() -> SocketAddr {
@@ -104,7 +104,10 @@ impl Browser {
         };
         let pictures = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pictures");
         std::fs::create_dir_all(&pictures).unwrap();
-        Some(Self { helper: Helper::start("page/browser.py", &[&chromium.to_string_lossy()], &[]), pictures })
+        Some(Self {
+            helper: Helper::start("../live/browser.py", &[&chromium.to_string_lossy()], &[]),
+            pictures,
+        })
     }
 
     async fn picture(&mut self, name: &str) {

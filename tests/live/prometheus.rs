@@ -14,11 +14,11 @@ use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 
 use super::three;
+use crate::cli::http::ask;
 use crate::cluster::LONG;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::http::ask;
-use crate::metrics::Samples;
+use crate::core::metrics::Samples;
 
 /// Returns an address that is free at the moment.
 fn free() -> SocketAddr {

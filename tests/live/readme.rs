@@ -121,11 +121,15 @@ async fn check(cluster: &Cluster, folder: &Path, command: &str) {
 async fn every_command_in_the_readmes_works_as_it_stands_there() {
     let cluster = three().await;
     let folder = tempfile::tempdir().unwrap();
-    let files =
-        ["README.md", "examples/deploy/README.md", "examples/consumers/README.md", "examples/page/README.md"];
+    let pages = fs::read_dir(root().join("docs")).unwrap();
+    let pages = pages.map(|page| format!("docs/{}", page.unwrap().file_name().display()));
+    let mut files: Vec<String> =
+        pages.filter(|page| page.ends_with(".md") && page != "docs/figures.md").collect();
+    files.sort();
+    files.insert(0, "README.md".to_owned());
     let mut ran = 0;
     for file in files {
-        for command in commands(file) {
+        for command in commands(&file) {
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {
                 continue;
             }

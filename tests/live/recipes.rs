@@ -167,7 +167,7 @@ fn examples_with_a_login() -> Vec<String> {
     let help = Command::new(env!("CARGO_BIN_EXE_metawatch")).args(["run", "--help"]).output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     let mut found: Vec<String> = help.lines().map(|line| line.trim().to_owned()).collect();
-    found.extend(super::readme::commands("examples/deploy/README.md"));
+    found.extend(super::readme::commands("docs/connecting.md"));
     found.retain(|line| line.starts_with("metawatch run ") && line.contains(" --alert-"));
     found
 }

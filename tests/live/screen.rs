@@ -31,7 +31,7 @@ impl Terminal {
             ("NATS_PASSWORD", "admin"),
             ("TERM", "xterm-256color"),
         ];
-        let helper = Helper::start("screen/terminal.py", &arguments, &variables);
+        let helper = Helper::start("../live/terminal.py", &arguments, &variables);
         Self { helper, screen: vt100::Parser::new(rows, columns, 0), written: Vec::new() }
     }
 
@@ -204,7 +204,7 @@ async fn check_is_read_by_people_on_a_terminal_and_by_programs_elsewhere() {
     let recording = crate::support::path("recordings/R_crash-2.14.6.ndjson.gz");
     let recording = recording.to_string_lossy();
     let mut helper =
-        Helper::start("screen/terminal.py", &["80", "24", BINARY, "check", "--from", &recording], &[]);
+        Helper::start("../live/terminal.py", &["80", "24", BINARY, "check", "--from", &recording], &[]);
     helper.tell(json!(["end", 30])).await;
     let written = helper.tell(json!(["screen"])).await;
     let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first: README.md,
+# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first: docs/install.md,
 # "Container". Then, in this folder:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
 # Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then stop a

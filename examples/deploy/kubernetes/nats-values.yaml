@@ -1,4 +1,4 @@
-# Values for the official NATS chart (nats/nats) that put a metawatch next to each server. README.md, "Kubernetes", has the
+# Values for the official NATS chart (nats/nats) that put a metawatch next to each server. docs/kubernetes.md, has the
 # commands. Tried with version 2.14.2 of the chart.
 config:
   cluster:

@@ -1,0 +1,6 @@
+//! Values that every layer uses.
+
+pub mod name;
+pub mod rare;
+pub mod rules;
+pub mod stamp;

@@ -1,0 +1,7 @@
+//! From the view to alerts: verdicts, causes, advice, and when to look again.
+
+pub mod advice;
+pub mod alert;
+pub mod cadence;
+pub mod check;
+pub mod diagnosis;

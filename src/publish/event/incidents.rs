@@ -1,0 +1,495 @@
+//! What a listener knows about incidents: from events, from heartbeats if an event did not arrive, and from
+//! missing heartbeats.
+//!
+//! Core NATS delivers a message only to clients that are connected at that moment. The alert about a stopping
+//! server is sent just while the clients of that server reconnect. Heartbeats list the open incidents, so a
+//! listener soon learns what it missed.
+//!
+//! Several systems may use the same subjects, and several watchers of one system may not know of each other.
+//! **Invariants:** an incident that is no longer listed is over only if the watcher that reported it last
+//! says so, or another one of the same system that is active since that one fell silent. Times of different
+//! watchers are never compared. Silence is measured on the receiver's own clock. A system that gets another
+//! id goes on under it ([`Heartbeat::system_aliases`]).
+
+mod senders;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::heartbeat::{ActiveIncident, Heartbeat, Status};
+use super::{AlertEvent, EventEpoch, SEQ_MAX};
+use crate::alert::State;
+use crate::check::Severity;
+use senders::System;
+
+/// How many incidents are remembered. The one reported longest ago is forgotten first, resolved ones before
+/// all others.
+const KNOWN_MAX: usize = 1_000;
+/// How many systems are followed.
+const SYSTEMS_MAX: usize = 64;
+/// Without a heartbeat for this long after the start, nobody seems to watch.
+const FIRST_WITHIN: Duration = Duration::from_secs(15);
+/// A caller that checks for overdue heartbeats later than this was suspended or busy ...
+const LATE: Duration = Duration::from_millis(100);
+/// ... and needs this long to receive everything that arrived in the meantime.
+const CATCH_UP: Duration = Duration::from_secs(3);
+
+/// The known incidents and systems.
+///
+/// Every `now` is the time since the listener started, on its own steady clock.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use metawatch::event::AlertEvent;
+/// use metawatch::event::incidents::{Novelty, Incidents};
+///
+/// # fn main() -> Result<(), serde_json::Error> {
+/// # let payload = include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/events/v1/meta_001-firing-diagnosed.json"));
+/// let mut incidents = Incidents::default();
+/// let event: AlertEvent = serde_json::from_slice(payload)?;
+/// let second = Duration::from_secs(1);
+/// assert!(matches!(incidents.event(&event, second), Novelty::News { before: None }));
+/// // Events are delivered at least once.
+/// assert_eq!(incidents.event(&event, 2 * second), Novelty::Duplicate);
+///
+/// // Without any heartbeat, that is reported once, after a while.
+/// let at = incidents.quiet_at().expect("a time to look at");
+/// assert_eq!(incidents.quiet(at).len(), 1);
+/// assert!(incidents.quiet(at + second).is_empty());
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Incidents {
+    known: BTreeMap<String, Known>,
+    /// By their ids. All watchers of versions without system ids count as one system.
+    systems: BTreeMap<Option<String>, System>,
+    /// Whether it was reported that no heartbeat was ever received.
+    nobody: bool,
+    /// No heartbeat is reported as missing before this time.
+    caught_up_at: Duration,
+    /// How many heartbeats came from systems that are not followed.
+    unfollowed: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Known {
+    incident: ActiveIncident,
+    /// The seq of the last event received, 0 for none.
+    heard: u64,
+    system: Option<String>,
+    /// The instance that reported it last.
+    by: String,
+    /// The epoch and time of that report.
+    order: Order,
+    /// Whether it became part of another incident, which has ended.
+    #[serde(default)]
+    ended_as_part: bool,
+    /// When that report was received.
+    #[serde(skip)]
+    at: Duration,
+}
+
+/// The known incidents, to be kept over a restart. The senders of heartbeats, and when the next one is
+/// overdue, are learned again.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SavedIncidents(Vec<Known>);
+
+/// What a received event means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Novelty {
+    /// This event, or a later one of its incident, was received before.
+    Duplicate,
+    /// It is news.
+    News {
+        /// The previous state of the incident; `None` if it was not known.
+        before: Option<State>,
+    },
+    /// Its numbers are invalid: no watcher sends them. The event is ignored.
+    Invalid,
+}
+
+/// What a heartbeat reveals.
+#[derive(Clone, Debug, Default)]
+pub struct Learned {
+    /// Changes that this heartbeat and the previous one of the same watcher report, but no event did.
+    pub missed: Vec<Missed>,
+    /// Whether its system is heard again after [`Incidents::quiet`] reported its silence.
+    pub back: bool,
+    /// The id under which that silence was reported, if the system has another id now.
+    pub formerly: Option<String>,
+    /// Another sender on the same subjects. Reported once.
+    pub other_sender: Option<OtherSender>,
+    /// Whether too many systems are followed already, so that this one is ignored. Reported once.
+    pub too_many: bool,
+}
+
+/// A change of an incident that a heartbeat reports, but no event did.
+#[derive(Clone, Debug)]
+pub struct Missed {
+    /// The incident as it is now.
+    pub incident: ActiveIncident,
+    /// Its previous state; `None` if it was not known.
+    pub before: Option<State>,
+}
+
+/// Another sender on the same subjects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OtherSender {
+    /// Watchers of another system. Heartbeats of one system end no incidents of the other.
+    System {
+        /// The one that was heard later; `None` for watchers of versions without system ids.
+        system: Option<String>,
+        /// The one that was heard first.
+        other: Option<String>,
+    },
+    /// Another watcher of the same system, and neither knows of the other. Heartbeats of one end no incidents
+    /// of the other.
+    Watcher {
+        /// The names of both.
+        names: [String; 2],
+    },
+}
+
+/// A silence: no heartbeats arrive, so nobody watches that system, or its watchers cannot be heard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Quiet {
+    /// The system; `None` for watchers of versions without system ids, and if nobody was ever heard.
+    pub system: Option<String>,
+    /// When it was last heard; `None` if nobody was ever heard.
+    pub since: Option<Duration>,
+    /// How long the silence has lasted.
+    pub duration: Duration,
+}
+
+impl Incidents {
+    /// Continues with the incidents of an earlier run.
+    pub fn restore(saved: SavedIncidents) -> Self {
+        let mut incidents = Self::default();
+        saved.0.into_iter().take(KNOWN_MAX).for_each(|known| incidents.keep(known));
+        incidents
+    }
+
+    /// Returns what should be saved.
+    pub fn save(&self) -> SavedIncidents {
+        SavedIncidents(self.known.values().cloned().collect())
+    }
+
+    /// Returns the state of an incident, if it is known.
+    pub fn state_of(&self, incident: &str) -> Option<State> {
+        self.known.get(incident).map(|known| known.incident.state)
+    }
+
+    /// Handles a received event.
+    pub fn event(&mut self, event: &AlertEvent, now: Duration) -> Novelty {
+        if event.seq == 0 || event.seq > SEQ_MAX {
+            return Novelty::Invalid;
+        }
+        let known = self.known.get(&event.incident);
+        if known.is_some_and(|known| event.seq <= known.heard || event.seq < known.incident.seq) {
+            return Novelty::Duplicate;
+        }
+        let before = known.map(|known| known.incident.state);
+        let (system, by) = (&event.system, &event.monitor.instance);
+        let order = Order::of(&event.epoch, &event.timestamp);
+        // This watcher now answers for what the other one reported while the two could not hear each other.
+        for merged in &event.merged {
+            if let Some(known) = self.known.get_mut(merged) {
+                known.system.clone_from(system);
+                known.by.clone_from(by);
+                (known.order, known.at) = (order.clone(), now);
+                known.ended_as_part = event.state == State::Resolved;
+            }
+        }
+        let incident = ActiveIncident::reported_by(event);
+        let (system, by) = (system.clone(), by.clone());
+        self.keep(Known { incident, heard: event.seq, system, by, order, ended_as_part: false, at: now });
+        Novelty::News { before }
+    }
+
+    /// Handles a heartbeat. Returns the changes that this one and the previous one of the same watcher
+    /// report, but no event did. One heartbeat is not enough, because the event may still be on its way.
+    ///
+    /// An incident that is not listed is over only if the status is `ok`, if it is critical and the heartbeat
+    /// is `calm`, if the list is complete, or if it became part of another incident that has ended.
+    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> Learned {
+        let instance = &heartbeat.monitor.instance;
+        let left = self.move_here(instance, &heartbeat.system);
+        let mut back = left.is_some();
+        if !self.systems.contains_key(&heartbeat.system) && !self.has_room() {
+            self.unfollowed = self.unfollowed.saturating_add(1);
+            return Learned { too_many: self.unfollowed == 1, ..Learned::default() };
+        }
+        back |= std::mem::take(&mut self.nobody);
+        let other_sender = self.other_sender(&heartbeat.system, now);
+        let system = self.systems.entry(heartbeat.system.clone()).or_insert_with(|| System::new(now));
+        back |= system.beat(now, Duration::from_millis(heartbeat.interval_ms));
+        let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX);
+        system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
+        let name = &heartbeat.monitor.name;
+        let rival = system.record_sender(instance, name, now);
+        let rival = rival.map(|rival| OtherSender::Watcher { names: [rival, name.clone()] });
+        let renamed = self.follow_renaming(|system| system.quiet);
+        back |= renamed.is_some();
+        for alias in aliases.cloned().map(Some) {
+            // Incidents from an earlier run of this listener.
+            if !self.systems.contains_key(&alias) {
+                self.hand_over(&alias, &heartbeat.system);
+            }
+        }
+        let reported = self.reported_by(heartbeat, now);
+        self.refresh(heartbeat, now);
+        let key = |incident: &ActiveIncident| (incident.incident.clone(), incident.state);
+        let keys = reported.iter().map(key).collect();
+        let confirmed = self.systems.get_mut(&heartbeat.system).map(|system| system.confirm(instance, keys));
+        let confirmed = confirmed.unwrap_or_default();
+        let missed = reported.into_iter().filter(|incident| confirmed.contains(&key(incident)));
+        let missed =
+            missed.collect::<Vec<_>>().into_iter().map(|incident| self.learn(incident, heartbeat, now));
+        let missed = missed.collect();
+        let formerly = left.or(renamed).flatten();
+        Learned { missed, back, formerly, other_sender: rival.or(other_sender), too_many: false }
+    }
+
+    /// How many heartbeats were ignored because 64 other systems were followed already.
+    pub fn unfollowed(&self) -> u64 {
+        self.unfollowed
+    }
+
+    /// When to call [`Self::quiet`] if no heartbeat arrives before.
+    pub fn quiet_at(&self) -> Option<Duration> {
+        self.overdue_at().map(|at| at.max(self.caught_up_at))
+    }
+
+    /// When the next heartbeat is overdue.
+    fn overdue_at(&self) -> Option<Duration> {
+        if self.systems.is_empty() {
+            return (!self.nobody).then_some(FIRST_WITHIN);
+        }
+        self.systems.values().filter(|system| !system.quiet).map(System::quiet_at).min()
+    }
+
+    /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.
+    /// A caller that comes later than [`Self::quiet_at`] was suspended, for example on a host that slept, and
+    /// heartbeats may still wait to be received. Then nothing is reported yet, and `quiet_at` moves a bit.
+    pub fn quiet(&mut self, now: Duration) -> Vec<Quiet> {
+        if let Some(at) = self.overdue_at() {
+            // Only once per silence, so that a caller that is always late gets a report, too.
+            if at > self.caught_up_at && now.saturating_sub(at) > LATE {
+                self.caught_up_at = now.saturating_add(CATCH_UP);
+            }
+            if now < self.caught_up_at {
+                return Vec::new();
+            }
+        }
+        if self.systems.is_empty() {
+            if self.nobody || now < FIRST_WITHIN {
+                return Vec::new();
+            }
+            self.nobody = true;
+            return vec![Quiet { system: None, since: None, duration: now }];
+        }
+        while self.follow_renaming(|system| !system.quiet && now >= system.quiet_at()).is_some() {}
+        self.follow_upgrades(now);
+        let overdue = |system: &&mut System| !system.quiet && now >= system.quiet_at();
+        let mut quiet = Vec::new();
+        for (id, system) in &mut self.systems {
+            if overdue(&system) {
+                system.quiet = true;
+                let (since, duration) = (Some(system.last), now.saturating_sub(system.last));
+                quiet.push(Quiet { system: id.clone(), since, duration });
+            }
+        }
+        quiet
+    }
+
+    /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
+    /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
+    /// system if its silence was reported.
+    fn move_here(&mut self, instance: &str, system: &Option<String>) -> Option<Option<String>> {
+        let moved = |(id, from): &(&Option<String>, &System)| {
+            *id != system && (id.is_none() || from.quiet) && from.has_sender(instance)
+        };
+        let from = self.systems.iter().find(moved).map(|(id, _)| id.clone())?;
+        for known in self.known.values_mut().filter(|known| known.system == from && known.by == instance) {
+            known.system.clone_from(system);
+        }
+        let left = self.systems.get_mut(&from)?;
+        let quiet = left.quiet;
+        if !left.forget(instance) {
+            self.systems.remove(&from);
+        }
+        quiet.then_some(from)
+    }
+
+    /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without
+    /// a system id fell silent just when those with one started, or the other way round.
+    fn follow_upgrades(&mut self, now: Duration) {
+        let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
+        let mut same = None;
+        for (old, system) in overdue {
+            let began = self.systems.iter().filter(|(_, other)| other.began > system.last && !other.quiet);
+            let mut began = began.filter(|(new, _)| new.is_none() != old.is_none());
+            if let (Some((new, _)), None) = (began.next(), began.next()) {
+                same = Some((old.clone(), new.clone()));
+            }
+        }
+        if let Some((old, new)) = same {
+            self.systems.remove(&old);
+            self.hand_over(&old, &new);
+        }
+    }
+
+    /// Joins a silent system with the one that continues it under another id. Returns the old id.
+    fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
+        let renamed = |(old, silent): (&Option<String>, &System)| {
+            let is_heir =
+                |(new, system): &(&Option<String>, &System)| *new != old && system.continues(silent);
+            let (new, _) = self.systems.iter().find(is_heir)?;
+            Some((old.clone(), new.clone()))
+        };
+        let (old, new) = self.systems.iter().filter(|(_, system)| is_silent(system)).find_map(renamed)?;
+        self.systems.remove(&old);
+        self.hand_over(&old, &new);
+        Some(old)
+    }
+
+    /// Hands the incidents of one system over to another.
+    fn hand_over(&mut self, old: &Option<String>, new: &Option<String>) {
+        for known in self.known.values_mut().filter(|known| known.system == *old) {
+            known.system.clone_from(new);
+        }
+    }
+
+    /// Whether another system can be followed. A silent one may be forgotten for it.
+    fn has_room(&mut self) -> bool {
+        if self.systems.len() < SYSTEMS_MAX {
+            return true;
+        }
+        let quiet = self.systems.iter().filter(|(_, system)| system.quiet);
+        let oldest = quiet.min_by_key(|(_, system)| system.last).map(|(id, _)| id.clone());
+        oldest.is_some_and(|oldest| self.systems.remove(&oldest).is_some())
+    }
+
+    /// Returns the incidents whose state in this heartbeat is not the known one, or that became critical.
+    fn reported_by(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
+        let instance = &heartbeat.monitor.instance;
+        let order = Order::of(&heartbeat.epoch, &heartbeat.timestamp);
+        let is_later = |known: &Known| known.by != *instance || order > known.order;
+        let is_news = |incident: &&ActiveIncident| {
+            let known = self.known.get(&incident.incident);
+            (1..=SEQ_MAX).contains(&incident.seq)
+                && known.is_none_or(|known| {
+                    let newer = incident.seq >= known.incident.seq && is_later(known);
+                    let is_worse = incident.severity > known.incident.severity;
+                    newer && (incident.state != known.incident.state || is_worse)
+                })
+        };
+        let mut reported: Vec<_> = heartbeat.active.iter().take(KNOWN_MAX).filter(is_news).cloned().collect();
+        if let Some(system) = self.systems.get(&heartbeat.system) {
+            let is_ok = heartbeat.status == Status::Ok;
+            let is_calm = |known: &Known| heartbeat.calm && known.incident.severity == Severity::Critical;
+            let is_missing = |known: &Known| {
+                lists_nothing_about(heartbeat, &known.incident) && system.would_list(instance, &known.by, now)
+            };
+            let may_end = |known: &&Known| {
+                known.incident.state != State::Resolved
+                    && (is_ok || is_calm(known) || known.ended_as_part || is_missing(known))
+                    && !heartbeat.active.iter().any(|one| one.incident == known.incident.incident)
+                    && known.system == heartbeat.system
+                    && is_later(known)
+                    && (known.by == *instance || system.follows(instance, &known.by, known.at, now))
+            };
+            let over = self.known.values().filter(may_end).map(|known| known.incident.clone());
+            reported.extend(over.map(|incident| ActiveIncident { state: State::Resolved, ..incident }));
+        }
+        reported
+    }
+
+    /// Makes this watcher the latest source for the incidents that it lists.
+    fn refresh(&mut self, heartbeat: &Heartbeat, now: Duration) {
+        let order = Order::of(&heartbeat.epoch, &heartbeat.timestamp);
+        for incident in heartbeat.active.iter().take(KNOWN_MAX) {
+            let known = self.known.get_mut(&incident.incident);
+            let as_it_stands = |known: &&mut Known| {
+                known.incident.seq <= incident.seq && known.incident.state == incident.state
+            };
+            if let Some(known) = known.filter(as_it_stands) {
+                known.incident.seq = incident.seq.min(SEQ_MAX);
+                known.system.clone_from(&heartbeat.system);
+                known.by.clone_from(&heartbeat.monitor.instance);
+                (known.order, known.at) = (order.clone(), now);
+            }
+        }
+    }
+
+    fn learn(&mut self, incident: ActiveIncident, heartbeat: &Heartbeat, now: Duration) -> Missed {
+        let known = self.known.get(&incident.incident);
+        let (before, heard) = (known.map(|known| known.incident.state), known.map_or(0, |known| known.heard));
+        self.keep(Known {
+            incident: incident.clone(),
+            heard,
+            system: heartbeat.system.clone(),
+            by: heartbeat.monitor.instance.clone(),
+            order: Order::of(&heartbeat.epoch, &heartbeat.timestamp),
+            ended_as_part: false,
+            at: now,
+        });
+        Missed { incident, before }
+    }
+
+    /// Returns another system that was heard since this one's last heartbeat: both use the same subjects.
+    fn other_sender(&mut self, system: &Option<String>, now: Duration) -> Option<OtherSender> {
+        let before = self.systems.get(system).filter(|system| now <= system.quiet_at())?.last;
+        let other = |(id, other): &(&Option<String>, &mut System)| {
+            *id != system && !other.reported && !other.quiet && other.last >= before
+        };
+        let (id, other) = self.systems.iter_mut().find(other)?;
+        other.reported = true;
+        let (id, began) = (id.clone(), other.began);
+        // This report covers both systems.
+        let this = self.systems.get_mut(system)?;
+        this.reported = true;
+        let (system, other) = if began >= this.began { (id, system.clone()) } else { (system.clone(), id) };
+        Some(OtherSender::System { system, other })
+    }
+
+    fn keep(&mut self, known: Known) {
+        self.known.insert(known.incident.incident.clone(), known);
+        if self.known.len() > KNOWN_MAX {
+            let age = |known: &Known| (known.incident.state != State::Resolved, known.at);
+            let oldest = self.known.iter().min_by_key(|(_, known)| age(known));
+            if let Some(id) = oldest.map(|(id, _)| id.clone()) {
+                self.known.remove(&id);
+            }
+        }
+    }
+}
+
+/// Whether the list of a heartbeat is complete and has no incident about the same subject. An incident that
+/// became part of another one is not listed itself, but goes on as long as that one.
+fn lists_nothing_about(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool {
+    let is_same = |one: &ActiveIncident| {
+        one.check == incident.check && one.group == incident.group && one.peer == incident.peer
+    };
+    heartbeat.active.len() as u64 == heartbeat.incidents && !heartbeat.active.iter().any(is_same)
+}
+
+/// Tells which of two messages of the same watcher was written later: by the epoch number, which grows even
+/// if its clock is changed, then by the time. Messages of different watchers cannot be compared.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Order(u64, String);
+
+impl Order {
+    fn of(epoch: &EventEpoch, timestamp: &str) -> Self {
+        let number = epoch.id.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
+        Self(number.unwrap_or(0), timestamp.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,360 @@
+use super::*;
+
+mod silence;
+
+/// The time this many seconds after the listener started.
+fn at(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// A watcher as seen by a receiver: its system, its instance, and how many seconds its clock is ahead.
+#[derive(Clone, Copy)]
+struct Watcher(Option<&'static str>, &'static str, i64);
+
+const A: Watcher = Watcher(Some("one"), "a", 0);
+const B: Watcher = Watcher(Some("one"), "b", -3_600);
+const OTHER: Watcher = Watcher(Some("two"), "o", 0);
+const OLD: Watcher = Watcher(None, "old", 0);
+
+impl Watcher {
+    /// The time on its clock when the receiver's clock shows `second`.
+    fn time(self, second: u64) -> String {
+        crate::stamp::Stamp::new(0, (1_795_380_222 + second as i64 + self.2) * 1_000_000_000).to_string()
+    }
+
+    fn event(self, seq: u64, state: State, second: u64) -> AlertEvent {
+        let kept = include_str!("../../../../tests/data/events/v1/meta_001-firing-observed.json");
+        let mut event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        event.epoch.id = format!("{}-{second}", self.1);
+        event.monitor.instance = self.1.to_owned();
+        let system = self.0.map(str::to_owned);
+        AlertEvent { seq, state, incident: "i".to_owned(), timestamp: self.time(second), system, ..event }
+    }
+
+    fn heartbeat(self, status: &str, active: &[(u64, &str)], second: u64) -> Heartbeat {
+        let listed = |(seq, state): &(u64, &str)| {
+            serde_json::json!({"check": "META_001", "group": "default", "peer": "3ahZoO2Q", "name": "s3",
+                "state": state, "severity": "critical", "incident": "i", "seq": seq, "since": self.time(0)})
+        };
+        let active: Vec<_> = active.iter().map(listed).collect();
+        let id = format!("{}-{second}", self.1);
+        let mut heartbeat = serde_json::json!({
+            "v": 1, "timestamp": self.time(second), "status": status, "summary": "", "groups": [],
+            "incidents": active.len(), "active": active, "speaker": self.1, "undelivered": 0, "waiting": 0,
+            "interval_ms": 1_000,
+            "epoch": {"id": id, "ended": "all_heard", "expected": 3, "heard": 2, "missing": [], "elapsed_ms": 1},
+            "monitor": {"name": self.1, "version": "1", "instance": self.1},
+        });
+        if let Some(system) = self.0 {
+            heartbeat["system"] = system.into();
+        }
+        serde_json::from_value(heartbeat).expect("a heartbeat")
+    }
+}
+
+/// Receives a watcher's heartbeat. Returns the reported changes as `before → now`.
+fn receive(
+    incidents: &mut Incidents,
+    watcher: Watcher,
+    status: &str,
+    active: &[(u64, &str)],
+    second: u64,
+) -> Vec<(Option<State>, State)> {
+    let learned = incidents.heartbeat(&watcher.heartbeat(status, active, second), at(second));
+    learned.missed.iter().map(|missed| (missed.before, missed.incident.state)).collect()
+}
+
+/// Receives the same heartbeat in two consecutive seconds. Returns the changes reported by the second.
+fn twice(
+    incidents: &mut Incidents,
+    watcher: Watcher,
+    status: &str,
+    active: &[(u64, &str)],
+    second: u64,
+) -> Vec<(Option<State>, State)> {
+    assert!(receive(incidents, watcher, status, active, second).is_empty(), "the event may be on its way");
+    receive(incidents, watcher, status, active, second + 1)
+}
+
+/// A heartbeat of a watcher for which only another incident is open, about this peer.
+fn other_sender(watcher: Watcher, peer: &str, second: u64) -> Heartbeat {
+    let mut heartbeat = watcher.heartbeat("alerting", &[(1, "firing")], second);
+    for one in &mut heartbeat.active {
+        (one.incident, one.peer) = ("another".to_owned(), Some(peer.to_owned()));
+    }
+    heartbeat
+}
+
+/// Receives a heartbeat. Returns whether it ends the incident that the events are about.
+fn ends(incidents: &mut Incidents, heartbeat: &Heartbeat, second: u64) -> bool {
+    let learned = incidents.heartbeat(heartbeat, at(second));
+    let is_end =
+        |missed: &Missed| missed.incident.incident == "i" && missed.incident.state == State::Resolved;
+    learned.missed.iter().any(is_end)
+}
+
+/// Returns who is silent, for a caller that was suspended until 3 s ago and has received everything since.
+fn quiet_at_last(incidents: &mut Incidents, second: u64) -> Vec<Quiet> {
+    assert_eq!(incidents.quiet(at(second - 3)), [], "heartbeats may wait to be heard");
+    assert_eq!(incidents.quiet_at(), Some(at(second)));
+    incidents.quiet(at(second))
+}
+
+/// The peer of the events, and another one.
+const PEER: &str = "k2My6qdB";
+const OTHER_PEER: &str = "3ahZoO2Q";
+
+const OVER: [(Option<State>, State); 1] = [(Some(State::Firing), State::Resolved)];
+
+#[test]
+fn an_event_that_comes_again_is_no_news() {
+    let mut incidents = Incidents::default();
+    let news = |before| Novelty::News { before };
+    assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(1)), news(None));
+    let firing = A.event(2, State::Firing, 2);
+    assert_eq!(incidents.event(&firing, at(2)), news(Some(State::Suspected)));
+    assert_eq!(incidents.event(&firing, at(3)), Novelty::Duplicate);
+    assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(3)), Novelty::Duplicate);
+    assert!(twice(&mut incidents, A, "alerting", &[(2, "firing")], 3).is_empty());
+}
+
+#[test]
+fn a_missed_event_is_learned_from_the_second_heartbeat_that_tells_of_it() {
+    let mut incidents = Incidents::default();
+    let firing: [(u64, &str); 1] = [(2, "firing")];
+    assert_eq!(twice(&mut incidents, A, "alerting", &firing, 3), [(None, State::Firing)]);
+    assert!(twice(&mut incidents, A, "alerting", &firing, 5).is_empty(), "told once");
+    // The event itself arrives late. It is news, but the incident was known to fire. Earlier ones are not.
+    let before = Some(State::Firing);
+    assert_eq!(incidents.event(&A.event(1, State::Suspected, 1), at(6)), Novelty::Duplicate);
+    assert_eq!(incidents.event(&A.event(2, State::Firing, 2), at(6)), Novelty::News { before });
+    assert_eq!(twice(&mut incidents, A, "ok", &[], 7), OVER);
+    let resolved = A.event(3, State::Resolved, 6);
+    assert_eq!(incidents.event(&resolved, at(9)), Novelty::News { before: Some(State::Resolved) });
+    assert!(twice(&mut incidents, A, "ok", &[], 10).is_empty());
+}
+
+#[test]
+fn a_warning_that_became_critical_is_learned_though_its_event_was_missed() {
+    let mut incidents = Incidents::default();
+    let warning = AlertEvent { severity: Severity::Warning, ..A.event(1, State::Firing, 1) };
+    incidents.event(&warning, at(1));
+    let critical: [(u64, &str); 1] = [(2, "firing")];
+    assert_eq!(twice(&mut incidents, A, "alerting", &critical, 2), [(Some(State::Firing), State::Firing)]);
+    assert!(twice(&mut incidents, A, "alerting", &critical, 4).is_empty(), "told once");
+}
+
+#[test]
+fn only_positive_evidence_ends_an_incident_that_an_incomplete_list_lacks() {
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(1, State::Firing, 5), at(5));
+    for (second, status) in [(6, "unknown"), (7, "unknown"), (8, "alerting"), (9, "alerting")] {
+        let cut = Heartbeat { incidents: 1, ..A.heartbeat(status, &[], second) };
+        assert!(!ends(&mut incidents, &cut, second), "{second}");
+    }
+    for second in [3, 4] {
+        // Written before the event, but received late.
+        let late = A.heartbeat("ok", &[], second);
+        assert!(incidents.heartbeat(&late, at(10)).missed.is_empty());
+    }
+    assert_eq!(twice(&mut incidents, A, "ok", &[], 11), OVER);
+}
+
+#[test]
+fn a_complete_list_ends_what_it_lacks_while_another_incident_stands() {
+    for state in [State::Suspected, State::Firing] {
+        // An incident may have become part of another one about the same peer.
+        for (peer, expected) in [(OTHER_PEER, vec![7_u64]), (PEER, Vec::new())] {
+            let mut incidents = Incidents::default();
+            incidents.event(&A.event(1, state, 5), at(5));
+            // The event has overtaken the first two heartbeats.
+            let over =
+                (4..12).filter(|second| ends(&mut incidents, &other_sender(A, peer, *second), *second + 2));
+            assert_eq!(over.collect::<Vec<u64>>(), expected, "{state:?} {peer}");
+        }
+    }
+}
+
+#[test]
+fn the_complete_list_of_a_successor_counts_once_it_has_had_time_to_see_every_fault_itself() {
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(1, State::Firing, 1), at(1));
+    let over = (3..700).filter(|second| ends(&mut incidents, &other_sender(B, OTHER_PEER, *second), *second));
+    assert_eq!(over.collect::<Vec<u64>>(), [604]);
+}
+
+#[test]
+fn one_systems_word_ends_nothing_of_another_and_both_are_told() {
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(1, State::Firing, 1), at(1));
+    let mut reported = Vec::new();
+    for second in 2..60 {
+        for (watcher, status, active) in [(A, "alerting", &[(1, "firing")][..]), (OTHER, "ok", &[])] {
+            let learned = incidents.heartbeat(&watcher.heartbeat(status, active, second), at(second));
+            assert!(learned.missed.is_empty(), "{second}: {:?}", learned.missed);
+            reported.extend(learned.other_sender);
+        }
+    }
+    let (system, other) = (Some("two".to_owned()), Some("one".to_owned()));
+    assert_eq!(reported, [OtherSender::System { system, other }], "told once");
+    // Nor when the system that reported it has fallen silent.
+    for second in 60..120 {
+        assert!(receive(&mut incidents, OTHER, "ok", &[], second).is_empty());
+    }
+    let quiet = quiet_at_last(&mut incidents, 120);
+    assert_eq!(quiet, [Quiet { system: Some("one".to_owned()), since: Some(at(59)), duration: at(61) }]);
+    assert!(twice(&mut incidents, A, "ok", &[], 121).len() == 1, "its own word does");
+}
+
+#[test]
+fn watchers_that_told_no_system_are_one_of_their_own() {
+    let mut incidents = Incidents::default();
+    incidents.event(&OLD.event(1, State::Firing, 1), at(1));
+    for second in 2..40 {
+        assert!(receive(&mut incidents, OLD, "alerting", &[(1, "firing")], second).is_empty());
+        assert!(receive(&mut incidents, A, "ok", &[], second).is_empty());
+    }
+    assert_eq!(twice(&mut incidents, OLD, "ok", &[], 40), OVER);
+}
+
+#[test]
+fn a_takeover_ends_what_is_over_once_the_other_watcher_is_silent_whatever_their_clocks_say() {
+    for next in [B, Watcher(Some("one"), "b", 3_600)] {
+        let mut incidents = Incidents::default();
+        receive(&mut incidents, A, "alerting", &[], 1);
+        incidents.event(&A.event(1, State::Firing, 2), at(2));
+        receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
+        // It ended while no watcher was active, and its event was not received.
+        for second in 6..14 {
+            assert!(receive(&mut incidents, next, "ok", &[], second).is_empty(), "{second}");
+        }
+        assert_eq!(twice(&mut incidents, next, "ok", &[], 14), OVER);
+    }
+    // Once the next watcher lists an incident, it is responsible for it.
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(1, State::Firing, 2), at(2));
+    receive(&mut incidents, A, "alerting", &[(1, "firing")], 3);
+    assert!(receive(&mut incidents, B, "alerting", &[(1, "firing")], 5).is_empty());
+    assert_eq!(twice(&mut incidents, B, "ok", &[], 6), OVER);
+}
+
+#[test]
+fn a_clock_that_is_set_back_leaves_no_page_open() {
+    let mut incidents = Incidents::default();
+    let ahead = Watcher(Some("one"), "a", 3_600);
+    incidents.event(&ahead.event(1, State::Firing, 2), at(2));
+    // The same watcher, after its clock was corrected.
+    assert_eq!(twice(&mut incidents, A, "ok", &[], 3), OVER);
+}
+
+#[test]
+fn two_watchers_of_one_system_that_do_not_know_each_other_are_told_and_not_mixed() {
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(1, State::Firing, 1), at(1));
+    let mut reported = Vec::new();
+    for second in 2..30 {
+        for (watcher, status, active) in [(A, "alerting", &[(1, "firing")][..]), (B, "ok", &[])] {
+            let learned = incidents.heartbeat(&watcher.heartbeat(status, active, second), at(second));
+            assert!(learned.missed.is_empty(), "{second}: {:?}", learned.missed);
+            reported.extend(learned.other_sender);
+        }
+    }
+    assert_eq!(reported, [OtherSender::Watcher { names: ["a".to_owned(), "b".to_owned()] }], "told once");
+    // Nor when the watcher that reported it has fallen silent.
+    for second in 30..100 {
+        assert!(receive(&mut incidents, B, "ok", &[], second).is_empty());
+    }
+    // A third watcher that follows it, and was never active beside it, is believed.
+    assert_eq!(twice(&mut incidents, Watcher(Some("one"), "c", 0), "ok", &[], 100), OVER);
+}
+
+#[test]
+fn a_takeover_is_no_second_speaker() {
+    let mut incidents = Incidents::default();
+    // They take turns three times. Once, a late heartbeat of the previous watcher arrives.
+    for (second, watcher) in (0..90).map(|second| (second, if second / 15 % 2 == 0 { A } else { B })) {
+        for watcher in [watcher, A].into_iter().take(if second == 16 { 2 } else { 1 }) {
+            let learned = incidents.heartbeat(&watcher.heartbeat("ok", &[], second), at(second));
+            assert_eq!(learned.other_sender, None, "{second}");
+        }
+    }
+    assert_eq!(incidents.quiet(at(90)), []);
+}
+
+#[test]
+fn a_watcher_that_learns_which_system_it_watches_is_the_same_watcher() {
+    let mut incidents = Incidents::default();
+    let unnamed = Watcher(None, "a", 0);
+    incidents.event(&unnamed.event(1, State::Firing, 1), at(1));
+    receive(&mut incidents, unnamed, "alerting", &[(1, "firing")], 2);
+    assert_eq!(twice(&mut incidents, A, "ok", &[], 3), OVER);
+    for second in 5..40 {
+        let learned = incidents.heartbeat(&A.heartbeat("ok", &[], second), at(second));
+        assert_eq!(learned.other_sender, None);
+        assert_eq!(incidents.quiet(at(second)), []);
+    }
+}
+
+#[test]
+fn numbers_that_no_watcher_sends_are_not_taken_in() {
+    let mut incidents = Incidents::default();
+    for seq in [0, SEQ_MAX + 1, u64::MAX] {
+        assert_eq!(incidents.event(&A.event(seq, State::Resolved, 1), at(1)), Novelty::Invalid);
+        assert!(twice(&mut incidents, A, "alerting", &[(seq, "firing")], 2).is_empty());
+    }
+    assert_eq!(incidents.event(&A.event(1, State::Firing, 9), at(9)), Novelty::News { before: None });
+}
+
+#[test]
+fn what_is_remembered_has_a_limit_and_what_fires_is_forgotten_last() {
+    let mut incidents = Incidents::default();
+    for number in 0..2 * KNOWN_MAX as u64 {
+        let state = if number == 0 { State::Firing } else { State::Resolved };
+        let event = AlertEvent { incident: format!("i{number}"), ..A.event(1, state, 1) };
+        incidents.event(&event, at(number));
+    }
+    assert_eq!(incidents.known.len(), KNOWN_MAX);
+    for (id, known) in [("i0", true), ("i1", false), ("i1999", true)] {
+        assert_eq!(incidents.known.contains_key(id), known, "{id}");
+    }
+    let mut reported = 0;
+    for number in 0..2 * SYSTEMS_MAX {
+        let invented = Heartbeat { system: Some(number.to_string()), ..A.heartbeat("ok", &[], 1) };
+        reported += u64::from(incidents.heartbeat(&invented, at(1)).too_many);
+    }
+    // The system of the events above is the first of them.
+    let beyond = 2 * SYSTEMS_MAX - incidents.systems.len();
+    assert_eq!((incidents.systems.len(), reported), (SYSTEMS_MAX, 1));
+    assert_eq!(incidents.unfollowed(), beyond as u64);
+}
+
+#[test]
+fn what_two_watchers_told_apart_ends_on_the_word_of_the_one_that_names_both() {
+    let mut incidents = Incidents::default();
+    // Each made up an incident id of its own, and they found each other later.
+    incidents.event(&OTHER.event(1, State::Firing, 1), at(1));
+    let merged = vec!["i".to_owned()];
+    let own = AlertEvent { incident: "own".to_owned(), merged, ..A.event(2, State::Firing, 2) };
+    incidents.event(&own, at(2));
+    assert!(receive(&mut incidents, A, "ok", &[], 3).is_empty());
+    assert_eq!(receive(&mut incidents, A, "ok", &[], 4).len(), 2);
+}
+
+#[test]
+fn what_became_part_of_another_incident_ends_with_it_though_others_stay_open() {
+    let mut incidents = Incidents::default();
+    incidents.event(&B.event(1, State::Firing, 1), at(1));
+    let own = |seq, state, second| {
+        let merged = vec!["i".to_owned()];
+        AlertEvent { incident: "another".to_owned(), merged, ..A.event(seq, state, second) }
+    };
+    incidents.event(&own(2, State::Firing, 2), at(2));
+    for second in [3, 4] {
+        assert!(!ends(&mut incidents, &other_sender(A, PEER, second), second));
+    }
+    incidents.event(&own(3, State::Resolved, 5), at(5));
+    // These lists have no room for the others.
+    let cut = |second| Heartbeat { incidents: 17, ..A.heartbeat("alerting", &[], second) };
+    let over = (6..10).filter(|second| ends(&mut incidents, &cut(*second), *second));
+    assert_eq!(over.collect::<Vec<u64>>(), [7], "told once");
+}

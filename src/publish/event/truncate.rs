@@ -1,0 +1,275 @@
+//! Keeps messages small: cuts their lists and counts the removed entries.
+
+use std::collections::BTreeMap;
+
+use super::{AlertEvent, EVENT_BYTES_MAX, Heartbeat, Outgoing};
+
+/// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
+/// are empty. The state, the names, the numbers and the summary stay complete.
+pub(super) fn fit(event: &mut AlertEvent) {
+    while bytes(event) > EVENT_BYTES_MAX {
+        let Some(list) = cut(event) else { return };
+        *event.left_out.entry(list.to_owned()).or_default() += 1;
+    }
+}
+
+/// What was done to a message to make it fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fit {
+    /// Nothing: it fits.
+    Whole,
+    /// Some parts were left out.
+    Shortened,
+    /// It is still too large, with this many bytes.
+    TooLarge(usize),
+}
+
+/// The headers that receivers depend on. The others repeat parts of the event.
+const HEADERS_NEEDED: [&str; 2] = ["Nats-Msg-Id", "Content-Type"];
+/// The longest summary, in characters, if there is no room for the full one.
+const SUMMARY_SHORT: usize = 80;
+
+/// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,
+/// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
+/// are cut. Then the headers that repeat the event are left out, then the evidence, the cause and a part of
+/// the summary.
+pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
+    if message_bytes(outgoing) <= limit {
+        return Fit::Whole;
+    }
+    let too_large = |outgoing: &Outgoing| message_bytes(outgoing) > limit;
+    outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || *name == "Metawatch-Summary");
+    while too_large(outgoing) {
+        let Some(list) = cut(&mut outgoing.event) else { break };
+        *outgoing.event.left_out.entry(list.to_owned()).or_default() += 1;
+    }
+    if too_large(outgoing) {
+        outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name));
+    }
+    if too_large(outgoing) {
+        let event = &mut outgoing.event;
+        // What was cut from lists inside of them is left out with them.
+        event.left_out.retain(|list, _| !["because", "reporters", "routes"].contains(&list.as_str()));
+        let gone = [("evidence", event.evidence.take().is_some()), ("cause", event.cause.take().is_some())];
+        event.left_out.extend(gone.iter().filter(|(_, gone)| *gone).map(|(part, _)| ((*part).to_owned(), 1)));
+        event.summary = shortened(&event.summary);
+    }
+    if too_large(outgoing) {
+        // Even the counts can be too much: then only the greatest loss is named.
+        outgoing.event.left_out = BTreeMap::from([("evidence".to_owned(), 1)]);
+    }
+    if too_large(outgoing) { Fit::TooLarge(message_bytes(outgoing)) } else { Fit::Shortened }
+}
+
+/// Shortens a heartbeat in the same way. `headers` is the size of its headers in bytes.
+pub fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
+    let bytes = |heartbeat: &Heartbeat| headers + serde_json::to_vec(heartbeat).map_or(0, |json| json.len());
+    if bytes(heartbeat) <= limit {
+        return Fit::Whole;
+    }
+    while bytes(heartbeat) > limit {
+        let Heartbeat { active, notes, groups, epoch, left_out, .. } = heartbeat;
+        // The incidents are cut last: who missed an event learns of it only from them.
+        let mut lists: [(&str, &mut dyn List); 4] =
+            [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups), ("active", active)];
+        let Some(name) = lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)) else {
+            break;
+        };
+        *left_out.entry(name.to_owned()).or_default() += 1;
+    }
+    if bytes(heartbeat) > limit {
+        heartbeat.summary = shortened(&heartbeat.summary);
+    }
+    if bytes(heartbeat) > limit { Fit::TooLarge(bytes(heartbeat)) } else { Fit::Shortened }
+}
+
+fn shortened(summary: &str) -> String {
+    match summary.char_indices().nth(SUMMARY_SHORT) {
+        Some((end, _)) => format!("{}…", &summary[..end]),
+        None => summary.to_owned(),
+    }
+}
+
+/// Returns the size of a message as the server counts it: payload and headers, in bytes.
+fn message_bytes(outgoing: &Outgoing) -> usize {
+    bytes(&outgoing.event)
+        + header_bytes(outgoing.headers.iter().map(|(name, value)| (*name, value.as_str())))
+}
+
+/// Returns the size of headers on the wire: the line `NATS/1.0`, one line for each, and an empty one.
+pub fn header_bytes<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> usize {
+    headers.map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 12
+}
+
+fn bytes(event: &AlertEvent) -> usize {
+    serde_json::to_vec(event).map_or(0, |json| json.len())
+}
+
+/// Removes the last entry of the longest list and returns the name of the list. Of equally long lists, it
+/// takes the least important one.
+fn cut(event: &mut AlertEvent) -> Option<&'static str> {
+    let mut none = BTreeMap::new();
+    let mut nothing = Vec::new();
+    let (reporters, routes) = match &mut event.evidence {
+        Some(evidence) => (&mut evidence.reporters, &mut evidence.routes),
+        None => (&mut none, &mut BTreeMap::new()),
+    };
+    let because = event.cause.as_mut().map_or(&mut nothing, |cause| &mut cause.because);
+    // From the most to the least important: of equally long lists, the last one is taken.
+    let mut lists: [(&'static str, &mut dyn List); 8] = [
+        ("because", because),
+        ("diagnosis", &mut event.diagnosis),
+        ("advice", &mut event.advice),
+        ("notes", &mut event.notes),
+        ("reporters", reporters),
+        ("routes", routes),
+        ("missing", &mut event.epoch.missing),
+        ("clusters", &mut event.group.clusters),
+    ];
+    let (name, longest) = lists.iter_mut().max_by_key(|(_, list)| list.entries())?;
+    longest.drop_last().then_some(name)
+}
+
+/// A list or a map of an event.
+trait List {
+    fn entries(&self) -> usize;
+    /// Removes the last entry. Returns whether there was one.
+    fn drop_last(&mut self) -> bool;
+}
+
+impl<T> List for Vec<T> {
+    fn entries(&self) -> usize {
+        self.len()
+    }
+
+    fn drop_last(&mut self) -> bool {
+        self.pop().is_some()
+    }
+}
+
+impl List for BTreeMap<String, String> {
+    fn entries(&self) -> usize {
+        self.len()
+    }
+
+    fn drop_last(&mut self) -> bool {
+        self.pop_last().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::Diagnosis;
+
+    /// A real event with as much content as possible, from servers whose names have this many bytes.
+    fn wordy(name_bytes: usize) -> AlertEvent {
+        let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-diagnosed.json");
+        let mut event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let names: Vec<String> =
+            (1..=5).map(|number| format!("s{number:0>width$}", width = name_bytes - 1)).collect();
+        let say = |word: &str| names.iter().map(|name| (name.clone(), word.to_owned())).collect();
+        let evidence = event.evidence.as_mut().expect("evidence");
+        (evidence.routes, evidence.reporters) = (say("held"), say("offline"));
+        let diagnosis = |server: &String| {
+            let (server, asked) = (server.clone(), "RAFTZ".to_owned());
+            Diagnosis { server, asked, says: "é".repeat(200), kind: None, missing: Vec::new() }
+        };
+        event.diagnosis = names.iter().take(4).map(diagnosis).collect();
+        event.peer.as_mut().expect("a peer").name = Some(names[0].clone());
+        (event.group.leader, event.group.clusters) = (Some(names[1].clone()), names.clone());
+        event.epoch.missing = names;
+        event
+    }
+
+    #[test]
+    fn lists_are_cut_until_the_event_fits_and_what_they_lack_is_counted() {
+        for name_bytes in [2, 63, 128] {
+            let whole = wordy(name_bytes);
+            let mut event = whole.clone();
+            fit(&mut event);
+            assert!(bytes(&event) <= EVENT_BYTES_MAX, "{name_bytes}: {} bytes", bytes(&event));
+            assert!(bytes(&event) > EVENT_BYTES_MAX * 3 / 4, "{name_bytes}: no more is cut than must be");
+            let lacks = |list: &str| event.left_out.get(list).map_or(0, |count| *count as usize);
+            let (before, after) = (whole.evidence.unwrap(), event.evidence.as_ref().unwrap());
+            assert_eq!(after.reporters.len() + lacks("reporters"), before.reporters.len());
+            assert_eq!(after.routes.len() + lacks("routes"), before.routes.len());
+            assert_eq!(event.diagnosis.len() + lacks("diagnosis"), whole.diagnosis.len());
+            assert_eq!(event.epoch.missing.len() + lacks("missing"), whole.epoch.missing.len());
+            assert_eq!(event.group.clusters.len() + lacks("clusters"), whole.group.clusters.len());
+            assert_eq!(event.summary, whole.summary);
+            assert!(!event.advice.is_empty() && !event.cause.as_ref().unwrap().because.is_empty());
+        }
+    }
+
+    fn outgoing(name_bytes: usize) -> Outgoing {
+        let event = wordy(name_bytes);
+        let subject = event.subject("metawatch", "s1");
+        Outgoing { headers: event.headers(&subject), subject, event }
+    }
+
+    #[test]
+    fn an_event_fits_into_the_messages_of_its_server_or_is_known_not_to() {
+        for name_bytes in [2, 63, 128] {
+            for limit in [64, 600, 1_024, 1_400, 2_048, 4_096, 1 << 20] {
+                let whole = outgoing(name_bytes);
+                let mut fitted = whole.clone();
+                let fit = fit_to(&mut fitted, limit);
+                let size = message_bytes(&fitted);
+                match fit {
+                    Fit::Whole => assert_eq!(fitted, whole),
+                    Fit::Shortened => assert!(message_bytes(&whole) > limit && size <= limit),
+                    Fit::TooLarge(bytes) => assert!(bytes == size && size > limit && limit < 1_400, "{size}"),
+                }
+                let reported = (&fitted.event.id, &fitted.event.peer, fitted.event.state, &fitted.subject);
+                assert_eq!(reported, (&whole.event.id, &whole.event.peer, whole.event.state, &whole.subject));
+                assert!(fitted.headers.iter().any(|(name, _)| *name == "Nats-Msg-Id"));
+            }
+        }
+    }
+
+    #[test]
+    fn an_event_of_a_usual_server_fits_into_1024_bytes() {
+        let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
+        let event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let subject = event.subject("metawatch", "s3");
+        let mut outgoing = Outgoing { headers: event.headers(&subject), subject, event };
+        assert_eq!(fit_to(&mut outgoing, 1_024), Fit::Shortened, "{} bytes", message_bytes(&outgoing));
+    }
+
+    #[test]
+    fn a_heartbeat_without_room_loses_its_incidents_last_and_the_worst_one_at_the_very_end() {
+        let incident = |check: &str| {
+            serde_json::json!({"check": check, "group": "g1", "name": "_", "state": "firing",
+                "severity": "critical", "incident": "i", "seq": 1, "since": ""})
+        };
+        let group =
+            |number: u64| serde_json::json!({"name": format!("g{number}"), "domain": "", "clusters": []});
+        let whole: Heartbeat = serde_json::from_value(serde_json::json!({
+            "v": 1, "timestamp": "", "status": "alerting", "summary": "", "speaker": "a", "undelivered": 0,
+            "waiting": 0, "incidents": 2, "active": [incident("META_006"), incident("META_001")],
+            "groups": (0..16).map(group).collect::<Vec<_>>(),
+            "epoch": {"id": "a-1", "ended": "deadline", "expected": 3, "heard": 1, "missing": ["s2", "s3"],
+                "elapsed_ms": 1},
+            "monitor": {"name": "a", "version": "1", "instance": "a"},
+        }))
+        .expect("a heartbeat");
+        let size = serde_json::to_vec(&whole).expect("JSON").len();
+        for limit in (0..size).step_by(40) {
+            let mut fitted = whole.clone();
+            fit_heartbeat(&mut fitted, 0, limit);
+            let active: Vec<&str> = fitted.active.iter().map(|incident| incident.check.as_str()).collect();
+            assert!(fitted.groups.is_empty() || active.len() == 2, "{limit}: {active:?}");
+            assert!(active.first().is_none_or(|worst| *worst == "META_006"), "{limit}: {active:?}");
+        }
+    }
+
+    #[test]
+    fn an_event_that_fits_is_left_as_it_is() {
+        let kept = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
+        let event: AlertEvent = serde_json::from_str(kept).expect("an event");
+        let mut fitted = event.clone();
+        fit(&mut fitted);
+        assert_eq!(fitted, event);
+    }
+}

@@ -1,0 +1,6 @@
+//! The messages that subscribers receive, and what must survive until they are delivered.
+
+pub mod event;
+pub mod outbox;
+pub mod replicated_state;
+pub mod system;

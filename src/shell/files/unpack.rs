@@ -1,0 +1,132 @@
+//! Files as other programs write them: unpacks gzip and decodes UTF-16 while reading, and names the command
+//! that unpacks any other format.
+
+use std::io::{self, Cursor, ErrorKind, Read};
+
+use flate2::read::MultiGzDecoder;
+
+use crate::shell::config::reason;
+use crate::shell::failure::{Failure, FailureKind};
+
+/// How many bytes at the beginning identify the format.
+const HEAD: usize = 6;
+/// The length of the longest byte order mark.
+const MARK: usize = 3;
+/// How many bytes of UTF-16 are decoded at once.
+const PART: u64 = 1 << 16;
+/// The first bytes of gzip (RFC 1952).
+const GZIP: &[u8] = b"\x1f\x8b";
+/// The first bytes of other formats, their names, and the commands that unpack them to stdout.
+const OTHERS: [(&[u8], &str, &str); 7] = [
+    (b"\x28\xb5\x2f\xfd", "zstd", "zstd -dc"),
+    (b"\xfd7zXZ\0", "xz", "xz -dc"),
+    (b"BZh", "bzip2", "bzip2 -dc"),
+    (b"\x04\x22\x4d\x18", "lz4", "lz4 -dc"),
+    (b"\xff\x06\0\0sN", "snappy", "snzip -dc"),
+    (b"PK\x03\x04", "zip", "unzip -p"),
+    (b"\x1f\x9d", "compress", "gzip -dc"),
+];
+
+/// Returns the unpacked content of `packed`. `name` is its name for messages.
+pub(in crate::shell) fn unpack(mut packed: Box<dyn Read>, name: &str) -> Result<Box<dyn Read>, Failure> {
+    let mut head = Vec::with_capacity(HEAD);
+    packed.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(|error| unreadable(name, &error))?;
+    let other = OTHERS.iter().find(|(begin, _, _)| head.starts_with(begin));
+    if let Some((_, what, command)) = other {
+        return Err(Failure::new(
+            FailureKind::Input,
+            format!("{name} is compressed with {what}; only gzip can be read directly"),
+            format!("unpack it first: {command} FILE | metawatch … -"),
+        ));
+    }
+    let is_gzip = head.starts_with(GZIP);
+    let whole = Cursor::new(head).chain(packed);
+    Ok(if is_gzip { Box::new(Gzip(MultiGzDecoder::new(whole))) } else { Box::new(whole) })
+}
+
+/// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
+pub(in crate::shell) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+    let mut head = Vec::with_capacity(MARK);
+    text.by_ref().take(MARK as u64).read_to_end(&mut head)?;
+    // What can be read begins with an ASCII character, so the zero beside it shows the order of the bytes.
+    let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    };
+    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+    let mark = marks.iter().find(|mark| head.starts_with(mark)).map_or(0, |mark| mark.len());
+    let whole = Cursor::new(head.split_off(mark)).chain(text);
+    Ok(match unit {
+        Some(unit) => Box::new(Utf16 { source: whole, unit, rest: Vec::new(), text: Cursor::default() }),
+        None => Box::new(whole),
+    })
+}
+
+/// Reads UTF-16 as UTF-8.
+struct Utf16<R> {
+    source: R,
+    /// Reads two bytes in the order of this text.
+    unit: fn([u8; 2]) -> u16,
+    /// The beginning of a character whose end was not read yet.
+    rest: Vec<u8>,
+    /// What is decoded.
+    text: Cursor<Vec<u8>>,
+}
+
+impl<R: Read> Utf16<R> {
+    /// Decodes the next part. Returns false at the end.
+    fn decode(&mut self) -> io::Result<bool> {
+        let read = self.source.by_ref().take(PART).read_to_end(&mut self.rest)?;
+        let mut units: Vec<u16> =
+            self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
+        // The first half of a character waits for the second one.
+        if read > 0 && matches!(units.last(), Some(0xd800..=0xdbff)) {
+            units.pop();
+        }
+        self.rest.drain(..2 * units.len());
+        self.text = Cursor::new(String::from_utf16_lossy(&units).into_bytes());
+        Ok(read > 0 || !units.is_empty())
+    }
+}
+
+impl<R: Read> Read for Utf16<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.text.read(buffer)?;
+            if read > 0 || buffer.is_empty() || !self.decode()? {
+                return Ok(read);
+            }
+        }
+    }
+}
+
+/// Returns the failure for something that cannot be read.
+pub(in crate::shell) fn unreadable(name: &str, error: &io::Error) -> Failure {
+    let hint = if error.kind() == ErrorKind::InvalidData {
+        "unpack what is readable, and use that: gzip -dc FILE > RECORDING"
+    } else {
+        "give the path of a file that this user can read, or - for stdin"
+    };
+    let why = if error.raw_os_error().is_some() { reason(error) } else { error.to_string() };
+    Failure::new(FailureKind::Io, format!("cannot read {name}: {why}"), hint)
+}
+
+/// Adds to an error that it is about gzip, because the text of the decoder alone is unclear.
+struct Gzip<R>(MultiGzDecoder<R>);
+
+impl<R: Read> Read for Gzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| {
+            let unreadable = [ErrorKind::InvalidData, ErrorKind::InvalidInput, ErrorKind::UnexpectedEof];
+            if unreadable.contains(&error.kind()) {
+                io::Error::new(
+                    ErrorKind::InvalidData,
+                    format!("its gzip data is damaged or incomplete ({error})"),
+                )
+            } else {
+                error
+            }
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! Receives what watchers publish, for people: alert events, heartbeats, and the fact that heartbeats have
+//! stopped.
+
+use std::future::Future;
+use std::time::Duration;
+
+use async_nats::{Message, Subscriber};
+use futures_util::StreamExt;
+use tokio::time::{Instant, sleep_until};
+
+use crate::alert::State;
+use crate::event::heartbeat::ActiveIncident;
+use crate::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
+use crate::event::{AlertEvent, Heartbeat};
+use crate::name::printable;
+use crate::shell::clock::Clock;
+use crate::shell::config::ConnectConfig;
+use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
+use crate::shell::failure::{Failure, FailureKind};
+use crate::stamp::Stamp;
+
+/// The largest payload that is read, in bytes. An event has a few kilobytes.
+const PAYLOAD_BYTES_MAX: usize = 256 << 10;
+
+/// When to stop listening, and which alerts to report.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListenOptions {
+    /// Stop after this many alerts: events, and incidents that only heartbeats reported.
+    pub count: Option<u64>,
+    /// Report and count only alerts with this state.
+    pub state: Option<State>,
+    /// Stop after this time.
+    pub within: Option<Duration>,
+}
+
+/// Something that was received, or is missing.
+#[derive(Debug)]
+pub enum ListenEvent<'a> {
+    /// Listening has begun.
+    Begun {
+        /// The subject of the alerts.
+        subject: &'a str,
+        /// The name of the connected server.
+        server: &'a str,
+    },
+    /// The first heartbeat: who watches, and the current state. It is reported again as a heartbeat.
+    First(&'a Heartbeat),
+    /// An alert event.
+    Alert {
+        /// Its subject.
+        subject: &'a str,
+        /// Its content.
+        event: Box<AlertEvent>,
+        /// The unchanged payload.
+        raw: &'a [u8],
+    },
+    /// A heartbeat.
+    Heartbeat(Box<Heartbeat>),
+    /// An incident that heartbeats report, but of which no event was received.
+    Missed {
+        /// When the heartbeat was sent.
+        at: &'a str,
+        /// The subject of the heartbeat.
+        subject: &'a str,
+        /// The incident in its current state.
+        incident: &'a ActiveIncident,
+    },
+    /// A message that is neither. The texts are printable.
+    Unreadable {
+        /// Its subject, printable.
+        subject: &'a str,
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// More systems publish here than can be followed. Reported once.
+    TooManySystems,
+    /// Someone else publishes on the same subjects. Reported once.
+    OtherSender(&'a OtherSender),
+    /// There was no heartbeat for too long: nobody watches, or we cannot hear it. Reported once.
+    Quiet {
+        /// The system, if its heartbeats named one.
+        system: Option<String>,
+        /// When the last heartbeat was received; `None` if there never was one.
+        since: Option<Stamp>,
+        /// How long there has been none.
+        duration: Duration,
+    },
+    /// Heartbeats are received again.
+    BackAgain {
+        /// The system, if its heartbeats name one.
+        system: Option<&'a str>,
+        /// Its id when the silence was reported, if it has another one now.
+        formerly: Option<&'a str>,
+    },
+}
+
+/// Why listening ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenEnd {
+    /// `shutdown` was ready.
+    Stopped,
+    /// The requested number of alerts was received. Without a number: at least one was received within the
+    /// time.
+    Counted,
+    /// The time is over, and fewer alerts were received.
+    TimedOut,
+}
+
+/// Receives what watchers publish under `prefix`, until `shutdown` is ready or enough was received.
+///
+/// Every event is reported once, even if it is delivered several times. Incidents that are open at the start,
+/// or were missed while the connection was lost, are learned from heartbeats.
+///
+/// Fails if no first connection can be made, or if the user may not subscribe to alerts. A connection that is
+/// lost later is made again.
+pub async fn listen(
+    config: &ConnectConfig,
+    prefix: &str,
+    options: ListenOptions,
+    shutdown: impl Future<Output = ()>,
+    tell: &mut dyn FnMut(ListenEvent<'_>),
+) -> Result<ListenEnd, Failure> {
+    tokio::pin!(shutdown);
+    let clock = Clock::new();
+    let Link { client, mut events, .. } = connect(config, Retry::Once).await?;
+    let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));
+    let mut alerts = subscribe(&client, &alerts_on).await?;
+    let mut heartbeats = subscribe(&client, &heartbeats_on).await?;
+    let mut listener = Listener {
+        options,
+        started: clock.now(),
+        incidents: Incidents::default(),
+        deaf: false,
+        came: 0,
+        reported_first: false,
+    };
+    tell(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name });
+    let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
+    while !listener.is_enough() {
+        let quiet_at = listener.quiet_at().map(|at| clock.instant(at));
+        tokio::select! {
+            biased;
+            () = &mut shutdown => return Ok(ListenEnd::Stopped),
+            Some(event) = events.recv() => refused(&event, &alerts_on, &heartbeats_on, &mut listener.deaf)?,
+            Some(message) = alerts.next() => listener.alert(&message, clock.now(), tell),
+            Some(message) = heartbeats.next() => listener.heartbeat(&message, clock.now(), tell),
+            () = overdue(over) => {
+                let enough = options.count.is_none() && listener.came > 0;
+                return Ok(if enough { ListenEnd::Counted } else { ListenEnd::TimedOut });
+            }
+            () = overdue(quiet_at) => listener.quiet(clock.now(), tell),
+        }
+    }
+    Ok(ListenEnd::Counted)
+}
+
+/// The state while listening.
+struct Listener {
+    options: ListenOptions,
+    started: Stamp,
+    incidents: Incidents,
+    /// Whether the server refuses heartbeats, which was logged. Until one arrives, none is missing.
+    deaf: bool,
+    /// How many alerts were reported.
+    came: u64,
+    reported_first: bool,
+}
+
+impl Listener {
+    fn is_enough(&self) -> bool {
+        self.options.count.is_some_and(|count| self.came >= count)
+    }
+
+    fn is_wanted(&self, state: State) -> bool {
+        self.options.state.is_none_or(|wanted| wanted == state)
+    }
+
+    fn alert(&mut self, message: &Message, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
+        let reported = alert(message);
+        if let ListenEvent::Alert { event, subject, .. } = &reported {
+            match self.incidents.event(event, now.since(self.started)) {
+                Novelty::News { .. } if self.is_wanted(event.state) => self.came += 1,
+                Novelty::News { .. } | Novelty::Duplicate => return,
+                Novelty::Invalid => {
+                    let detail = format!("{} is not a valid seq", event.seq);
+                    return tell(ListenEvent::Unreadable { subject, detail });
+                }
+            }
+        }
+        tell(reported);
+    }
+
+    /// Returns when to report missing heartbeats, unless one is received before.
+    fn quiet_at(&self) -> Option<Stamp> {
+        let at = self.incidents.quiet_at().filter(|_| !self.deaf)?;
+        Some(self.started.plus(at))
+    }
+
+    fn quiet(&mut self, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
+        for Quiet { system, since, duration } in self.incidents.quiet(now.since(self.started)) {
+            tell(ListenEvent::Quiet { system, since: since.map(|since| self.started.plus(since)), duration });
+        }
+    }
+
+    fn heartbeat(&mut self, message: &Message, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
+        let reported = heartbeat(message);
+        if let ListenEvent::Heartbeat(heartbeat) = &reported {
+            self.deaf = false;
+            if !std::mem::replace(&mut self.reported_first, true) {
+                tell(ListenEvent::First(heartbeat));
+            }
+            let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
+            if learned.back {
+                let (system, formerly) = (heartbeat.system.as_deref(), learned.formerly.as_deref());
+                tell(ListenEvent::BackAgain { system, formerly });
+            }
+            if learned.too_many {
+                tell(ListenEvent::TooManySystems);
+            }
+            if let Some(other_sender) = &learned.other_sender {
+                tell(ListenEvent::OtherSender(other_sender));
+            }
+            for Missed { incident, .. } in learned.missed {
+                if self.is_wanted(incident.state) && !self.is_enough() {
+                    self.came += 1;
+                    tell(ListenEvent::Missed {
+                        at: &heartbeat.timestamp,
+                        subject: &message.subject,
+                        incident: &incident,
+                    });
+                }
+            }
+        }
+        tell(reported);
+    }
+}
+
+pub(in crate::shell) async fn subscribe(
+    client: &async_nats::Client,
+    subject: &str,
+) -> Result<Subscriber, Failure> {
+    client.subscribe(subject.to_owned()).await.map_err(|error| {
+        Failure::new(
+            FailureKind::Config,
+            format!("cannot subscribe to {subject}: {error}"),
+            "choose another --prefix like ops.metawatch, without wildcards or spaces",
+        )
+    })
+}
+
+/// Waits until `at`; forever if that is `None`.
+pub(in crate::shell) async fn overdue(at: Option<Instant>) {
+    match at {
+        Some(at) => sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Handles a refused subscription. Without alerts there is nothing to do, so that is an error; heartbeats are
+/// optional.
+pub(in crate::shell) fn refused(
+    event: &LinkEvent,
+    alerts: &str,
+    heartbeats: &str,
+    deaf: &mut bool,
+) -> Result<(), Failure> {
+    let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = event else {
+        return Ok(());
+    };
+    let hint = format!("add {subject:?} to the user's permissions {{ subscribe: {{ allow: [ … ] }} }}");
+    if subject == alerts {
+        return Err(Failure::new(
+            FailureKind::Permission,
+            format!("this user may not subscribe to {subject}"),
+            hint,
+        ));
+    }
+    if subject == heartbeats && !std::mem::replace(deaf, true) {
+        tracing::warn!(subject, hint, "no permission for heartbeats: cannot report when nobody is watching");
+    }
+    Ok(())
+}
+
+fn alert(message: &Message) -> ListenEvent<'_> {
+    let (subject, raw) = (message.subject.as_str(), &message.payload[..]);
+    match read(raw) {
+        Ok(event) => ListenEvent::Alert { subject, event, raw },
+        Err(detail) => ListenEvent::Unreadable { subject, detail },
+    }
+}
+
+fn heartbeat(message: &Message) -> ListenEvent<'_> {
+    match read(&message.payload) {
+        Ok(heartbeat) => ListenEvent::Heartbeat(heartbeat),
+        Err(detail) => ListenEvent::Unreadable { subject: message.subject.as_str(), detail },
+    }
+}
+
+pub(in crate::shell) fn read<T: serde::de::DeserializeOwned>(payload: &[u8]) -> Result<Box<T>, String> {
+    if payload.len() > PAYLOAD_BYTES_MAX {
+        return Err(format!("it has {} bytes, and the limit is {PAYLOAD_BYTES_MAX}", payload.len()));
+    }
+    serde_json::from_slice(payload).map_err(|error| printable(&error.to_string()).into_owned())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,424 @@
+//! Exchanges messages between watchers on the observing connection. `<prefix>.watcher.all` reaches all of
+//! them, `<prefix>.watcher.<instance>` those that hear all subjects ([`crate::election`]).
+//!
+//! Separate tasks receive messages, send the latest message, send states, and receive heartbeats, so that
+//! none waits for another.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_nats::connection::State;
+use async_nats::{Client, Message, SubscribeError, Subscriber};
+use futures_util::StreamExt;
+use serde::Deserialize;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::daemon::Wake;
+use crate::election::{Audience, MESSAGE_VERSION, PeerMessage};
+use crate::name::{printable, subject_token};
+use crate::shell::clock::Clock;
+
+/// How many messages may wait for the daemon. Further ones are dropped and counted: later messages repeat
+/// their content.
+const WAITING_MAX: usize = 1_024;
+/// The part of [`WAITING_MAX`] that is reserved for our own messages, which come back to us. The lease
+/// depends on them, even if someone floods the subject.
+const OWN_ROOM: usize = 64;
+/// How many messages are passed on at once.
+const BATCH: usize = 64;
+/// The largest message, in bytes. A longer one is not from a watcher.
+const BYTES_MAX: usize = 1 << 20;
+/// How many heartbeats and messages of other versions may wait.
+const NEWS_MAX: usize = 64;
+/// How long a part of a state may take to come back. Receivers do not wait longer for the next part.
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+/// How many batches may wait to be sent.
+const BATCHES_MAX: usize = 4;
+/// The longest name of a server that is sent to other watchers, in bytes.
+const SERVER_MAX: usize = 128;
+
+/// The channel to the other watchers. Dropping it ends its tasks.
+#[derive(Debug)]
+pub struct PeerChannel {
+    heard: mpsc::Receiver<PeerMessage>,
+    news: mpsc::Receiver<Wake>,
+    tell_news: mpsc::Sender<Wake>,
+    subscribes_to_all: watch::Sender<bool>,
+    latest: watch::Sender<Option<PeerMessage>>,
+    batches: mpsc::Sender<Vec<PeerMessage>>,
+    sent: mpsc::Receiver<bool>,
+    refused: Arc<AtomicU64>,
+    heartbeats: String,
+    tasks: JoinSet<()>,
+}
+
+impl PeerChannel {
+    /// Starts to listen, at first only to the active watcher and to our own messages.
+    pub async fn start(client: Client, clock: Clock, prefix: &str, instance: &str) -> Self {
+        let subjects = Subjects {
+            every: format!("{prefix}.watcher.*"),
+            all: format!("{prefix}.watcher.all"),
+            own: format!("{prefix}.watcher.{}", subject_token(instance)),
+        };
+        let (tell, heard) = mpsc::channel(WAITING_MAX);
+        let (tell_news, news) = mpsc::channel(NEWS_MAX);
+        let (subscribes_to_all, wanted) = watch::channel(false);
+        let (latest, latest_message) = watch::channel(None);
+        let (batches, ordered) = mpsc::channel(BATCHES_MAX);
+        let (report, sent) = mpsc::channel(BATCHES_MAX);
+        let (returned, returns) = watch::channel(0);
+        let refused = Arc::new(AtomicU64::new(0));
+        let hearer = Hearer {
+            client: client.clone(),
+            subjects: subjects.clone(),
+            instance: instance.to_owned(),
+            tell,
+            news: tell_news.clone(),
+            returned,
+            refused: refused.clone(),
+        };
+        let sender = Sender { client, clock, subjects, returns };
+        let mut tasks = JoinSet::new();
+        // Our first message must come back to us, so the server must know of the subscription before it is
+        // sent.
+        let subscribed = hearer.subscribe(false).await;
+        tasks.spawn(hearer.receive(subscribed, wanted));
+        tasks.spawn(sender.clone().say(latest_message));
+        tasks.spawn(sender.tell(ordered, report));
+        let heartbeats = format!("{prefix}.heartbeat");
+        Self { heard, news, tell_news, subscribes_to_all, latest, batches, sent, refused, heartbeats, tasks }
+    }
+
+    /// Starts to receive heartbeats on this connection.
+    pub fn receive_heartbeats(&mut self, client: Client) {
+        let (subject, news) = (self.heartbeats.clone(), self.tell_news.clone());
+        self.tasks.spawn(async move {
+            match client.subscribe(subject).await {
+                Ok(mut heartbeats) => {
+                    while let Some(message) = heartbeats.next().await {
+                        if let Some(instance) = instance_of(&message) {
+                            // A single heartbeat does not matter.
+                            news.try_send(Wake::Heartbeat(instance)).ok();
+                        }
+                    }
+                }
+                Err(error) => tracing::debug!(%error, "cannot receive heartbeats"),
+            }
+        });
+    }
+
+    /// Returns what is received next, or whether the oldest batch was sent. Dropping the future loses
+    /// nothing.
+    pub async fn next(&mut self) -> Wake {
+        let mut messages = Vec::new();
+        tokio::select! {
+            biased;
+            Some(sent) = self.sent.recv() => Wake::SentToPeers(sent),
+            Some(news) = self.news.recv() => news,
+            1.. = self.heard.recv_many(&mut messages, BATCH) => Wake::Peers(messages),
+            // Nothing can be received and nothing was sent, so this waits forever.
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Returns how many messages on the subjects of the watchers could not be parsed or had no room.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether to hear the subjects of all watchers, or only the common one and our own.
+    pub fn receive_all(&self, all: bool) {
+        self.subscribes_to_all.send_replace(all);
+    }
+
+    /// Sends this message now. It replaces an earlier one that could not be sent yet.
+    pub fn say(&self, message: PeerMessage) {
+        self.latest.send_replace(Some(message));
+    }
+
+    /// Queues messages to be sent; [`Self::next`] reports whether that worked. Returns false if too many
+    /// batches wait.
+    pub fn tell(&self, messages: Vec<PeerMessage>) -> bool {
+        self.batches.try_send(messages).is_ok()
+    }
+}
+
+/// Returns the instance that sent a heartbeat.
+fn instance_of(message: &Message) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Monitor {
+        instance: String,
+    }
+    #[derive(Deserialize)]
+    struct Heartbeat {
+        monitor: Monitor,
+    }
+    let short = message.payload.len() <= BYTES_MAX;
+    let heartbeat = short.then(|| serde_json::from_slice::<Heartbeat>(&message.payload).ok());
+    heartbeat.flatten().map(|heartbeat| heartbeat.monitor.instance)
+}
+
+#[derive(Clone, Debug)]
+struct Subjects {
+    /// Matches the subjects of all watchers.
+    every: String,
+    all: String,
+    own: String,
+}
+
+/// The subscriptions to the subjects of the watchers.
+enum Subscribed {
+    Every(Subscriber),
+    Few { all: Subscriber, own: Subscriber },
+}
+
+impl Subscribed {
+    async fn next(&mut self) -> Option<Message> {
+        match self {
+            Self::Every(every) => every.next().await,
+            // The messages of others come first: what they sent before one of our own messages must be
+            // handled before it.
+            Self::Few { all, own } => tokio::select! {
+                biased;
+                message = all.next() => message,
+                message = own.next() => message,
+            },
+        }
+    }
+}
+
+/// Receives the messages of the other watchers.
+struct Hearer {
+    client: Client,
+    subjects: Subjects,
+    instance: String,
+    tell: mpsc::Sender<PeerMessage>,
+    news: mpsc::Sender<Wake>,
+    /// When the part of a state was sent that came back to us last.
+    returned: watch::Sender<i64>,
+    refused: Arc<AtomicU64>,
+}
+
+impl Hearer {
+    async fn subscribe(&self, every: bool) -> Result<Subscribed, SubscribeError> {
+        let Subjects { every: subjects, all, own } = &self.subjects;
+        Ok(if every {
+            Subscribed::Every(self.client.subscribe(subjects.clone()).await?)
+        } else {
+            let all = self.client.subscribe(all.clone()).await?;
+            Subscribed::Few { all, own: self.client.subscribe(own.clone()).await? }
+        })
+    }
+
+    async fn receive(
+        self,
+        subscribed: Result<Subscribed, SubscribeError>,
+        mut wanted: watch::Receiver<bool>,
+    ) {
+        let mut subscribed = subscribed;
+        loop {
+            let heard = match &mut subscribed {
+                Ok(subscribed) => tokio::select! {
+                    biased;
+                    changed = wanted.changed() => match changed {
+                        Ok(()) => None,
+                        Err(_) => return,
+                    },
+                    message = subscribed.next() => match message {
+                        Some(message) => Some(message),
+                        None => return,
+                    },
+                },
+                Err(error) => {
+                    tracing::error!(%error, "cannot receive messages of other watchers");
+                    return;
+                }
+            };
+            match heard {
+                Some(message) => self.take(&message),
+                // Subscribe again before the old subscription ends. Some messages may then arrive twice,
+                // which does no harm.
+                None => {
+                    let every = *wanted.borrow_and_update();
+                    subscribed = self.subscribe(every).await;
+                }
+            }
+        }
+    }
+
+    fn take(&self, message: &Message) {
+        let payload = &message.payload;
+        let read = (payload.len() <= BYTES_MAX).then(|| serde_json::from_slice::<PeerMessage>(payload).ok());
+        let taken = match read.flatten() {
+            Some(message) => {
+                let is_own = message.instance == self.instance;
+                if is_own && message.chunk.is_some() {
+                    self.returned.send_replace(message.sent_ns);
+                }
+                let has_room = self.tell.capacity() > OWN_ROOM || is_own;
+                has_room && self.tell.try_send(message).is_ok()
+            }
+            None => {
+                if let Some(name) = other_version(payload) {
+                    self.news.try_send(Wake::OtherVersion(name)).ok();
+                }
+                false
+            }
+        };
+        if !taken {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Returns the name of a watcher whose messages have another version.
+fn other_version(payload: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Other {
+        v: u32,
+        name: String,
+        #[serde(rename = "instance")]
+        _instance: String,
+    }
+    let other = serde_json::from_slice::<Other>(payload).ok()?;
+    (other.v != MESSAGE_VERSION).then(|| printable(&other.name).into_owned())
+}
+
+/// Sends messages to the other watchers.
+#[derive(Clone)]
+struct Sender {
+    client: Client,
+    clock: Clock,
+    subjects: Subjects,
+    /// When the part of a state was sent that came back to us last.
+    returns: watch::Receiver<i64>,
+}
+
+impl Sender {
+    async fn say(self, mut latest: watch::Receiver<Option<PeerMessage>>) {
+        while latest.changed().await.is_ok() {
+            let message = latest.borrow_and_update().clone();
+            if let Some(message) = message {
+                self.send(message).await;
+            }
+        }
+    }
+
+    async fn tell(mut self, mut batches: mpsc::Receiver<Vec<PeerMessage>>, report: mpsc::Sender<bool>) {
+        while let Some(messages) = batches.recv().await {
+            let last = messages.len().saturating_sub(1);
+            let mut sent = true;
+            for (index, message) in messages.into_iter().enumerate() {
+                sent = self.tell_one(message, index == last).await;
+                if !sent {
+                    break;
+                }
+            }
+            if !sent {
+                tracing::debug!("the connection does not accept messages to the other watchers");
+            }
+            if report.send(sent).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Sends one message of a batch. Each but the last one must have come back before the next one is sent.
+    /// Otherwise, on a slow line, alerts and the messages that keep the lease would wait behind a whole state.
+    async fn tell_one(&mut self, message: PeerMessage, is_last: bool) -> bool {
+        let Some(sent_ns) = self.send(message).await else { return false };
+        // This ends when the message is out or the connection is replaced. Sending another one before that
+        // would only make the queue longer.
+        if self.client.flush().await.is_err() {
+            return false;
+        }
+        let returned = self.returns.wait_for(|returned| *returned == sent_ns);
+        is_last || matches!(timeout(RETURNS_WITHIN, returned).await, Ok(Ok(_)))
+    }
+
+    /// Sends a message. Returns its time if the client accepted it. Without a connection nothing is sent,
+    /// because it would arrive much too late.
+    async fn send(&self, mut message: PeerMessage) -> Option<i64> {
+        if self.client.connection_state() != State::Connected {
+            return None;
+        }
+        let subject = match message.audience {
+            Audience::All => &self.subjects.all,
+            Audience::Electors => &self.subjects.own,
+        };
+        message.sent_ns = self.clock.now().steady_ns();
+        message.server = self.client.server_info().server_name.chars().take(SERVER_MAX / 4).collect();
+        match serde_json::to_vec(&message) {
+            Ok(bytes) => {
+                let sent = self.client.publish(subject.clone(), bytes.into()).await;
+                sent.is_ok().then_some(message.sent_ns)
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot write a message to the other watchers");
+                None
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell::nats::fake_server;
+
+    /// Returns a part of a state of three parts.
+    fn part(index: usize) -> PeerMessage {
+        let version = serde_json::json!({ "term": 1, "revision": 1, "writer": "me" });
+        let message = serde_json::json!({
+            "v": MESSAGE_VERSION, "instance": "me", "name": "me", "sent_ns": 0, "started_ns": 0,
+            "interval_ms": 1_000, "role": "active", "sees_servers": true, "term": 1,
+            "chunk": { "version": version, "index": index, "count": 3, "text": "" },
+        });
+        serde_json::from_value(message).expect("a message")
+    }
+
+    #[tokio::test]
+    async fn a_part_of_a_state_waits_until_the_one_before_it_has_come_back() {
+        let (client, mut server) = fake_server::connect().await;
+        let mut peers = PeerChannel::start(client, Clock::new(), "p", "me").await;
+        assert!(peers.tell((0..3).map(part).collect()));
+        let subscribed = server.line("SUB p.watcher.me ").await;
+        let id = subscribed.split_whitespace().last().expect("an id").to_owned();
+        for index in 0..3 {
+            server.line("PUB p.watcher.me ").await;
+            let payload = server.line("{").await;
+            assert!(payload.contains(&format!("\"index\":{index},")), "{payload}");
+            let next = timeout(Duration::from_millis(100), server.line("PUB")).await;
+            assert!(next.is_err(), "{next:?}");
+            let bytes = payload.trim_end().len();
+            server.send(&format!("MSG p.watcher.me {id} {bytes}\r\n{payload}")).await;
+        }
+        while !matches!(peers.next().await, Wake::SentToPeers(true)) {}
+    }
+
+    /// Messages of watchers of version 0.1.0: joining, standing by, active, with and without a state.
+    const OLD: &str = include_str!("../../../tests/data/peers/0.1.0.ndjson");
+
+    #[test]
+    fn messages_of_watchers_of_0_1_0_are_known_for_what_they_are_and_none_is_taken_for_one_of_ours() {
+        let named: Vec<Option<String>> = OLD.lines().map(|line| other_version(line.as_bytes())).collect();
+        assert!(named.len() >= 4);
+        for (line, name) in OLD.lines().zip(named) {
+            assert!(name.is_some_and(|name| name.starts_with("watcher-")), "{line}");
+            assert!(serde_json::from_str::<PeerMessage>(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_message_of_any_watcher_is_none_of_another_version() {
+        let ours = format!(r#"{{"v":{MESSAGE_VERSION},"instance":"a","name":"a"}}"#);
+        for text in ["", "no JSON", "{}", r#"{"v":1}"#, r#"{"v":"1","instance":"a","name":"a"}"#, &ours] {
+            assert_eq!(other_version(text.as_bytes()), None, "{text}");
+        }
+        let hostile = "{\"v\":9,\"instance\":\"a\",\"name\":\"\\u001b[31m\"}";
+        assert_eq!(other_version(hostile.as_bytes()).as_deref(), Some("\\u{1b}[31m"));
+    }
+}

@@ -1,0 +1,5 @@
+//! What works beside a watcher: forwarding, the doctor, recordings.
+
+pub mod doctor;
+pub mod forward;
+pub mod recording;

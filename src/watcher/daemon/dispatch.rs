@@ -1,0 +1,450 @@
+//! Drives the outbox: decides what to publish when and over which connection, and evaluates the results.
+
+use std::time::Duration;
+
+use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
+use crate::event::{Fit, Heartbeat, Outgoing, fit_heartbeat, fit_to, header_bytes};
+use crate::name::printable;
+use crate::outbox::{Dispatched, Outbox};
+use crate::stamp::Stamp;
+
+/// The largest number of events that may wait for delivery.
+const OUTBOX_MAX: usize = 10_000;
+/// The largest number of events that may be published but not confirmed. Further ones wait.
+const IN_FLIGHT_MAX: usize = 1_000;
+/// The largest number of events that may be on their way to streams ...
+const STORING_MAX: usize = 256;
+/// ... and how many of those may be retries.
+const STORING_AGAIN_MAX: usize = 64;
+/// The pause of an event after its first failure. It doubles with each further one ...
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// ... up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long to wait before publishing again on a subject that the server refused.
+const REFUSED_AGAIN: Duration = Duration::from_secs(60);
+/// How long a refusal counts against a watcher that does not publish. A server can give it the permission
+/// without a new connection, and then only another attempt shows that.
+const REFUSED_FOR: Duration = Duration::from_secs(600);
+/// How long the clients of a stopping server may need to connect to another one. They try a server at once,
+/// and wait 2 s before they try it again. The alert about the stop goes out just when they lose their
+/// connection, and core NATS keeps no messages for absent subscribers. So events of that time are published
+/// a second time after it.
+const AWAY: Duration = Duration::from_secs(3);
+/// The approximate size in bytes of the shortest possible event, with its headers.
+const MESSAGE_NEEDED: usize = 1_024;
+
+/// When an event counts as delivered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// When a server has received it. The current subscribers get it.
+    #[default]
+    Core,
+    /// When a stream has acknowledged it.
+    JetStream,
+}
+
+/// Whether the server lets us publish on a kind of subject.
+#[derive(Clone, Copy, Debug, Default)]
+struct Gate {
+    /// When publishing was last refused, unless it has succeeded since or the connection is new.
+    shut: Option<Stamp>,
+    /// Publishing was refused and has not succeeded since, so events are tried one at a time.
+    in_doubt: bool,
+    logged: bool,
+}
+
+impl Gate {
+    fn is_open(&self, now: Stamp) -> bool {
+        self.shut.is_none_or(|shut| now.since(shut) >= REFUSED_AGAIN)
+    }
+
+    /// Publishing has succeeded. If it is refused after this, that is news again.
+    fn succeeded(&mut self) {
+        (self.shut, self.in_doubt, self.logged) = (None, false, false);
+    }
+}
+
+/// The outbox, and the state of the connection that its events go over.
+#[derive(Clone, Debug)]
+pub struct Dispatcher {
+    /// The events that wait for delivery.
+    pub outbox: Outbox,
+    mode: Mode,
+    /// Whether alerts go over the observing connection, where the replies to epochs confirm them.
+    shared: bool,
+    prefix: String,
+    link: AlertLink,
+    /// Whether a batch is on its way over a connection of its own and not confirmed yet.
+    busy: bool,
+    alerts: Gate,
+    heartbeats: Gate,
+    /// Whether it was logged that copies of critical events may not be published.
+    warned_critical: bool,
+    /// The client did not accept events; retry at this time.
+    paused: Option<Stamp>,
+    stopped: Option<Stamp>,
+    /// The last logged reason why events are not stored, so that each is logged once.
+    logged: Option<String>,
+    warned_small: bool,
+    shortened: u64,
+}
+
+impl Dispatcher {
+    /// Creates a dispatcher with an empty outbox. `shared`: alerts go over the observing connection.
+    pub fn new(mode: Mode, shared: bool, prefix: &str) -> Self {
+        Self {
+            outbox: Outbox::new(OUTBOX_MAX),
+            mode,
+            shared,
+            prefix: prefix.to_owned(),
+            link: AlertLink::default(),
+            busy: false,
+            alerts: Gate::default(),
+            heartbeats: Gate::default(),
+            warned_critical: false,
+            paused: None,
+            stopped: None,
+            logged: None,
+            warned_small: false,
+            shortened: 0,
+        }
+    }
+
+    /// Adds a new event. While the clients of a stopping server reconnect, it will be published twice, except
+    /// in JetStream mode, where the stream keeps it for absent subscribers.
+    pub fn enqueue(&mut self, outgoing: Outgoing, now: Stamp) {
+        let away = self.stopped.is_some_and(|at| now.since(at) <= AWAY) && self.mode == Mode::Core;
+        self.outbox.enqueue(outgoing, away.then(|| now.plus(AWAY)));
+    }
+
+    /// Records that a server has announced its stop.
+    pub fn server_stopped(&mut self, at: Stamp) {
+        let later = |before: &Stamp| before.has_reached(at);
+        if !self.stopped.as_ref().is_some_and(later) {
+            self.stopped = Some(at);
+        }
+    }
+
+    /// Whether no delivery is in progress that may soon be confirmed.
+    pub fn is_settled(&self) -> bool {
+        match self.mode {
+            Mode::JetStream => self.outbox.in_flight() == 0,
+            Mode::Core => !self.busy,
+        }
+    }
+
+    /// Handles a report about deliveries or about the connection.
+    pub fn receive(&mut self, report: DeliveryReport, now: Stamp, lines: &mut Vec<Line>) {
+        match report {
+            DeliveryReport::Link(link) => self.link(link, lines),
+            DeliveryReport::Published(published) => self.published(published, now),
+            DeliveryReport::Confirmed { generation, passed } => self.confirmed(generation, passed, now),
+            DeliveryReport::Stored { place, generation, outcome } => {
+                self.stored(place, generation, outcome, now, lines);
+            }
+            DeliveryReport::Refused { subject } => self.refused(&subject, now, lines),
+        }
+    }
+
+    fn link(&mut self, link: AlertLink, lines: &mut Vec<Line>) {
+        if link.generation != self.link.generation {
+            self.outbox.reconnected(link.generation);
+            self.busy = false;
+            self.paused = None;
+            (self.alerts.shut, self.heartbeats.shut) = (None, None);
+        }
+        if link.up && link.max_payload < MESSAGE_NEEDED && !std::mem::replace(&mut self.warned_small, true) {
+            let text = format!(
+                "the server accepts messages of at most {} bytes: alert events and heartbeats are shortened, \
+                 and dropped if they still do not fit",
+                link.max_payload
+            );
+            let hint =
+                format!("raise max_payload of the servers that receive alerts to at least {MESSAGE_NEEDED}");
+            lines.push(Line::error(text).hint(hint));
+        }
+        self.link = link;
+    }
+
+    /// Handles news about the observing connection.
+    pub fn receive_link_news(&mut self, news: &LinkNews, now: Stamp, lines: &mut Vec<Line>) {
+        if let LinkNews::Refused { subject, publish: true } = news
+            && self.shared
+        {
+            self.refused(subject, now, lines);
+        }
+    }
+
+    /// Records the end of an epoch, whose request was sent after `opened` over this connection. A server
+    /// handles the messages of one connection in order. So if one has answered the request, it also has the
+    /// events published before it.
+    pub fn epoch_ended(&mut self, answered: bool, generation: u64, opened: Stamp) {
+        if self.shared && self.mode == Mode::Core && answered {
+            self.confirm(generation, opened);
+        }
+    }
+
+    fn confirm(&mut self, generation: u64, before: Stamp) {
+        if self.outbox.confirm(generation, before) > 0 {
+            self.alerts.succeeded();
+        }
+    }
+
+    /// Records which events the client accepted.
+    fn published(&mut self, published: Published, now: Stamp) {
+        let Published { generation, accepted, not_accepted, impossible } = published;
+        for (place, at) in accepted {
+            self.outbox.accepted(place, generation, at);
+        }
+        for (place, why) in impossible {
+            self.outbox.give_up(place, why);
+        }
+        if !not_accepted.is_empty() {
+            self.paused = Some(now.plus(PAUSE_MIN));
+        }
+        for place in not_accepted {
+            self.outbox.not_accepted(place, generation);
+        }
+    }
+
+    /// Records the answer to the request that was sent behind the events of this connection.
+    fn confirmed(&mut self, generation: u64, passed: bool, now: Stamp) {
+        if generation != self.link.generation {
+            return;
+        }
+        self.busy = false;
+        if passed {
+            self.confirm(generation, now);
+        } else {
+            self.paused = Some(now.plus(PAUSE_MIN));
+        }
+    }
+
+    /// Records the result of storing an event in a stream.
+    fn stored(&mut self, place: u64, generation: u64, outcome: Stored, now: Stamp, lines: &mut Vec<Line>) {
+        if !self.outbox.is_in_flight(place, generation) {
+            return;
+        }
+        match outcome {
+            Stored::Done => {
+                if self.outbox.failures(place) > 0 && self.logged.take().is_some() {
+                    lines.push(Line::warn("alert events are stored again"));
+                }
+                self.outbox.arrived(place, generation);
+                self.alerts.succeeded();
+            }
+            // Without a connection or the permission to publish, a failure says nothing about the stream.
+            Stored::NotYet { .. } if !self.link.up || !self.alerts.is_open(now) => {
+                self.outbox.not_accepted(place, generation);
+            }
+            Stored::NotYet { reason, hint, refused } => {
+                let doublings = self.outbox.failures(place).min(10);
+                let pause = (PAUSE_MIN * 2_u32.pow(doublings)).min(PAUSE_MAX);
+                self.outbox.park(place, now.plus(pause), refused);
+                if self.logged.as_deref() != Some(reason.as_str()) {
+                    let text = format!("alert events are not stored: {reason}; they wait and are sent again");
+                    lines.push(Line::error(text).hint(hint));
+                    self.logged = Some(reason);
+                }
+            }
+            Stored::Never(why) => self.outbox.give_up(place, why),
+        }
+    }
+
+    /// The server refuses to let us publish on this subject. The refused events are published again later.
+    fn refused(&mut self, subject: &str, now: Stamp, lines: &mut Vec<Line>) {
+        let Some(rest) = subject.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix('.')) else {
+            return;
+        };
+        let (gate, what) = if rest.starts_with("alert.") {
+            self.outbox.requeue_in_flight();
+            self.busy = false;
+            (&mut self.alerts, "if no other watcher can send alerts, they are sent again every minute")
+        } else if rest.starts_with("critical.") {
+            // Only the copy is lost: the event itself is published on its own subject.
+            if !std::mem::replace(&mut self.warned_critical, true) {
+                let text = format!("this user may not publish on {subject}: its subscribers receive nothing");
+                let hint = format!("add \"{}.>\" to the user's permissions to publish", self.prefix);
+                lines.push(Line::warn(text).hint(hint));
+            }
+            return;
+        } else if rest == "heartbeat" {
+            (&mut self.heartbeats, "subscribers cannot see whether this watcher is alive")
+        } else {
+            return;
+        };
+        gate.shut = Some(now);
+        gate.in_doubt = true;
+        if !std::mem::replace(&mut gate.logged, true) {
+            let hint = format!(
+                "add \"{}.>\" to the user's permissions {{ publish: {{ allow: [ … ] }} }}, or choose another \
+                 --prefix",
+                self.prefix
+            );
+            lines.push(Line::error(format!("this user may not publish on {subject}: {what}")).hint(hint));
+        }
+    }
+
+    /// Publishes whatever may be published now.
+    pub fn advance(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
+        self.outbox.wake(now);
+        self.paused.take_if(|until| now.has_reached(*until));
+        if !self.link.up || self.paused.is_some() || !self.alerts.is_open(now) {
+            return;
+        }
+        let generation = self.link.generation;
+        let at_once = if self.alerts.in_doubt { 1 } else { IN_FLIGHT_MAX };
+        match self.mode {
+            Mode::JetStream => {
+                let room = at_once.min(STORING_MAX).saturating_sub(self.outbox.in_flight());
+                let again = STORING_AGAIN_MAX.saturating_sub(self.outbox.in_flight_again());
+                let batch = self.outbox.dispatch_to_stream(room, again, generation);
+                let stores = self
+                    .fitted(batch)
+                    .into_iter()
+                    .map(|event| Effect::Deliver(Order::Store { event: Box::new(event), generation }));
+                effects.extend(stores);
+            }
+            Mode::Core if self.shared => {
+                let room = at_once.saturating_sub(self.outbox.in_flight());
+                let batch = self.outbox.dispatch(room, generation, false);
+                self.publish(batch, false, effects);
+            }
+            Mode::Core if self.busy => {}
+            // If the last request for confirmation got no answer, repeat only the request, not the events.
+            Mode::Core if self.outbox.in_flight() > 0 => {
+                self.busy = true;
+                effects.push(Effect::Deliver(Order::Confirm { generation }));
+            }
+            Mode::Core => {
+                // If a connection breaks, the client sends its unsent messages over the next one, ahead of
+                // the events that are published again. With one event of each incident at a time, their order
+                // is kept.
+                let batch = self.outbox.dispatch(at_once, generation, true);
+                self.busy = self.publish(batch, true, effects);
+            }
+        }
+    }
+
+    fn publish(&mut self, batch: Vec<Dispatched>, confirm: bool, effects: &mut Vec<Effect>) -> bool {
+        let batch = self.fitted(batch);
+        let any = !batch.is_empty();
+        if any {
+            let generation = self.link.generation;
+            effects.push(Effect::Deliver(Order::Publish { batch, generation, confirm }));
+        }
+        any
+    }
+
+    /// Shortens the events to the size that the server accepts, and drops those that can never fit.
+    fn fitted(&mut self, mut batch: Vec<Dispatched>) -> Vec<Dispatched> {
+        let limit = self.link.max_payload;
+        batch.retain_mut(|event| match fit_to(&mut event.outgoing, limit) {
+            Fit::Whole => true,
+            Fit::Shortened => {
+                self.shortened += 1;
+                true
+            }
+            Fit::TooLarge(bytes) => {
+                let why = format!("it has {bytes} bytes, but the server accepts only {limit}");
+                self.outbox.give_up(event.place, why);
+                false
+            }
+        });
+        batch
+    }
+
+    /// Whether the server has refused alerts lately, and has accepted none since. This lasts much longer than
+    /// the pause between two attempts. Otherwise watchers that may not publish would hand over to each other
+    /// all the time.
+    pub fn is_refused(&self, now: Stamp) -> bool {
+        self.alerts.shut.is_some_and(|shut| now.since(shut) < REFUSED_FOR)
+    }
+
+    /// Whether there is a connection for alerts.
+    pub fn is_connected(&self) -> bool {
+        self.link.up
+    }
+
+    /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
+    pub fn heartbeat(&self, mut heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
+        if !self.link.up || !self.heartbeats.is_open(now) {
+            return None;
+        }
+        heartbeat.undelivered = self.outbox.dropped();
+        heartbeat.waiting = self.outbox.waiting() as u64;
+        heartbeat.shortened = self.shortened;
+        let summary = printable(&heartbeat.summary).into_owned();
+        let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
+        // The client refuses a heartbeat that does not fit at all; the user was warned of that at the start.
+        fit_heartbeat(&mut heartbeat, header_bytes(headers.into_iter()), self.link.max_payload);
+        Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
+    }
+
+    /// How many events were shortened to the size that the server accepts.
+    pub fn shortened(&self) -> u64 {
+        self.shortened
+    }
+
+    /// Logs the events that were dropped.
+    pub fn log_losses(&mut self, lines: &mut Vec<Line>) {
+        let dropped = self.outbox.dropped();
+        for (id, loss) in self.outbox.take_losses() {
+            lines.push(Line::warn(format!("alert event {id} is dropped: {loss}; {dropped} so far")));
+        }
+    }
+
+    /// When there is something to do if nothing else happens.
+    pub fn next_due(&self, now: Stamp) -> Option<Stamp> {
+        let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
+        let due = self.outbox.next_due(now).filter(|_| self.link.up);
+        due.into_iter().chain(self.paused).reduce(earlier)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
+
+    fn outgoing(incident: usize) -> Outgoing {
+        let mut event: crate::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
+        event.incident = format!("i{incident}");
+        event.id = format!("i{incident}.1");
+        Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }
+    }
+
+    /// Returns the places of the events that go to a stream now.
+    fn stored(dispatcher: &mut Dispatcher, now: Stamp) -> Vec<u64> {
+        let mut effects = Vec::new();
+        dispatcher.advance(now, &mut effects);
+        let place = |effect: &Effect| {
+            if let Effect::Deliver(Order::Store { event, .. }) = effect { Some(event.place) } else { None }
+        };
+        effects.iter().filter_map(place).collect()
+    }
+
+    #[test]
+    fn after_a_refusal_one_event_is_tried_and_once_it_is_stored_all_others_follow() {
+        let at = |seconds: i64| Stamp::new(seconds * 1_000_000_000, 0);
+        let (mut dispatcher, mut lines) = (Dispatcher::new(Mode::JetStream, false, "metawatch"), Vec::new());
+        let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
+        dispatcher.receive(DeliveryReport::Link(link), at(0), &mut lines);
+        (0..9).for_each(|incident| dispatcher.enqueue(outgoing(incident), at(0)));
+        dispatcher.outbox.release(u64::MAX);
+        for (begin, left) in [(0, 9), (100, 8)] {
+            assert_eq!(stored(&mut dispatcher, at(begin)).len(), left);
+            let refused = DeliveryReport::Refused { subject: "metawatch.alert.x".to_owned() };
+            dispatcher.receive(refused, at(begin), &mut lines);
+            assert!(stored(&mut dispatcher, at(begin + 59)).is_empty());
+            let tried = stored(&mut dispatcher, at(begin + 60));
+            assert_eq!(tried.len(), 1);
+            assert!(dispatcher.is_refused(at(begin + 60)) && !dispatcher.is_refused(at(begin + 600)));
+            let done = DeliveryReport::Stored { place: tried[0], generation: 1, outcome: Stored::Done };
+            dispatcher.receive(done, at(begin + 60), &mut lines);
+            assert!(!dispatcher.is_refused(at(begin + 60)));
+        }
+        assert_eq!(lines.len(), 2, "each refusal is told: {lines:?}");
+    }
+}

@@ -1,0 +1,4 @@
+//! The decisions of a running watcher, alone and among others.
+
+pub mod daemon;
+pub mod election;

@@ -1,0 +1,120 @@
+//! Cases that operators reported, and similar ones: the expected answer, next to what metawatch says.
+//!
+//! `tests/data/cases/README.md` explains the files. `CASE=name cargo test --test metawatch cases` runs only the
+//! cases whose names contain `name`, and shows their events.
+
+mod answers;
+
+use std::path::Path;
+use std::sync::{LazyLock, OnceLock};
+use std::time::Duration;
+
+use metawatch::event::AlertEvent;
+use metawatch::stamp::parse_wall_ns;
+use serde_json::Value;
+
+use crate::cli::run;
+use crate::core::scenarios::Played;
+use crate::support::{files, path, say};
+use answers::{Answer, ReportedEvent};
+
+pub(crate) use answers::Observation;
+
+/// A case, and the events that metawatch publishes for it.
+pub(crate) struct Case {
+    pub(crate) name: String,
+    answer: Answer,
+    /// The input of `check --from`.
+    pub(crate) input: String,
+    pub(crate) reported: Vec<ReportedEvent>,
+    observation: OnceLock<Observation>,
+}
+
+impl Case {
+    /// Returns the output of `check` and `view`.
+    pub(crate) fn observation(&self) -> &Observation {
+        self.observation.get_or_init(|| Observation::at(&self.input))
+    }
+}
+
+/// All cases, each played once.
+pub(crate) static CASES: LazyLock<Vec<Case>> = LazyLock::new(all);
+
+/// Returns all cases: the recordings with the answers of the table, and the scenarios with their own answers.
+fn all() -> Vec<Case> {
+    let table = std::fs::read_to_string(path("cases/answers.txt")).expect("the table of answers");
+    let only = std::env::var("CASE").unwrap_or_default();
+    let table = answers::table(&table).into_iter().filter(|(file, _)| file.contains(&only));
+    let scenarios = files("cases", ".scenario");
+    let scenarios = scenarios.iter().filter(|file| file.to_string_lossy().contains(&only));
+    table.map(|(file, answer)| recorded(file, answer)).chain(scenarios.map(|file| scenario(file))).collect()
+}
+
+/// Returns the case of a recording, or of replies without a recording.
+fn recorded(name: String, answer: Answer) -> Case {
+    let file = path(&format!("cases/{name}"));
+    let input = if name.ends_with(".gz") {
+        String::from_utf8(crate::core::recordings::read(&file)).expect("UTF-8")
+    } else {
+        std::fs::read_to_string(&file).expect("replies")
+    };
+    let reported = reported(&input);
+    Case { name, answer, input, reported, observation: OnceLock::new() }
+}
+
+/// Returns the events that `replay` publishes for a recording. Replies without a recording have none.
+fn reported(input: &str) -> Vec<ReportedEvent> {
+    let mut first = None;
+    let events = run(&["replay", "-", "--format", "json"], input);
+    let opened = input.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let begin = opened.filter_map(|epoch| parse_wall_ns(epoch["opened"].as_str()?)).next();
+    let reported = |line: &str| {
+        let line: Value = serde_json::from_str(line).expect("JSON");
+        let event: AlertEvent = serde_json::from_value(line["event"].clone()).expect("an event");
+        let at = parse_wall_ns(&event.timestamp).expect("a time");
+        let begin = *first.get_or_insert(begin.unwrap_or(at));
+        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), event)
+    };
+    events.out.lines().map(reported).collect()
+}
+
+fn scenario(file: &Path) -> Case {
+    let text = std::fs::read_to_string(file).expect("a script");
+    let Played { events, recording, .. } = crate::core::scenarios::played(file, &text);
+    crate::core::contract::check_events(&events);
+    let begin = crate::core::scenarios::BEGIN_NS;
+    let reported = |outgoing: metawatch::event::Outgoing| {
+        let at = parse_wall_ns(&outgoing.event.timestamp).expect("a time");
+        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), outgoing.event)
+    };
+    let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let answer = answers::of_scenario(&text);
+    let reported = events.into_iter().map(reported).collect();
+    Case { name, answer, input: recording, reported, observation: OnceLock::new() }
+}
+
+#[test]
+fn every_case_gets_the_answer_of_an_expert() {
+    let show = std::env::var_os("CASE").is_some();
+    let nothing = Observation::default();
+    let mut wrong = Vec::new();
+    for case in CASES.iter() {
+        let observation = if show || case.answer.looks() { case.observation() } else { &nothing };
+        if show {
+            let reported = case
+                .reported
+                .iter()
+                .map(|reported| format!("{:6.1} s  {}\n", reported.at.as_secs_f64(), reported.text));
+            let reported: String = reported.collect();
+            say(&format!(
+                "{}\n{reported}check: {}\nview: {}",
+                case.name, observation.check, observation.view
+            ));
+        }
+        let failed = case.answer.wrong(&case.reported, observation);
+        if !failed.is_empty() {
+            wrong.push(format!("{}\n    {}", case.name, failed.join("\n    ")));
+        }
+    }
+    assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), CASES.len(), wrong.join("\n"));
+}

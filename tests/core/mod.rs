@@ -1,0 +1,14 @@
+//! The pure core, with real replies, recordings and scenarios.
+
+pub(crate) mod captures;
+pub(crate) mod contract;
+pub(crate) mod daemon;
+pub(crate) mod hostile;
+pub(crate) mod inherited;
+pub(crate) mod many;
+pub(crate) mod metrics;
+pub(crate) mod recordings;
+pub(crate) mod scenarios;
+pub(crate) mod status;
+pub(crate) mod systems;
+pub(crate) mod unchanged;

@@ -1,0 +1,7 @@
+//! Seeded random histories of servers and watchers, in virtual time.
+
+pub(crate) mod election;
+pub(crate) mod model;
+pub(crate) mod schedules;
+pub(crate) mod sidecars;
+pub(crate) mod virtual_system;

@@ -1,0 +1,86 @@
+//! What a reserve knows when it takes over: a crash at that very moment is published as fast as any other.
+
+use metawatch::alert::State;
+use metawatch::election::Role;
+
+use super::node::Node;
+use super::story::Story;
+use super::{INTERVAL, TICK};
+use crate::simulation::model::Answers;
+
+/// The time from a crash until it is critical for a watcher that polls all the time: two epochs and two
+/// seconds of silence.
+const USUAL: i64 = 3_500;
+/// The longest time that a reserve needs to take over (`election::timing`), at an interval of one second.
+const TAKEOVER: i64 = 3 * INTERVAL + 250 + INTERVAL + 300;
+
+impl Story {
+    /// Ends the process of a server. Its routes are closed, and no server reports it as offline.
+    fn crash(&mut self, name: &str) {
+        let group = &mut self.world.groups[0];
+        let known = group.server(name).expect("a server");
+        (known.answers, known.cut) = (Answers::Not, true);
+    }
+
+    /// Updates what the leader reports about a server that crashed at this time.
+    fn age(&mut self, name: &str, crashed: i64) {
+        let now = self.now;
+        let group = &mut self.world.groups[0];
+        let leader = group.leader.clone().expect("a leader");
+        group.say(&leader, name, |said| {
+            said.active_ms = now - crashed + 400;
+            said.current = said.active_ms < 10_000;
+        });
+    }
+
+    pub(super) fn with_role(&self, role: Role) -> Vec<usize> {
+        let has = |(at, node): (usize, &Node)| (node.moves() && node.daemon.role() == role).then_some(at);
+        self.nodes.iter().enumerate().filter_map(has).collect()
+    }
+
+    pub(super) fn calm(&mut self, millis: i64) {
+        for _ in 0..millis / TICK {
+            self.tick();
+        }
+    }
+}
+
+/// Stops the active watcher and all standbys together with a server. Returns when the fault is critical, and
+/// which watcher published it.
+fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize) {
+    let mut story = Story::new(seed, watchers);
+    story.rough = false;
+    story.calm(known_for);
+    let electors: Vec<usize> = story.active().into_iter().chain(story.with_role(Role::Standby)).collect();
+    assert_eq!(electors.len(), 3, "seed {seed}: {}", story.roles());
+    for at in electors {
+        story.nodes[at].running = false;
+    }
+    let crashed = story.now;
+    story.crash("s3");
+    loop {
+        story.age("s3", crashed);
+        story.tick();
+        let firing =
+            |reported: &&(i64, usize, metawatch::event::Outgoing)| reported.2.event.state == State::Firing;
+        if let Some((at, who, outgoing)) = story.arrived.iter().find(firing) {
+            let peer = outgoing.event.peer.as_ref().expect("a peer");
+            assert_eq!(peer.name.as_deref(), Some("s3"), "seed {seed}");
+            let alone = story.lines.iter().find(|(_, line)| line.contains("cannot hear other watchers"));
+            assert_eq!(alone, None, "seed {seed}: it hears itself and the others");
+            return (at - crashed, *who);
+        }
+        assert!(story.now - crashed < 60_000, "seed {seed}: never told: {}", story.roles());
+    }
+}
+
+#[test]
+fn a_crash_that_takes_the_active_watcher_and_all_standbys_with_it_is_told_as_fast_as_any() {
+    for (seed, watchers) in [(1, 4), (2, 5), (4, 8), (5, 30)] {
+        // Shortly after the start, and after a time without changes.
+        for known_for in [12_000, 300_000] {
+            let (took, _) = lost_with_a_server(seed, watchers, known_for);
+            assert!(took <= TAKEOVER + USUAL, "seed {seed}, {watchers} watchers: critical after {took} ms");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! A NATS system in virtual time: servers that crash, freeze, stop, split and come back, monitored by the
+//! real core.
+//!
+//! Whatever happens: no server that takes part is called offline, every lasting fault is critical within its
+//! time limit, nothing ends without evidence, everything ends when all is well, and events are in order. A
+//! trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the
+//! watcher heard.
+//!
+//! `SEEDS=100000 cargo test --release --test metawatch virtual_system::` runs this many trials.
+//! `FIRST_SEED=17` sets the first seed. `WHOLE=1` reports broken trials at once and without shortening them.
+
+mod judge;
+mod raft;
+mod replies;
+mod scenario;
+mod shrink;
+mod system;
+mod timeline;
+mod trial;
+mod watcher;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::support::{say, unix_seconds};
+use judge::{Broken, Counts};
+use scenario::Writer;
+use system::Ms;
+use timeline::Timeline;
+use trial::{Happening, Trial, What};
+use watcher::Watcher;
+
+/// When the watcher starts.
+const WATCHED_FROM: Ms = 10_000;
+/// How many trials are part of every test run.
+const SEEDS: u64 = 24;
+/// How many times a long run reports its progress.
+const PARTS: u64 = 20;
+/// At most this many broken trials are reported in full.
+const TOLD_MAX: usize = 3;
+
+/// The result of a trial.
+struct Outcome {
+    counts: Counts,
+    broken: Option<Broken>,
+    /// The published events with their times.
+    reported: String,
+    /// What the watcher heard, as a scenario.
+    scenario: String,
+    /// All servers that existed at some time.
+    servers: Vec<String>,
+}
+
+/// Runs a trial. The texts are written only if `written` is set.
+fn run(trial: &Trial, written: bool) -> Outcome {
+    let mut timeline = Timeline::new(trial);
+    while timeline.system.now < WATCHED_FROM {
+        timeline.tick(Some(trial.watched_from));
+    }
+    timeline.system.announced.clear();
+    let mut watcher = Watcher::new(trial, timeline.system.now);
+    if written {
+        watcher.write(run(trial, false).servers);
+    }
+    let (mut text, mut broken) = (String::new(), None);
+    while broken.is_none() && watcher.now < trial.ends() {
+        let reported = watcher.next(&mut timeline);
+        for outgoing in reported.events.iter().filter(|_| written) {
+            let at = reported.closed as f64 / 1_000.0;
+            text.push_str(&format!(
+                "{at:>8.1}s    → {}\n",
+                crate::core::scenarios::in_words(&outgoing.event)
+            ));
+        }
+        broken = timeline.judge.receive(&timeline.system, &reported).err();
+    }
+    let broken = broken.or_else(|| timeline.judge.end(&timeline.system, &watcher.pipeline).err());
+    let scenario = watcher.writer.map(Writer::finish).unwrap_or_default();
+    let servers = timeline.system.servers.into_iter().map(|server| server.name).collect();
+    Outcome { counts: timeline.judge.counts, broken, reported: text, scenario, servers }
+}
+
+/// The combined results of many trials.
+#[derive(Default)]
+struct Sum {
+    trials: u64,
+    hours: f64,
+    counts: Counts,
+    /// How often each kind of event happened.
+    happened: BTreeMap<&'static str, u64>,
+    broken: Vec<(Trial, Broken)>,
+}
+
+impl Sum {
+    fn of(seeds: impl Iterator<Item = u64>) -> Self {
+        let mut sum = Self::default();
+        for seed in seeds {
+            let trial = Trial::new(seed);
+            let outcome = run(&trial, false);
+            sum.trials += 1;
+            sum.hours += trial.ends() as f64 / 3_600_000.0;
+            sum.counts.add(outcome.counts);
+            for happening in &trial.happenings {
+                *sum.happened.entry(happening.what.kind()).or_default() += 1;
+            }
+            sum.broken.extend(outcome.broken.map(|broken| (trial, broken)));
+        }
+        sum
+    }
+
+    fn add(&mut self, other: Self) {
+        self.trials += other.trials;
+        self.hours += other.hours;
+        self.counts.add(other.counts);
+        for (kind, times) in other.happened {
+            *self.happened.entry(kind).or_default() += times;
+        }
+        self.broken.extend(other.broken);
+    }
+
+    /// Runs the trials of these seeds on all cores.
+    fn of_all(seeds: &Range<u64>) -> Self {
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        std::thread::scope(|scope| {
+            let part = |offset| seeds.clone().skip(offset).step_by(threads);
+            let running: Vec<_> =
+                (0..threads).map(|offset| scope.spawn(move || Self::of(part(offset)))).collect();
+            let mut sum = Self::default();
+            running.into_iter().for_each(|part| sum.add(part.join().expect("a part")));
+            sum.broken.sort_by_key(|(trial, _)| trial.seed);
+            sum
+        })
+    }
+}
+
+#[test]
+fn what_a_watcher_heard_can_be_kept_as_a_scenario() {
+    let crash = Happening { at: 15_000, lasts: 20_000, what: What::Crashes(1) };
+    let calm = Trial { versions: vec![15; 3], interval: 1_000, lossy: 0, late: 0, delay: 2, ..Trial::new(0) };
+    let trial = Trial { watched_from: 2, statsz: true, events: true, happenings: vec![crash], ..calm };
+    let Outcome { scenario, reported, broken, .. } = run(&trial, true);
+    assert!(broken.is_none(), "{broken:?}");
+    for reported in [reported, scenario] {
+        assert!(reported.contains("META_001 s2 firing observed (crashed)"), "{reported}");
+        assert!(reported.contains("META_001 s2 resolved recovered"), "{reported}");
+    }
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().and_then(|value| value.parse().ok())
+}
+
+#[test]
+fn whatever_happens_to_a_system_its_alerts_are_true() {
+    let (first, seeds) = (number("FIRST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(SEEDS));
+    let (began, mut all) = (unix_seconds(), Sum::default());
+    let part = seeds.div_ceil(PARTS).max(SEEDS);
+    for begin in (first..first + seeds).step_by(part as usize) {
+        let sum = Sum::of_all(&(begin..(begin + part).min(first + seeds)));
+        for (trial, broken) in &sum.broken {
+            say(&format!("{broken}\n{trial}"));
+        }
+        all.add(sum);
+        let took = unix_seconds() - began;
+        say(&format!(
+            "{} systems, {:.0} hours in {took} s, {} broken promises",
+            all.trials,
+            all.hours,
+            all.broken.len()
+        ));
+    }
+    say(&format!("{:?}\n{:#?}", all.counts, all.happened));
+    for (trial, broken) in
+        all.broken.iter().take(number("TOLD").map_or(TOLD_MAX, |reported| reported as usize))
+    {
+        let whole = number("WHOLE").is_some();
+        let (short, broken) =
+            if whole { (trial.clone(), broken.clone()) } else { shrink::shrink(trial, broken.clone()) };
+        let Outcome { reported, scenario, .. } = run(&short, true);
+        say(&format!("\n{broken}\n{short}{reported}\n{scenario}"));
+    }
+    assert_eq!(all.broken.len(), 0, "promises are broken");
+}

@@ -1,0 +1,244 @@
+//! The answers of the servers. They say the same as those of [`crate::simulation::model`], which scenarios use, but are
+//! written directly: building them as JSON values would take most of the time of a trial.
+
+use serde_json::{Value, json};
+
+use super::system::{Ms, SERVERS_MAX, System};
+use crate::simulation::model::{Answers, Group, Said, server};
+
+/// After this long without contact, the leader reports a peer as not current.
+const CURRENT_FOR: Ms = 10_000;
+
+/// The lag of a peer that the leader does not hear.
+const LAG_OF_THE_LOST: i64 = 4;
+
+/// A reply that is being written.
+struct Text(Vec<u8>);
+
+impl Text {
+    /// Begins a reply with the envelope of its server.
+    fn of(system: &System, who: usize) -> Self {
+        let server = &system.servers[who];
+        let mut text = Self(Vec::with_capacity(768));
+        text.add(r#"{"server":{"name":""#).add(&server.name);
+        text.add(r#"","host":"127.0.0.1","id":"N"#).add(&server.name).add("c1").number(server.run);
+        text.add(r#"","cluster":"c1","ver":"2."#).number(server.minor);
+        text.add(r#".1","jetstream":true,"seq":1},"#);
+        text
+    }
+
+    #[inline]
+    fn add(&mut self, text: &str) -> &mut Self {
+        self.0.extend_from_slice(text.as_bytes());
+        self
+    }
+
+    fn number(&mut self, number: impl Into<u64>) -> &mut Self {
+        let number = number.into();
+        if number >= 10 {
+            self.number(number / 10);
+        }
+        self.0.push(b'0' + (number % 10) as u8);
+        self
+    }
+
+    /// Adds a field with a list. Servers leave out an empty one.
+    fn list(&mut self, field: &str, peers: impl Iterator<Item = usize>, write: impl Fn(&mut Self, usize)) {
+        let before = self.0.len();
+        for peer in peers {
+            if self.0.len() == before {
+                self.add(",\"").add(field).add("\":[");
+            } else {
+                self.add(",");
+            }
+            write(self, peer);
+        }
+        if self.0.len() > before {
+            self.add("]");
+        }
+    }
+
+    fn row(&mut self, name: &str, id: &str, said: Said) {
+        self.add(r#"{"name":""#);
+        if said.forgot_name {
+            self.add("Server name unknown at this time (peerID: ").add(id).add(")");
+        } else {
+            self.add(name);
+        }
+        self.add(if said.current { r#"","current":true"# } else { r#"","current":false"# });
+        if said.offline {
+            self.add(r#","offline":true"#);
+        }
+        self.add(r#","active":"#).number(said.active_ms as u64 * 1_000_000);
+        if said.lag > 0 {
+            self.add(r#","lag":"#).number(said.lag as u64);
+        }
+        self.add(r#","peer":""#).add(id).add(r#""}"#);
+    }
+
+    /// Makes sure that a scenario would give the same reply.
+    fn assert_same(&self, of_model: Option<String>) {
+        let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
+        assert_eq!(value(&self.0), value(of_model.expect("a server that runs answers").as_bytes()));
+    }
+}
+
+/// Writes the replies.
+#[derive(Default)]
+pub(super) struct Replies {
+    /// The servers as they last answered. They are kept only if a scenario is written.
+    pub(super) group: Option<Group>,
+    /// The servers in the order of their names, as in a list of peers.
+    by_name: Vec<usize>,
+}
+
+impl Replies {
+    /// Returns the current reply of a server to `JSZ`.
+    pub(super) fn jsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
+        let rows = self.rows(system, who);
+        let mut text = Text::of(system, who);
+        if system.servers[who].jetstream {
+            text.add(r#""data":{"config":{},"meta_cluster":{"name":"c1""#);
+            self.meta(&mut text, system, who, &rows);
+            text.add(r#","pending":0}}}"#);
+        } else {
+            text.add(r#""data":{"disabled":true,"config":{}}}"#);
+        }
+        if let Some(group) = &self.group {
+            text.assert_same(group.jsz(&group.servers[who]));
+        }
+        text.0
+    }
+
+    fn meta(&self, text: &mut Text, system: &System, who: usize, rows: &[Said]) {
+        let real = &system.servers[who];
+        if let Some(leader) = real.raft.leader.map(|leader| &system.servers[leader]) {
+            text.add(r#","leader":""#).add(&leader.name).add(r#"","peer":""#).add(&leader.id).add("\"");
+        } else if real.minor < 15 {
+            // This is the hash of the empty name, which is not a peer.
+            text.add(r#","peer":"fqA4S4SK""#);
+        }
+        let others = self.by_name.iter().copied().filter(|peer| *peer != who);
+        let peers = others.chain(real.raft.leader.is_none().then_some(who));
+        text.list("replicas", peers.filter(|peer| !rows[*peer].omitted), |text, peer| {
+            text.row(&system.servers[peer].name, &system.servers[peer].id, rows[peer]);
+        });
+        let size = real.raft.listed(who, real.minor).count_ones();
+        text.add(r#","cluster_size":"#).number(size);
+        if real.minor >= 15 {
+            text.add(r#","quorum_needed":"#).number(real.raft.quorum());
+        }
+    }
+
+    /// Returns the current reply of a server to `STATSZ`.
+    pub(super) fn statsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
+        self.rows(system, who);
+        let others = (0..system.servers.len()).filter(|other| *other != who);
+        let received = &system.servers[who].received;
+        let mut text = Text::of(system, who);
+        text.add(r#""statsz":{"active_servers":"#).number(system.servers.len() as u64);
+        // Each pooled connection has its own row, so every name occurs twice.
+        let routes = others.clone().filter(|other| system.holds_route(who, *other));
+        text.list("routes", routes.flat_map(|other| [other; 2]), |text, other| {
+            text.add(r#"{"name":""#).add(&system.servers[other].name);
+            text.add(r#"","received":{"msgs":"#).number(received[other]).add(r#","bytes":5000}}"#);
+        });
+        text.add("}}");
+        if let Some(group) = &mut self.group {
+            let name = |other: usize| system.servers[other].name.clone();
+            let lost = others.clone().filter(|other| !system.holds_route(who, *other));
+            group.servers[who].without_route_to = lost.map(name).collect();
+            group.servers[who].received = others.map(|other| (name(other), received[other])).collect();
+            text.assert_same(group.statsz(&group.servers[who], 0, false));
+        }
+        text.0
+    }
+
+    /// Returns the current reply of a server to `RAFTZ`, which exists from 2.11 on (and in the last versions
+    /// of 2.10).
+    pub(super) fn raftz(&mut self, system: &mut System, who: usize) -> Option<Vec<u8>> {
+        self.rows(system, who);
+        let real = &system.servers[who];
+        if real.minor < 11 || !real.jetstream {
+            return None;
+        }
+        let id = |peer: usize| system.servers[peer].id.clone();
+        let mut peers = serde_json::Map::new();
+        for peer in (0..system.servers.len()).filter(|peer| *peer != who && real.raft.is_member(*peer)) {
+            let mut reported = json!({"name": system.servers[peer].name, "known": true});
+            if let Some(ago) = real.raft.last_seen(peer, system.now) {
+                reported["last_seen"] = json!(format!("{ago}ms"));
+            }
+            peers.insert(id(peer), reported);
+        }
+        let state = match real.raft.leader {
+            Some(leader) if leader == who => "LEADER",
+            Some(_) => "FOLLOWER",
+            None => "CANDIDATE",
+        };
+        let mut group = json!({"state": state, "ever_had_leader": true, "peers": peers});
+        if let Some(leader) = real.raft.leader {
+            group["leader"] = json!(id(leader));
+        }
+        let mut text = Text::of(system, who);
+        text.add(r#""data":{"SYS":{"_meta_":"#).add(&group.to_string()).add("}}}");
+        Some(text.0)
+    }
+
+    /// Returns what a server says about each peer now.
+    fn rows(&mut self, system: &mut System, who: usize) -> [Said; SERVERS_MAX] {
+        let count = system.servers.len();
+        if self.by_name.len() < count {
+            self.by_name = (0..count).collect();
+            self.by_name.sort_by_key(|peer| &system.servers[*peer].name);
+        }
+        let mut rows = [Said { omitted: true, ..Said::WELL }; SERVERS_MAX];
+        let real = &system.servers[who];
+        let listed = real.raft.listed(who, real.minor);
+        let lists = real.jetstream && (real.raft.leads || real.minor >= 15);
+        let told = &mut rows[..if lists { count } else { 0 }];
+        for (peer, row) in told.iter_mut().enumerate() {
+            *row = said(system, who, peer, listed & (1 << peer) != 0);
+        }
+        if let Some(group) = &mut self.group {
+            keep(group, system, who, told);
+        }
+        rows
+    }
+}
+
+/// Notes for the scenario how a server has answered.
+fn keep(group: &mut Group, system: &System, who: usize, rows: &[Said]) {
+    while let Some(new) = system.servers.get(group.servers.len()) {
+        group.servers.push(server(&new.name, "c1", "", new.minor));
+        group.members.insert(new.name.clone());
+    }
+    let (real, server) = (&system.servers[who], &mut group.servers[who]);
+    server.run = real.run;
+    server.answers = if real.jetstream { Answers::Member } else { Answers::Disabled };
+    server.follows = Some(real.raft.leader.map(|leader| system.servers[leader].name.clone()));
+    server.size = Some(real.raft.listed(who, real.minor).count_ones().into());
+    group.quorum = Some(real.raft.quorum().into());
+    for (peer, said) in system.servers.iter().zip(rows) {
+        group.say(&real.name, &peer.name, |before| *before = *said);
+    }
+}
+
+/// Returns what a server says about a peer.
+fn said(system: &mut System, who: usize, peer: usize, listed: bool) -> Said {
+    let lags = system.busy && system.random.one_in(3);
+    let lag = 1 + system.random.below(8) as i64;
+    let server = &system.servers[who];
+    let known = server.knows[peer];
+    let flags = Said { offline: known.offline, forgot_name: !known.named, omitted: !listed, ..Said::WELL };
+    if !server.raft.leads {
+        let follows = server.raft.leader == Some(peer);
+        return if follows { flags } else { Said { current: false, active_ms: 0, ..flags } };
+    }
+    let (ago, in_term) = server.raft.contact_of(peer, system.now);
+    let current = in_term && ago.is_some_and(|ago| ago < CURRENT_FOR);
+    let active_ms = ago.map_or(0, |ago| ago as i64 + 1);
+    let behind = !current && known.named && ago.is_some();
+    let lag = if behind { LAG_OF_THE_LOST } else { i64::from(current && lags) * lag };
+    Said { current: current && lag == 0, active_ms, lag, ..flags }
+}

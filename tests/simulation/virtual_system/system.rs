@@ -1,0 +1,458 @@
+//! The servers of a NATS system: their processes, the routes between them, and what each knows about the
+//! others.
+//!
+//! The times were measured on nats-server 2.10 to 2.15 or come from its source. A flag follows an
+//! announcement, or a sweep every 90 s after 150 s of silence (`server/events.go`).
+
+use metawatch::name::PeerId;
+
+use super::raft::Raft;
+use super::trial::{Block, Change, Trial, What};
+use crate::simulation::model::announcement;
+use crate::support::Random;
+
+/// Milliseconds since the beginning of a trial.
+pub(super) type Ms = u64;
+
+/// The highest number of servers. Renamed servers count twice.
+pub(super) const SERVERS_MAX: usize = 10;
+/// The time between two steps of the servers.
+pub(super) const TICK: Ms = 100;
+
+/// A server sets the offline flag of another one after more than this time without its STATSZ, ...
+const SWEPT_AFTER: Ms = 150_000;
+/// ... in its next sweep. This is the time between two sweeps.
+const SWEEP_EVERY: Ms = 90_000;
+/// A route that transmits nothing is closed after this long.
+const ROUTE_PINGS_FAIL: Ms = 60_000;
+/// A server answers this long after its start.
+const STARTS_WITHIN: Ms = 300;
+/// A removed peer cannot take part again for this long.
+const SHUT_OUT: Ms = 300_000;
+
+/// The state of a server's process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Process {
+    Runs,
+    /// It keeps running for a while and answers nothing.
+    LameDuck,
+    Frozen,
+    Gone,
+}
+
+/// What one server knows about another.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Known {
+    /// Whether it has learned the other's name since its own start.
+    pub(super) named: bool,
+    pub(super) offline: bool,
+    /// When it last received the other's STATSZ.
+    heard: Ms,
+    /// Whether they have communicated since their route was last established.
+    registered: bool,
+}
+
+/// One server.
+pub(super) struct Server {
+    pub(super) name: String,
+    /// Its peer id.
+    pub(super) id: String,
+    pub(super) minor: u32,
+    pub(super) run: u32,
+    pub(super) process: Process,
+    pub(super) jetstream: bool,
+    /// When it starts to answer.
+    pub(super) ready_at: Ms,
+    pub(super) raft: Raft,
+    pub(super) knows: [Known; SERVERS_MAX],
+    /// How many messages it has received from each server.
+    pub(super) received: [u64; SERVERS_MAX],
+    /// Whether it has announced since its start that it stops or that its disk is full.
+    pub(super) announced: bool,
+    /// Until when it may not return after its removal from the group.
+    pub(super) shut_out_until: Ms,
+    frozen_at: Ms,
+    sweeps_at: Ms,
+    statsz_at: Ms,
+}
+
+/// The link between two servers.
+#[derive(Clone, Copy, Default)]
+struct Link {
+    blocked: Option<Blocked>,
+    up_at: Ms,
+}
+
+#[derive(Clone, Copy)]
+struct Blocked {
+    how: Block,
+    /// The server that receives nothing, if only one of the two is affected.
+    deaf: usize,
+    since: Ms,
+}
+
+impl Blocked {
+    /// Whether the connection still exists. It does until its pings have failed.
+    fn stands(self, now: Ms) -> bool {
+        self.how != Block::Closed && now < self.since + ROUTE_PINGS_FAIL
+    }
+}
+
+/// Who runs and who reaches whom, with sets of servers as bits. Every step needs it, few change it.
+#[derive(Default)]
+struct Reach {
+    running: u32,
+    hears: [u32; SERVERS_MAX],
+    open: [u32; SERVERS_MAX],
+    routes: [u32; SERVERS_MAX],
+    /// When it changes without a happening.
+    until: Ms,
+    /// Whether the servers have had a step to notice it.
+    noticed: bool,
+}
+
+/// An announcement of a server to all others.
+pub(super) struct Announced {
+    pub(super) from: usize,
+    pub(super) subject: String,
+    pub(super) payload: String,
+    /// The same as a clause of a scenario.
+    pub(super) clause: String,
+}
+
+/// The real state of everything.
+pub(super) struct System {
+    pub(super) now: Ms,
+    pub(super) servers: Vec<Server>,
+    links: [[Link; SERVERS_MAX]; SERVERS_MAX],
+    reach: Reach,
+    pub(super) random: Random,
+    pub(super) announced: Vec<Announced>,
+    /// Whether the meta layer is busy, so that healthy peers lag.
+    pub(super) busy: bool,
+}
+
+impl System {
+    pub(super) fn new(trial: &Trial) -> Self {
+        let mut random = Random::new(trial.seed);
+        let count = trial.versions.len();
+        let members = (1 << count) - 1;
+        let mut servers: Vec<Server> = Vec::with_capacity(SERVERS_MAX);
+        for (at, minor) in trial.versions.iter().enumerate() {
+            let mut server = Server::new(format!("s{}", at + 1), *minor, members, &mut random);
+            for known in &mut server.knows[..count] {
+                *known = Known { named: true, registered: true, ..Known::default() };
+            }
+            servers.push(server);
+        }
+        let links = [[Link::default(); SERVERS_MAX]; SERVERS_MAX];
+        let (reach, announced) = (Reach::default(), Vec::new());
+        let mut system = Self { now: 0, servers, links, reach, random, announced, busy: trial.busy };
+        system.update_reach();
+        system.elect(0);
+        system
+    }
+
+    /// Whether the process answers and its JetStream can work.
+    pub(super) fn runs(&self, who: usize) -> bool {
+        self.reach.running & (1 << who) != 0
+    }
+
+    /// Whether it takes part in Raft, as far as that depends on the server itself.
+    pub(super) fn takes_part(&self, who: usize) -> bool {
+        self.runs(who) && self.servers[who].jetstream
+    }
+
+    /// Whether messages from `other` reach `one`, if both run.
+    pub(super) fn hears(&self, one: usize, other: usize) -> bool {
+        self.reach.hears[one] & (1 << other) != 0
+    }
+
+    /// Whether messages pass in both directions, if both run.
+    pub(super) fn is_open(&self, one: usize, other: usize) -> bool {
+        self.reach.open[one] & (1 << other) != 0
+    }
+
+    /// Whether a server has a route to another one.
+    pub(super) fn holds_route(&self, one: usize, other: usize) -> bool {
+        self.reach.routes[one] & (1 << other) != 0
+    }
+
+    fn update_reach(&mut self) {
+        let now = self.now;
+        let mut reach = Reach { until: Ms::MAX, ..Reach::default() };
+        for (one, server) in self.servers.iter().enumerate() {
+            reach.running |= u32::from(server.process == Process::Runs && now >= server.ready_at) << one;
+            for (other, peer) in self.servers.iter().enumerate() {
+                let Link { blocked, up_at } = self.links[one.min(other)][one.max(other)];
+                let passes = |blocked: Blocked| {
+                    blocked.how == Block::OneWay && blocked.deaf != one && blocked.stands(now)
+                };
+                let hears = one == other || (now >= up_at && blocked.is_none_or(passes));
+                let stands = blocked.map_or(now >= up_at, |blocked| blocked.stands(now));
+                let listens = peer.process != Process::Gone && now >= peer.ready_at;
+                reach.hears[one] |= u32::from(hears) << other;
+                reach.open[one] |= u32::from(hears && blocked.is_none()) << other;
+                reach.routes[one] |= u32::from(stands && listens) << other;
+                let closes_at = blocked.map_or(0, |blocked| blocked.since + ROUTE_PINGS_FAIL);
+                let changes = [up_at, closes_at, peer.ready_at].into_iter().filter(|at| *at > now);
+                reach.until = changes.fold(reach.until, Ms::min);
+            }
+        }
+        self.reach = reach;
+    }
+
+    /// Advances the time by one step.
+    pub(super) fn tick(&mut self) {
+        self.now += TICK;
+        if self.now >= self.reach.until {
+            self.update_reach();
+        }
+        let tells = |who| self.runs(who) && self.now >= self.servers[who].statsz_at;
+        let has_news = !self.reach.noticed || (0..self.servers.len()).any(tells);
+        self.reach.noticed = true;
+        for who in 0..self.servers.len() {
+            if self.runs(who) {
+                if has_news {
+                    self.hear_others(who);
+                }
+                self.sweep(who);
+            }
+        }
+        self.tick_raft();
+    }
+
+    /// Updates what a server knows about the others. Each new route begins with a STATSZ, and another one
+    /// follows every 10 s.
+    fn hear_others(&mut self, who: usize) {
+        for other in (0..self.servers.len()).filter(|other| *other != who) {
+            let open = self.hears(who, other) && self.runs(other);
+            let tells = open && self.now >= self.servers[other].statsz_at;
+            let known = &mut self.servers[who].knows[other];
+            if tells || (open && !known.registered) {
+                *known = Known { named: true, offline: false, heard: self.now, registered: true };
+            }
+            if !self.holds_route(who, other) {
+                self.servers[who].knows[other].registered = false;
+            }
+        }
+        // All servers have had the step in which it was due.
+        if self.now >= self.servers[who].statsz_at + TICK {
+            self.servers[who].statsz_at += 10_000;
+        }
+    }
+
+    fn sweep(&mut self, who: usize) {
+        if self.now < self.servers[who].sweeps_at {
+            return;
+        }
+        self.servers[who].sweeps_at = self.now + SWEEP_EVERY;
+        for known in &mut self.servers[who].knows {
+            known.offline |= known.named && self.now > known.heard + SWEPT_AFTER;
+        }
+    }
+
+    /// Applies the beginning or the end of a happening.
+    pub(super) fn apply(&mut self, what: &What, change: Change) {
+        let begins = change == Change::Begins;
+        match *what {
+            What::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
+            What::LameDuck(who) if begins => self.stop(who, "LAMEDUCK", Process::LameDuck),
+            What::Crashes(who) if begins => self.servers[who].process = Process::Gone,
+            What::Stops(who) | What::LameDuck(who) | What::Crashes(who) => self.start(who),
+            What::Freezes(who) => self.freeze(who, begins),
+            What::JetStreamOff(who) if begins => self.switch_off(who),
+            What::DiskFull(who) if begins => {
+                self.announce(who, "OUT_OF_STORAGE FILL");
+                self.servers[who].announced = true;
+                // From 2.15 on, JetStream continues (measured, 2.15.1).
+                if self.servers[who].minor < 15 {
+                    self.switch_off(who);
+                }
+            }
+            What::Removed(who) if begins => self.remove(who),
+            What::JetStreamOff(who) | What::DiskFull(who) | What::Removed(who) => {
+                if !self.servers[who].jetstream {
+                    self.servers[who].process = Process::Gone;
+                    self.start(who);
+                }
+            }
+            What::Apart(ref side, block) => self.part(side, block, begins),
+            What::LinkLost(one, other, block) => self.block(one, other, block, begins),
+            What::Renamed(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
+            What::Renamed(who) => self.start_anew(who),
+            What::Added(minor) if begins => {
+                let (name, members) = (format!("n{}", self.servers.len() + 1), self.agreed_members());
+                self.add(name, minor, members);
+            }
+            What::StepsDown if begins => self.hand_over(),
+            What::Added(_)
+            | What::StepsDown
+            | What::WatcherBlind
+            | What::WatcherPaused
+            | What::WatcherRestarts
+            | What::SlowAnswers(..) => {}
+        }
+        self.update_reach();
+    }
+
+    fn announce(&mut self, who: usize, kind: &str) {
+        let server = &self.servers[who];
+        let of_model = crate::simulation::model::Server {
+            run: server.run,
+            ..crate::simulation::model::server(&server.name, "c1", "", server.minor)
+        };
+        let (subject, payload) = announcement(&of_model, kind);
+        let says = if matches!(kind, "SHUTDOWN" | "LAMEDUCK") { "announces" } else { "tells" };
+        let clause = format!("{} {says} {kind}", server.name);
+        self.announced.push(Announced { from: who, subject, payload, clause });
+    }
+
+    /// Announces the stop of a server. It hands over the leadership, and all servers that receive the
+    /// announcement set its flag.
+    fn stop(&mut self, who: usize, kind: &str, process: Process) {
+        if !self.runs(who) {
+            return;
+        }
+        self.announce(who, kind);
+        self.hand_over_from(who);
+        for other in 0..self.servers.len() {
+            if other != who && self.hears(other, who) && self.runs(other) {
+                self.servers[other].knows[who].offline = true;
+            }
+        }
+        (self.servers[who].process, self.servers[who].announced) = (process, true);
+    }
+
+    fn start(&mut self, who: usize) {
+        if !matches!(self.servers[who].process, Process::Gone | Process::LameDuck) {
+            return;
+        }
+        let ready_at = self.now + STARTS_WITHIN + self.random.below(400) as u64;
+        let election = self.election_timeout();
+        let server = &mut self.servers[who];
+        (server.process, server.jetstream, server.ready_at) = (Process::Runs, true, ready_at);
+        server.run += 1;
+        server.announced = false;
+        server.raft.restart(ready_at + election);
+        (server.sweeps_at, server.statsz_at) = (ready_at + SWEEP_EVERY, ready_at);
+        server.received = [0; SERVERS_MAX];
+        // A server reports all others as offline from which it has not heard since its start (measured).
+        server.knows = [Known { offline: true, ..Known::default() }; SERVERS_MAX];
+        server.knows[who] = Known { named: true, ..Known::default() };
+        for other in &mut self.servers {
+            other.knows[who].registered = false;
+            other.received[who] = 0;
+        }
+    }
+
+    /// Starts the stopped server under another name. For the group it is a different server.
+    fn start_anew(&mut self, who: usize) {
+        if self.servers.len() >= SERVERS_MAX || self.servers[who].process != Process::Gone {
+            return self.start(who);
+        }
+        let (name, minor) = (format!("t{}", &self.servers[who].name[1..]), self.servers[who].minor);
+        // It already has its new name.
+        if self.servers.iter().any(|server| server.name == name) {
+            return;
+        }
+        self.add(name, minor, self.servers[who].raft.members);
+    }
+
+    /// Starts a server that is new to the group.
+    fn add(&mut self, name: String, minor: u32, members: u32) {
+        if self.servers.len() < SERVERS_MAX {
+            let server = Server::new(name, minor, members, &mut self.random);
+            self.servers.push(Server { process: Process::Gone, ..server });
+            self.start(self.servers.len() - 1);
+        }
+    }
+
+    fn freeze(&mut self, who: usize, begins: bool) {
+        let (now, timeout) = (self.now, self.election_timeout());
+        let queued = self.random.one_in(2);
+        let server = &mut self.servers[who];
+        match (server.process, begins) {
+            (Process::Runs, true) => (server.process, server.frozen_at) = (Process::Frozen, now),
+            (Process::Frozen, false) => {
+                server.process = Process::Runs;
+                // Queued heartbeats may arrive before its own timer, or after it.
+                if queued {
+                    server.raft.election_at = now + timeout;
+                }
+                if now >= server.frozen_at + ROUTE_PINGS_FAIL {
+                    self.make_routes_anew(who);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Establishes the routes to a server again, which the others had closed after a long silence.
+    fn make_routes_anew(&mut self, who: usize) {
+        for other in (0..self.servers.len()).filter(|other| *other != who) {
+            let again = self.now + 1_000 + self.random.below(600) as Ms;
+            let link = &mut self.links[who.min(other)][who.max(other)];
+            link.up_at = link.up_at.max(again);
+        }
+    }
+
+    fn switch_off(&mut self, who: usize) {
+        if self.takes_part(who) {
+            self.servers[who].jetstream = false;
+            self.servers[who].raft.lose_leader();
+        }
+    }
+
+    fn part(&mut self, side: &[usize], block: Block, begins: bool) {
+        for one in side {
+            for other in (0..self.servers.len()).filter(|other| !side.contains(other)) {
+                self.block(*one, other, block, begins);
+            }
+        }
+    }
+
+    fn block(&mut self, one: usize, other: usize, block: Block, begins: bool) {
+        let again = 1_000 + self.random.below(600) as u64;
+        let link = &mut self.links[one.min(other)][one.max(other)];
+        if begins {
+            link.blocked = Some(Blocked { how: block, deaf: one, since: self.now });
+        } else if let Some(blocked) = link.blocked.take() {
+            // A connection that was only blocked continues. A closed one is established again within 1.0 to
+            // 1.6 s (measured).
+            link.up_at = if blocked.stands(self.now) { self.now } else { self.now + again };
+        }
+    }
+
+    /// An operator removes a peer.
+    fn remove(&mut self, who: usize) {
+        self.propose_removal(who);
+        self.servers[who].shut_out_until = self.now + SHUT_OUT;
+    }
+
+    pub(super) fn announce_leader(&mut self, who: usize) {
+        self.announce(who, "ELECTED");
+    }
+}
+
+impl Server {
+    fn new(name: String, minor: u32, members: u32, random: &mut Random) -> Self {
+        Self {
+            id: PeerId::of_server(&name).to_string(),
+            name,
+            minor,
+            run: 1,
+            process: Process::Runs,
+            jetstream: true,
+            ready_at: 0,
+            raft: Raft::new(members),
+            knows: [Known::default(); SERVERS_MAX],
+            received: [100; SERVERS_MAX],
+            announced: false,
+            shut_out_until: 0,
+            frozen_at: 0,
+            sweeps_at: random.below(SWEEP_EVERY as usize) as Ms,
+            statsz_at: random.below(10_000) as Ms,
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! A watcher in virtual time: the real core, driven in the same way as by the shell.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::time::Duration;
+
+use metawatch::diagnosis;
+use metawatch::epoch::{Epoch, EpochData, EpochInput, LastReplies};
+use metawatch::event::Outgoing;
+use metawatch::pipeline::{Pipeline, Step};
+use metawatch::stamp::Stamp;
+
+use super::replies::Replies;
+use super::scenario::{self, Writer};
+use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
+use super::timeline::Timeline;
+use crate::core::scenarios::BEGIN_NS;
+use crate::simulation::model::Group;
+use crate::support::{Random, pipeline};
+
+/// The longest time that an epoch waits.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// If an epoch ends this much later than allowed, the process was stopped. The daemon then does not count
+/// silence.
+const OVERSLEPT: Duration = Duration::from_secs(1);
+
+const RAFTZ: diagnosis::Question = diagnosis::Question::Raft;
+
+/// The longest delay of an answer that is held up on its way.
+pub(super) const LATE_MAX: Ms = 3_300;
+
+/// The question that something answers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Question {
+    Jsz,
+    Statsz,
+}
+
+/// An answer on its way.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Answer {
+    arrives: Ms,
+    from: usize,
+    epoch: u64,
+    question: Question,
+    payload: Vec<u8>,
+}
+
+/// An announcement of a server, with its time of arrival.
+struct Event {
+    at: Ms,
+    announced: Announced,
+}
+
+/// The result of one epoch.
+pub(super) struct EpochEvents {
+    pub(super) opened: Ms,
+    pub(super) closed: Ms,
+    pub(super) events: Vec<Outgoing>,
+}
+
+pub(super) struct Watcher {
+    pub(super) pipeline: Pipeline,
+    pub(super) now: Ms,
+    interval: Ms,
+    statsz: bool,
+    events_allowed: bool,
+    late: Ms,
+    lossy: usize,
+    delay: Ms,
+    number: u64,
+    last_replies: LastReplies,
+    last: Option<Step>,
+    /// The server that it is connected to, and since when that server has been silent.
+    pub(super) server: Option<usize>,
+    silent_since: Option<Ms>,
+    connects_at: Ms,
+    replies: Replies,
+    /// Questions to servers that cannot answer yet or cannot be reached.
+    waiting: [VecDeque<(u64, Question)>; SERVERS_MAX],
+    answers: BinaryHeap<Reverse<Answer>>,
+    events: Vec<Event>,
+    /// Whether an event has arrived since the last epoch. The next one then opens at once.
+    urgent: bool,
+    random: Random,
+    heard: scenario::Heard,
+    /// Writes what is received, if requested.
+    pub(super) writer: Option<Writer>,
+}
+
+fn stamp(at: Ms) -> Stamp {
+    let ns = at as i64 * 1_000_000;
+    Stamp::new(ns, BEGIN_NS + ns)
+}
+
+fn millis(stamp: Stamp) -> Ms {
+    (stamp.steady_ns().max(0) as u64).div_ceil(1_000_000)
+}
+
+impl Watcher {
+    pub(super) fn new(trial: &super::trial::Trial, now: Ms) -> Self {
+        Self {
+            pipeline: pipeline(Duration::from_millis(trial.interval)),
+            now,
+            interval: trial.interval,
+            statsz: trial.statsz,
+            events_allowed: trial.events,
+            late: trial.late,
+            lossy: trial.lossy,
+            delay: trial.delay,
+            number: 0,
+            last_replies: LastReplies::new(),
+            last: None,
+            server: Some(trial.watched_from),
+            silent_since: None,
+            connects_at: 0,
+            replies: Replies::default(),
+            waiting: Default::default(),
+            answers: BinaryHeap::new(),
+            events: Vec::new(),
+            urgent: false,
+            random: Random::new(trial.seed ^ 0x5bd1_e995),
+            heard: scenario::Heard::default(),
+            writer: None,
+        }
+    }
+
+    /// Writes a scenario from now on. It begins with the names of all servers, including later ones.
+    pub(super) fn write(&mut self, servers: Vec<String>) {
+        self.writer = Some(Writer::new(self.interval, servers));
+        self.replies.group = Some(Group::default());
+    }
+
+    /// Waits for the next epoch and processes it with the core.
+    pub(super) fn next(&mut self, timeline: &mut Timeline) -> EpochEvents {
+        let late = self.random.below(self.late as usize + 1) as Ms;
+        let opens = |last: &Step| millis(last.view.epoch.opened.plus(last.next_in)) + late;
+        let due = self.last.as_ref().map_or(self.now, opens);
+        while self.now < due && !self.urgent {
+            self.pass(timeline, due);
+        }
+        if std::mem::take(&mut timeline.watcher_restarts) {
+            self.restart();
+        }
+        self.urgent = false;
+        let opened = self.now;
+        self.heard = scenario::Heard { opened, ..scenario::Heard::default() };
+        let mut gathered = self.epoch(timeline);
+        self.heard.connected = self.server.is_some();
+        if let (Some(writer), Some(group)) = (&mut self.writer, &self.replies.group) {
+            writer.epoch(&self.heard, group);
+        }
+        let patience = Duration::from_millis(self.now - opened);
+        if patience > TIMEOUT + OVERSLEPT {
+            gathered.counts.dropped += 1;
+        }
+        let mut step = self.pipeline.step_after(&gathered, self.last.take());
+        let mut events = std::mem::take(&mut step.events);
+        events.extend(self.follow_up(timeline, &step));
+        self.last = Some(step);
+        EpochEvents { opened, closed: self.now, events }
+    }
+
+    /// Asks the questions that alerts leave open. The answers can change what the next epoch shows.
+    fn follow_up(&mut self, timeline: &mut Timeline, step: &Step) -> Vec<Outgoing> {
+        let Some(follow_up) = self.pipeline.follow_ups(step) else { return Vec::new() };
+        let mut replies = diagnosis::Replies::default();
+        if let Some(own) = self.server.filter(|_| follow_up.questions.contains(&RAFTZ)) {
+            let system = &mut timeline.system;
+            for who in 0..system.servers.len() {
+                if system.runs(own) && system.runs(who) && system.is_open(own, who) {
+                    let payload = self.replies.raftz(system, who);
+                    payload.iter().for_each(|payload| replies.receive(&RAFTZ, payload));
+                }
+            }
+        }
+        self.pipeline.answer(&follow_up, &replies, step, stamp(self.now))
+    }
+
+    fn restart(&mut self) {
+        let state = self.pipeline.replicated_state([].iter());
+        self.pipeline = pipeline(Duration::from_millis(self.interval));
+        let adopted = self.pipeline.adopt(state, stamp(self.now));
+        assert_eq!(adopted, (Vec::new(), 0), "what was saved is believed");
+        (self.last, self.last_replies) = (None, LastReplies::new());
+        self.answers.clear();
+        self.waiting.iter_mut().for_each(VecDeque::clear);
+    }
+
+    fn epoch(&mut self, timeline: &mut Timeline) -> EpochData {
+        self.number += 1;
+        let number = self.number;
+        let mut plan = self.pipeline.plan(number, stamp(self.now), TIMEOUT);
+        plan.ask_statsz &= self.statsz;
+        let (learning, ask_statsz) = (plan.learning, plan.ask_statsz);
+        let mut epoch = Epoch::open_after(plan, stamp(self.now), std::mem::take(&mut self.last_replies));
+        self.receive(&mut epoch);
+        if let Some(own) = self.server {
+            epoch.receive(stamp(self.now), EpochInput::ConnectedTo(&timeline.system.servers[own].name));
+            self.heard.connected_to = Some(own);
+            self.ask(timeline, own, learning, ask_statsz);
+        }
+        loop {
+            if self.server.is_none() {
+                epoch.receive(stamp(self.now), EpochInput::Disconnected);
+            }
+            if let Some(ended) = epoch.ended(stamp(self.now)) {
+                let (gathered, last) = epoch.close_with_replies(stamp(self.now), ended);
+                self.last_replies = last;
+                return gathered;
+            }
+            let arrives = self.answers.peek().map_or(Ms::MAX, |Reverse(answer)| answer.arrives);
+            self.pass(timeline, millis(epoch.wake_at()).min(arrives));
+            self.receive(&mut epoch);
+        }
+    }
+
+    /// Lets time pass until something may have happened, but not beyond `until`.
+    fn pass(&mut self, timeline: &mut Timeline, until: Ms) {
+        let next = until.min(timeline.system.now + TICK).max(self.now);
+        self.now = next;
+        // A stopped process wakes up when the pause is over.
+        loop {
+            while timeline.system.now + TICK <= self.now {
+                timeline.tick(self.server);
+                self.connect(timeline);
+                self.take_announced(&mut timeline.system);
+                self.answer_waiting(timeline);
+            }
+            if !timeline.watcher_paused {
+                return;
+            }
+            self.now = timeline.system.now + TICK;
+        }
+    }
+
+    fn receive(&mut self, epoch: &mut Epoch) {
+        for Event { at, announced: Announced { subject, payload, clause, .. } } in self.events.drain(..) {
+            let (subject, payload, at) = (&subject, payload.as_bytes(), stamp(at));
+            epoch.receive(at, EpochInput::Event { at, subject, payload });
+            self.heard.reported.push(clause);
+        }
+        while self.answers.peek().is_some_and(|Reverse(answer)| answer.arrives <= self.now) {
+            let Some(Reverse(answer)) = self.answers.pop() else { return };
+            let Answer { arrives, from, epoch: number, question, payload } = answer;
+            if number == self.number && self.writer.is_some() {
+                let heard =
+                    if question == Question::Jsz { &mut self.heard.jsz } else { &mut self.heard.statsz };
+                heard.insert(from);
+            }
+            let payload = payload.as_slice();
+            let heard = match question {
+                Question::Jsz => EpochInput::Jsz { epoch: number, payload },
+                Question::Statsz => EpochInput::Statsz { epoch: number, payload },
+            };
+            epoch.receive(stamp(arrives), heard);
+        }
+    }
+
+    fn ask(&mut self, timeline: &mut Timeline, own: usize, learning: bool, ask_statsz: bool) {
+        for who in 0..timeline.system.servers.len() {
+            self.waiting[who].push_back((self.number, Question::Jsz));
+            if ask_statsz || (learning && who == own) {
+                self.waiting[who].push_back((self.number, Question::Statsz));
+            }
+        }
+        self.answer_waiting(timeline);
+    }
+
+    /// Lets the servers answer the waiting questions if they can.
+    fn answer_waiting(&mut self, timeline: &mut Timeline) {
+        let Some(own) = self.server else { return self.waiting.iter_mut().for_each(VecDeque::clear) };
+        if timeline.system.servers[own].process == Process::Frozen {
+            return;
+        }
+        for who in 0..timeline.system.servers.len() {
+            if self.waiting[who].is_empty() {
+                continue;
+            }
+            let system = &timeline.system;
+            let reachable = system.is_open(own, who);
+            match system.servers[who].process {
+                Process::Runs if system.runs(who) && reachable => {
+                    while let Some((epoch, question)) = self.waiting[who].pop_front() {
+                        self.answer(timeline, who, epoch, question);
+                    }
+                }
+                Process::Runs | Process::Frozen if reachable || system.holds_route(own, who) => {}
+                // Nothing waits on a closed route.
+                Process::Runs | Process::LameDuck | Process::Frozen | Process::Gone => {
+                    self.waiting[who].clear()
+                }
+            }
+        }
+    }
+
+    fn answer(&mut self, timeline: &mut Timeline, who: usize, epoch: u64, question: Question) {
+        let most = timeline.slowest(who).max(self.delay);
+        let mut arrives = self.now + 1 + self.random.below(most as usize) as Ms;
+        let payload = match question {
+            Question::Jsz => self.replies.jsz(&mut timeline.system, who),
+            Question::Statsz => self.replies.statsz(&mut timeline.system, who),
+        };
+        let mishap = (self.lossy > 0 && self.random.one_in(self.lossy)).then(|| self.random.below(3));
+        if question == Question::Jsz {
+            timeline.judge.answered(who, !matches!(mishap, Some(0 | 1)));
+        }
+        if let Some(mishap) = mishap {
+            match mishap {
+                0 => return,
+                1 => arrives += 300 + self.random.below(LATE_MAX as usize - 300) as Ms,
+                _ => {
+                    let again = arrives + self.random.below(50) as Ms;
+                    let payload = payload.clone();
+                    self.answers.push(Reverse(Answer {
+                        arrives: again,
+                        from: who,
+                        epoch,
+                        question,
+                        payload,
+                    }));
+                }
+            }
+        }
+        self.answers.push(Reverse(Answer { arrives, from: who, epoch, question, payload }));
+    }
+
+    /// Changes the connection if the server is gone, announces its stop, or has answered no ping for 2.5
+    /// intervals.
+    fn connect(&mut self, timeline: &Timeline) {
+        let (system, now) = (&timeline.system, timeline.system.now);
+        if let Some(own) = self.server {
+            let patience = match system.servers[own].process {
+                Process::Runs if system.runs(own) => None,
+                Process::Runs | Process::Gone => Some(0),
+                Process::LameDuck => Some(1_000),
+                Process::Frozen => Some(self.interval * 5 / 2),
+            };
+            self.silent_since = patience.map(|_| self.silent_since.unwrap_or(now));
+            let over =
+                patience.zip(self.silent_since).is_some_and(|(patience, since)| now >= since + patience);
+            if over || timeline.watcher_blind {
+                (self.server, self.silent_since) = (None, None);
+                self.answers.clear();
+                self.connects_at = now + 50 + self.random.below(500) as Ms;
+            }
+        } else if now >= self.connects_at && !timeline.watcher_blind {
+            let running: Vec<usize> = (0..system.servers.len()).filter(|who| system.runs(*who)).collect();
+            if !running.is_empty() {
+                self.server = Some(running[self.random.below(running.len())]);
+                self.urgent = true;
+            }
+        }
+    }
+
+    fn take_announced(&mut self, system: &mut System) {
+        for announced in std::mem::take(&mut system.announced) {
+            let hears = self.server.is_some_and(|own| {
+                system.hears(own, announced.from) && (system.runs(own) || own == announced.from)
+            });
+            if hears && self.events_allowed {
+                self.events.push(Event { at: self.now.min(system.now), announced });
+                self.urgent = true;
+            }
+        }
+    }
+}
