@@ -3,6 +3,7 @@
 //! The alert event is a contract (version 1): fields are only ever added. Unknown values are absent.
 
 mod build;
+mod details;
 pub mod heartbeat;
 pub mod incidents;
 pub mod snapshot;
@@ -22,6 +23,7 @@ use crate::name::{printable, subject_token};
 
 pub use build::{EventContext, Explained, alert_event, event_group, explain};
 pub(crate) use build::{event_epoch, evidence, opinion};
+pub(crate) use details::{Details, Extended};
 pub use heartbeat::Heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
@@ -279,7 +281,11 @@ impl AlertEvent {
 
     /// Returns the JSON Schema of the event.
     pub fn schema() -> schemars::Schema {
-        schemars::generate::SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<Self>()
+        let generator = schemars::generate::SchemaSettings::draft2020_12().into_generator();
+        let mut schema = generator.into_root_schema_for::<Extended<Self, Details>>();
+        schema.insert("title".to_owned(), "metawatch alert event".into());
+        schema.insert("description".to_owned(), "One step in the life of an alert (version 1).".into());
+        schema
     }
 }
 
@@ -288,7 +294,7 @@ impl AlertEvent {
 pub struct Outgoing {
     /// The subject.
     pub subject: String,
-    /// The headers.
+    /// The headers. `Metawatch-Details` holds the fields that [`Self::document`] adds to the event.
     pub headers: Vec<(&'static str, String)>,
     /// The event.
     pub event: AlertEvent,

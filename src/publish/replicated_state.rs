@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::{Alert, AlertTable, SavedAlert};
-use crate::event::{AlertEvent, Outgoing, SEQ_MAX};
+use crate::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
 use crate::name::subject_token;
 use crate::stamp::{Stamp, parse_wall_ns};
 use crate::view::{SavedHistory, read_leniently};
@@ -81,7 +81,7 @@ pub struct ReplicatedState {
 pub struct SavedEvent {
     /// Its subject without the prefix.
     subject: String,
-    event: AlertEvent,
+    event: Extended<AlertEvent, Details>,
 }
 
 /// The valid parts of a state.
@@ -162,28 +162,27 @@ impl ReplicatedState {
 impl SavedEvent {
     fn of(outgoing: &Outgoing, prefix: &str) -> Option<Self> {
         let subject = outgoing.subject.strip_prefix(prefix)?.strip_prefix('.')?;
-        Some(Self { subject: subject.to_owned(), event: outgoing.event.clone() })
+        let event = Extended { base: outgoing.event.clone(), more: outgoing.details() };
+        Some(Self { subject: subject.to_owned(), event })
     }
 
     /// Returns `None` unless the subject is that of the alert itself, so that nothing is published elsewhere.
     fn restore(self, prefix: &str) -> Option<Outgoing> {
+        let Extended { base: event, more: details } = self.event;
         let tokens: Vec<&str> = self.subject.split('.').collect();
         let [kind, check, _, _, state] = tokens[..] else { return None };
         let safe = |token: &&str| {
             !token.is_empty() && subject_token(&token.replace('%', "")) == token.replace('%', "")
         };
         let sound = kind == "alert"
-            && check == subject_token(&self.event.check)
-            && state == self.event.state.as_str()
-            && (1..=SEQ_MAX).contains(&self.event.seq)
-            && [&self.event.timestamp, &self.event.since].into_iter().all(|at| parse_wall_ns(at).is_some())
-            && self.event.id == format!("{}.{}", self.event.incident, self.event.seq)
+            && check == subject_token(&event.check)
+            && state == event.state.as_str()
+            && (1..=SEQ_MAX).contains(&event.seq)
+            && [&event.timestamp, &event.since].into_iter().all(|at| parse_wall_ns(at).is_some())
+            && event.id == format!("{}.{}", event.incident, event.seq)
             && self.subject.len() <= SUBJECT_MAX
             && tokens.iter().all(safe);
-        sound.then(|| {
-            let subject = format!("{prefix}.{}", self.subject);
-            Outgoing { headers: self.event.headers(&subject), subject, event: self.event }
-        })
+        sound.then(|| Outgoing::new(format!("{prefix}.{}", self.subject), event, details))
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn check_events<'a>(events: impl IntoIterator<Item = &'a Outgoing>) {
 #[track_caller]
 pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
-    let json = serde_json::to_string(event).expect("an event");
+    let json = serde_json::to_string(&outgoing.document()).expect("an event");
     let value: Value = serde_json::from_str(&json).expect("JSON");
     let wrong: Vec<String> = SCHEMA.iter_errors(&value).map(|error| error.to_string()).collect();
     assert!(wrong.is_empty(), "against the schema: {wrong:?} in {json}");
@@ -76,7 +76,7 @@ pub(crate) fn check_subject(subject: &str) {
 fn check_headers(outgoing: &Outgoing) {
     for (name, value) in &outgoing.headers {
         assert!(!value.is_empty() && !value.chars().any(char::is_control), "{name}: {value:?}");
-        assert!(value.len() < 1_024, "{name}: {value:?}");
+        assert!(value.len() < 1_024 || *name == "Metawatch-Details", "{name}: {value:?}");
     }
     let names: Vec<&str> = outgoing.headers.iter().map(|(name, _)| *name).collect();
     for needed in ["Nats-Msg-Id", "ce-id", "ce-type", "ce-source", "ce-specversion", "Metawatch-Summary"] {

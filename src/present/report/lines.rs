@@ -29,8 +29,8 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
     let line = Line {
         at: &outgoing.event.timestamp,
         subject: &outgoing.subject,
-        headers: outgoing.headers.iter().map(|(name, value)| (*name, value.as_str())).collect(),
-        event: &outgoing.event,
+        headers: outgoing.sent_headers().collect(),
+        event: outgoing.document(),
     };
     json::document(&line, false)
 }

@@ -2,13 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{AlertEvent, EVENT_BYTES_MAX, Heartbeat, Outgoing};
+use super::details::DETAILS_HEADER;
+use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Heartbeat, Outgoing};
 
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
 /// are empty. The state, the names, the numbers and the summary stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
-    while bytes(event) > EVENT_BYTES_MAX {
-        let Some(list) = cut(event) else { return };
+    fit_with(event, &mut Details::default());
+}
+
+/// Does the same as [`fit`] for an event with details.
+pub(super) fn fit_with(event: &mut AlertEvent, details: &mut Details) {
+    cut_to(event, details, EVENT_BYTES_MAX);
+}
+
+/// Cuts lists until the payload has at most `limit` bytes, first those of the details.
+fn cut_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
+    while bytes(&Extended { base: &*event, more: &*details }) > limit {
+        let Some(list) = details.cut().or_else(|| cut(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
     }
 }
@@ -25,24 +36,23 @@ pub enum Fit {
 }
 
 /// The headers that receivers depend on. The others repeat parts of the event.
-const HEADERS_NEEDED: [&str; 2] = ["Nats-Msg-Id", "Content-Type"];
+const HEADERS_NEEDED: [&str; 3] = ["Nats-Msg-Id", "Content-Type", DETAILS_HEADER];
 /// The longest summary, in characters, if there is no room for the full one.
 const SUMMARY_SHORT: usize = 80;
 
 /// Shortens an event to the size that the server accepts. `limit` is the server's `max_payload` in bytes,
 /// which covers the payload and the headers (nats-server, `client.go`, `processInboundMsg`). First the lists
 /// are cut. Then the headers that repeat the event are left out, then the evidence, the cause and a part of
-/// the summary.
+/// the summary, and at last the details.
 pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if message_bytes(outgoing) <= limit {
         return Fit::Whole;
     }
     let too_large = |outgoing: &Outgoing| message_bytes(outgoing) > limit;
     outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || *name == "Metawatch-Summary");
-    while too_large(outgoing) {
-        let Some(list) = cut(&mut outgoing.event) else { break };
-        *outgoing.event.left_out.entry(list.to_owned()).or_default() += 1;
-    }
+    let (mut details, room) = (outgoing.details(), limit.saturating_sub(sent_header_bytes(outgoing)));
+    cut_to(&mut outgoing.event, &mut details, room);
+    outgoing.set_details(&details);
     if too_large(outgoing) {
         outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name));
     }
@@ -57,6 +67,9 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
     if too_large(outgoing) {
         // Even the counts can be too much: then only the greatest loss is named.
         outgoing.event.left_out = BTreeMap::from([("evidence".to_owned(), 1)]);
+    }
+    if too_large(outgoing) {
+        outgoing.set_details(&Details::default());
     }
     if too_large(outgoing) { Fit::TooLarge(message_bytes(outgoing)) } else { Fit::Shortened }
 }
@@ -92,8 +105,12 @@ fn shortened(summary: &str) -> String {
 
 /// Returns the size of a message as the server counts it: payload and headers, in bytes.
 fn message_bytes(outgoing: &Outgoing) -> usize {
-    bytes(&outgoing.event)
-        + header_bytes(outgoing.headers.iter().map(|(name, value)| (*name, value.as_str())))
+    bytes(&outgoing.document()) + sent_header_bytes(outgoing)
+}
+
+fn sent_header_bytes(outgoing: &Outgoing) -> usize {
+    let headers: Vec<(&str, &str)> = outgoing.sent_headers().collect();
+    header_bytes(headers.into_iter())
 }
 
 /// Returns the size of headers on the wire: the line `NATS/1.0`, one line for each, and an empty one.
@@ -101,7 +118,7 @@ pub fn header_bytes<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> us
     headers.map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 12
 }
 
-fn bytes(event: &AlertEvent) -> usize {
+fn bytes(event: &impl serde::Serialize) -> usize {
     serde_json::to_vec(event).map_or(0, |json| json.len())
 }
 

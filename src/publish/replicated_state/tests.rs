@@ -148,3 +148,16 @@ fn an_event_with_numbers_beyond_reason_is_left_out() {
         assert_eq!((restored.waiting.len(), restored.refused), (0, 1), "{field}");
     }
 }
+
+#[test]
+fn details_survive_a_takeover_and_a_small_max_payload() {
+    let mut sent = outgoing();
+    sent.update_details(|details| details.rule = Some("crashed".to_owned()));
+    let state = ReplicatedState::new(&AlertTable::default(), [&sent].into_iter(), "metawatch");
+    let state: ReplicatedState = serde_json::from_str(&serde_json::to_string(&state).unwrap()).unwrap();
+    let mut taken = state.read("metawatch", now()).waiting.remove(0);
+    assert_eq!(taken, sent);
+    assert_eq!(taken.sent_headers().count(), outgoing().headers.len());
+    assert_eq!(crate::event::fit_to(&mut taken, 1_400), crate::event::Fit::Shortened);
+    assert_eq!(serde_json::to_value(taken.critical_copy().unwrap().document()).unwrap()["rule"], "crashed");
+}

@@ -19,7 +19,7 @@ pub(super) enum Sent {
 
 /// Publishes an event.
 pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> Sent {
-    let payload = match serde_json::to_vec(&outgoing.event) {
+    let payload = match serde_json::to_vec(&outgoing.document()) {
         Ok(payload) => payload,
         Err(error) => return Sent::Never(error.to_string()),
     };
@@ -36,7 +36,7 @@ pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> Sent {
 
 /// Returns the headers of an event.
 pub(super) fn headers_of(outgoing: &Outgoing) -> HeaderMap {
-    header_map(outgoing.headers.iter().map(|(name, value)| (*name, value.as_str())))
+    header_map(outgoing.sent_headers())
 }
 
 /// Builds a header map. Line breaks in values become spaces, because such a value cannot be sent.

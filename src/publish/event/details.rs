@@ -1,0 +1,84 @@
+//! Fields that the JSON of an event has beyond those of [`AlertEvent`].
+//!
+//! Other programs build [`AlertEvent`] and [`Outgoing`] with struct literals, so neither can get a field. The
+//! list of headers is the one part of an [`Outgoing`] that can grow. The details travel there as one entry,
+//! and move into the payload when the event is written ([`Outgoing::document`]).
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{AlertEvent, Outgoing, truncate};
+
+/// The entry of [`Outgoing::headers`] that holds the details, as JSON.
+pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
+
+/// The further fields of an event. Each is optional.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Details {
+    /// The row of the check's rule table that gave the verdict, as in `crashed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rule: Option<String>,
+}
+
+impl Details {
+    /// Reads the details from the JSON of an event. If they cannot be read, there are none.
+    pub(crate) fn of_payload(payload: &[u8]) -> Self {
+        serde_json::from_slice(payload).unwrap_or_default()
+    }
+
+    /// Removes the last entry of a list, and returns the name under which `left_out` counts it.
+    pub(super) fn cut(&mut self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// One JSON object with the fields of a public type and further ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Extended<B, M> {
+    #[serde(flatten)]
+    pub(crate) base: B,
+    #[serde(flatten)]
+    pub(crate) more: M,
+}
+
+impl Outgoing {
+    /// Returns the payload: the fields of the event, and those that only its JSON has, such as `rule`.
+    pub fn document(&self) -> impl Serialize + '_ {
+        Extended { base: &self.event, more: self.details() }
+    }
+
+    /// Prepares an event with its details for this subject.
+    pub(crate) fn new(subject: String, event: AlertEvent, details: Details) -> Self {
+        let mut outgoing = Self { headers: event.headers(&subject), subject, event };
+        outgoing.update_details(|none| *none = details);
+        outgoing
+    }
+
+    /// Returns the headers that are sent with [`Self::document`].
+    pub(crate) fn sent_headers(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let sent = self.headers.iter().filter(|(name, _)| *name != DETAILS_HEADER);
+        sent.map(|(name, value)| (*name, value.as_str()))
+    }
+
+    pub(crate) fn details(&self) -> Details {
+        let entry = self.headers.iter().find(|(name, _)| *name == DETAILS_HEADER);
+        entry.map(|(_, json)| Details::of_payload(json.as_bytes())).unwrap_or_default()
+    }
+
+    /// Changes the details, and cuts lists if the event has grown too large.
+    pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
+        let mut details = self.details();
+        change(&mut details);
+        if details != Details::default() {
+            truncate::fit_with(&mut self.event, &mut details);
+        }
+        self.set_details(&details);
+    }
+
+    pub(super) fn set_details(&mut self, details: &Details) {
+        self.headers.retain(|(name, _)| *name != DETAILS_HEADER);
+        if *details != Details::default() {
+            self.headers.extend(serde_json::to_string(details).map(|json| (DETAILS_HEADER, json)));
+        }
+    }
+}
