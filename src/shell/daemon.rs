@@ -1,6 +1,7 @@
 //! Carries out the effects that the daemon ([`crate::daemon`]) asks for. Each effect runs in its own task or
 //! thread and reports back with a wake. The loop itself waits only for the next wake.
 
+mod annex_files;
 mod epochs;
 mod page;
 
@@ -35,6 +36,7 @@ use crate::shell::service::{Request, Requests, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
 use crate::system::SystemId;
+use annex_files::AnnexFiles;
 use epochs::{EpochReport, Epochs};
 use page::{Page, TURN_MAX};
 
@@ -84,6 +86,7 @@ pub async fn run(
     let config = &config.watching_every(interval);
     let recorder = record.as_deref().map(|path| Recorder::open(path, interval)).transpose()?;
     let (state, held) = StateFile::open(&state)?.unzip();
+    let state_path = state.as_ref().map(|state| state.path().to_owned());
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, clock).await? else {
@@ -100,7 +103,7 @@ pub async fn run(
     let peer_limit = client.server_info().max_payload;
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let daemon = Daemon::new(options, held.flatten(), clock.now());
+    let mut daemon = Daemon::new(options, held.flatten(), clock.now());
     let connection = connection_of(alerts, &client, interval);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (plans, planned) = mpsc::channel(1);
@@ -111,6 +114,7 @@ pub async fn run(
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups: FollowUpTask::new(client.clone()),
+        annex_files: AnnexFiles::open(state_path.as_deref(), &mut daemon),
         requests: Requests::new(clock),
         clients: Vec::new(),
         services: Vec::new(),
@@ -133,9 +137,9 @@ pub async fn run(
     }
     driver.clients.push(client);
     let driven = driver.drive(shutdown).await;
-    let Driver { daemon, plans, .. } = driver;
+    let Driver { daemon, plans, annex_files, .. } = driver;
     drop(plans);
-    close(task).await;
+    tokio::join!(close(task), annex_files.close());
     tracing::info!("stopped; incidents open: {}", daemon.pipeline().alert_table().active().count());
     driven
 }
@@ -215,6 +219,7 @@ struct Driver {
     peers: PeerChannel,
     writer: Option<StateWriter<ReplicatedState>>,
     saves: mpsc::Receiver<Result<(), String>>,
+    annex_files: AnnexFiles,
     follow_ups: FollowUpTask,
     requests: Requests,
     /// The connections that the micro service is offered on.
@@ -314,6 +319,7 @@ impl Driver {
         if let Some(page) = &mut self.page {
             page.show(&self.daemon, news, &self.login, self.clients.first(), self.clock.now());
         }
+        self.annex_files.save(&mut self.daemon);
         let mut over = false;
         for effect in effects {
             over |= self.carry_out(effect);

@@ -7,6 +7,7 @@
 //! outbox before the call returns. It is published only when the other watchers and the state file have it
 //! (or the line or the disk takes longer than a second).
 
+mod annex;
 mod coordinator;
 mod dispatch;
 mod effect;
@@ -18,6 +19,7 @@ mod supervision;
 use std::time::Duration;
 
 use crate::diagnosis::Replies;
+pub(crate) use crate::election::Annex;
 use crate::election::{PeerMessage, Role, WatcherIdentity};
 use crate::event::heartbeat::Status;
 use crate::event::{Heartbeat, Monitor, Outgoing};

@@ -41,6 +41,7 @@
 //! `election::timing` has the times and the bounds for takeovers. All of this is a pure state machine: the
 //! time and random numbers are passed in as values.
 
+mod annex;
 mod candidacy;
 mod chunk;
 mod claims;
@@ -52,14 +53,17 @@ mod send;
 mod timing;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use crate::name::shortened;
 use crate::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
 use crate::stamp::Stamp;
 use crate::view::{HistoryTimes, SavedHistory};
+pub(crate) use annex::{ANNEX_BYTES_MAX, Annex, Annexes};
 pub use chunk::{Chunk, TooLarge};
 use claims::Claims;
 use members::Members;
@@ -337,6 +341,17 @@ impl Election {
     pub fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
         let rest = self.interval * HISTORY_INTERVALS;
         self.replication.keep(state, self.role == Role::Active, rest, now)
+    }
+
+    /// Stores an annex, and has it sent to the others if this watcher is active.
+    pub(crate) fn keep_annex(&mut self, annex: Annex, content: Arc<RawValue>) {
+        if self.replication.annexes.keep(annex, content) && self.role == Role::Active {
+            self.replication.renew();
+        }
+    }
+
+    pub(crate) fn annexes(&mut self) -> &mut Annexes {
+        &mut self.replication.annexes
     }
 
     /// Returns, once, the active watcher's memory of the servers, for use when this one starts collecting.

@@ -4,11 +4,14 @@
 //! pipeline and the outbox. **Invariant:** before the active watcher publishes an event, the others have it,
 //! unless the line is too slow for that.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use serde_json::value::RawValue;
 
 use super::Daemon;
 use super::effect::{Line, LinkNews};
-use crate::election::{Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
+use crate::election::{Annex, Annexes, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
 use crate::outbox::Outbox;
 use crate::pipeline::Pipeline;
 use crate::replicated_state::{ReplicatedState, StateVersion};
@@ -327,6 +330,14 @@ impl Coordinator {
     /// Stores the current state. Returns true if it differs from the last one.
     pub(super) fn keep(&mut self, state: ReplicatedState, now: Stamp) -> bool {
         self.election.keep(state, now)
+    }
+
+    pub(super) fn keep_annex(&mut self, annex: Annex, content: Arc<RawValue>) {
+        self.election.keep_annex(annex, content);
+    }
+
+    pub(super) fn annexes(&mut self) -> &mut Annexes {
+        self.election.annexes()
     }
 
     /// Returns, once, what the active watcher remembered of the servers, for use when this one starts

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::annex::Offers;
 use crate::replicated_state::{ReplicatedState, StateVersion};
 use crate::stamp::Stamp;
 
@@ -53,7 +54,7 @@ pub enum TooLarge {
 /// Splits a state into one or more parts. `overhead` is the size of a message without the text of its part,
 /// and `limit` the largest size of a message, both in bytes.
 pub(super) fn split_state(
-    state: &ReplicatedState,
+    state: &impl Serialize,
     version: &StateVersion,
     overhead: usize,
     limit: usize,
@@ -103,7 +104,7 @@ pub(super) enum Reassembled {
     /// Other parts are missing.
     NotYet,
     /// The state is complete.
-    Whole(Box<ReplicatedState>),
+    Whole(Box<ReplicatedState>, Offers),
     /// The part is not valid, or the complete text is not a valid state.
     Refused,
 }
@@ -149,7 +150,7 @@ impl Reassembly {
         let text: String = chunks.into_iter().flatten().collect();
         match serde_json::from_str::<ReplicatedState>(&text) {
             Ok(state) if state.is_valid() && state.version == of.map(|(_, version)| version) => {
-                Reassembled::Whole(Box::new(state))
+                Reassembled::Whole(Box::new(state), serde_json::from_str(&text).unwrap_or_default())
             }
             Ok(_) | Err(_) => Reassembled::Refused,
         }
@@ -224,7 +225,10 @@ mod tests {
         }
         // A part of another sender starts again from the beginning.
         assert_eq!(reassembly.clone().take("b", chunks[0].clone(), at(0)), Reassembled::NotYet);
-        assert_eq!(reassembly.take("a", chunks[0].clone(), at(0)), Reassembled::Whole(Box::new(state)));
+        assert_eq!(
+            reassembly.take("a", chunks[0].clone(), at(0)),
+            Reassembled::Whole(Box::new(state), Offers::default())
+        );
         let bad = |index: usize, count: usize, text: &str| Chunk {
             version: version(),
             index,

@@ -7,9 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::StateUpdate;
+use super::annex::Annexes;
 use super::chunk::{Chunk, Reassembled, Reassembly, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
+use crate::event::Extended;
 use crate::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
 use crate::stamp::Stamp;
 use crate::view::{HistoryTimes, SavedHistory};
@@ -32,6 +34,7 @@ struct Asking {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replication {
     state: ReplicatedState,
+    pub(super) annexes: Annexes,
     /// What this active watcher remembers of the servers.
     history: Option<SavedHistory>,
     /// When a change of that memory was last sent to others.
@@ -151,7 +154,8 @@ impl Replication {
         Some((history, HistoryTimes { received, confirmed, now }))
     }
 
-    fn renew(&mut self) {
+    /// Makes a new version, which is to be sent.
+    pub(super) fn renew(&mut self) {
         if let Some(version) = &mut self.state.version {
             version.revision = version.revision.saturating_add(1).min(COUNT_MAX - 1);
         }
@@ -192,13 +196,18 @@ impl Replication {
         inherits: bool,
         now: Stamp,
     ) -> (StateUpdate, bool) {
-        if self.state.version.as_ref() == Some(&chunk.version) {
+        let is_held = self.state.version.as_ref() == Some(&chunk.version);
+        if is_held && !self.annexes.is_lacking() {
             return (StateUpdate::Nothing, true);
         }
         match self.from_active.take(sender, chunk, now) {
             Reassembled::NotYet => (StateUpdate::Nothing, true),
             Reassembled::Refused => (StateUpdate::Nothing, false),
-            Reassembled::Whole(mut state) => {
+            Reassembled::Whole(mut state, offers) => {
+                self.annexes.receive(offers);
+                if is_held {
+                    return (StateUpdate::Nothing, true);
+                }
                 let history = state.history.take();
                 self.inherited = history.filter(|_| inherits).map(|history| (history, now));
                 self.confirmed = Some(now);
@@ -245,7 +254,7 @@ impl Replication {
                 self.give_up_asking(now);
                 (StateUpdate::Nothing, false)
             }
-            Reassembled::Whole(mut state) => {
+            Reassembled::Whole(mut state, _) => {
                 self.asking = None;
                 state.history = None;
                 (self.join(*state, active), true)
@@ -321,6 +330,7 @@ impl Replication {
     /// Records that another watcher lacks the state.
     pub(super) fn ask(&mut self) {
         self.asked = true;
+        self.annexes.ask();
     }
 
     /// Whether the standbys lack the latest version.
@@ -343,7 +353,8 @@ impl Replication {
         if self.changed {
             return Some(has_rested(Duration::ZERO));
         }
-        ((self.changed_for_all || self.asked) && has_rested(timing.pace() / 2)).then_some(true)
+        let wanted = self.changed_for_all || self.asked || self.annexes.has_unsent();
+        (wanted && has_rested(timing.pace() / 2)).then_some(true)
     }
 
     /// Returns the state that another watcher has requested.
@@ -361,10 +372,11 @@ impl Replication {
         limit: usize,
         now: Stamp,
     ) -> Result<Vec<Chunk>, TooLarge> {
+        let offers = self.annexes.offers(!self.changed);
         self.sent(to_all);
         let Some(version) = self.state.version.clone() else { return Ok(Vec::new()) };
         self.state.history = self.history.take();
-        let chunks = split_state(&self.state, &version, overhead, limit);
+        let chunks = split_state(&Extended { base: &self.state, more: offers }, &version, overhead, limit);
         self.history = self.state.history.take();
         let chunks = chunks?;
         if to_all {

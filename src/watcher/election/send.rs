@@ -20,7 +20,8 @@ impl Election {
         let active = self.role == Role::Active;
         let leader = || self.claims.leader(self.timing, self.interval, now);
         let lacks = |version: &Option<StateVersion>| {
-            version.is_some() && version.as_ref() != self.replication.version()
+            (version.is_some() && version.as_ref() != self.replication.version())
+                || self.replication.annexes.is_lacking()
         };
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
         let sees_servers = self.sees_servers || self.role == Role::Reserve;

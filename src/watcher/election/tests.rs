@@ -345,6 +345,39 @@ fn whoever_begins_asks_for_the_highest_version_it_has_heard_of_first() {
     }
 }
 
+#[test]
+fn an_annex_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again() {
+    let (mut active, mut late) = (election("a", 0), election("b", 1));
+    assert_eq!(pass(&mut active, 0, 2_000), Role::Active);
+    let content = |text: String| Arc::from(serde_json::value::to_raw_value(&text).unwrap());
+    active.keep_annex(Annex::Inventory, content("x".repeat(5_000)));
+    let mut large = 0;
+    for millis in (2_050..30_000).step_by(50) {
+        let now = at(millis);
+        if millis == 20_000 {
+            assert_eq!(late.annexes().take_unread(Annex::Inventory).unwrap().get().len(), 5_002);
+            active.keep_annex(Annex::Incidents, content("closed".to_owned()));
+        }
+        let mut messages = active.state_messages(now, 2_048).transpose().unwrap().unwrap_or_default();
+        large += usize::from(messages.len() > 1);
+        if messages.len() > 1 {
+            assert!(millis < 20_000, "the inventory has not changed");
+            messages.truncate(if large == 1 { 1 } else { usize::MAX });
+        }
+        for election in [&mut active, &mut late] {
+            election.tick(true, now);
+            messages.extend(election.due_message(now));
+        }
+        for message in messages {
+            active.receive(message.clone(), now);
+            late.receive(message, now);
+        }
+    }
+    assert_eq!(late.annexes().take_unread(Annex::Incidents).unwrap().get(), r#""closed""#);
+    assert!(late.annexes().take_unread(Annex::Inventory).is_none());
+    assert_eq!((late.version(), late.refused()), (active.version(), 0));
+}
+
 proptest::proptest! {
     /// Whatever numbers another watcher sends, this one reaches a decision, and its own terms and revisions
     /// keep counting.
