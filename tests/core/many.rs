@@ -319,3 +319,14 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
     selection::only_problems(&mut problems);
     assert_eq!(problems.view.groups.len(), 5);
 }
+
+#[test]
+fn nagios_gets_the_labels_of_each_group_while_they_fit() {
+    for (groups, named, summed) in [(2, true, false), (5, true, true), (16, true, true), (40, false, true)] {
+        let page = nagios::page(&CheckReport::new(&fleet_without(groups, &[]), 8, &AlertTable::default()));
+        let labels = (0..groups).filter(|group| page.contains(&format!(" d{group}.online=9;;;0;9 ")));
+        assert_eq!(labels.count(), if named { groups } else { 0 }, "{page}");
+        assert_eq!(page.contains(&format!(" groups={groups} ")), summed, "{page}");
+        assert!(page.len() < 4_096, "{page}");
+    }
+}

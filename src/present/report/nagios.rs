@@ -8,9 +8,11 @@ use crate::report::{CheckReport, GroupNumbers};
 
 /// How many findings are printed with details.
 pub(super) const FINDINGS_MAX: usize = 20;
-/// The largest size of the summary, and of the performance data, in bytes: as much of a line as monitoring
-/// systems keep.
+/// The largest size of the summary, and of performance data without sums, in bytes: some monitoring systems
+/// keep only 1 kB of a line.
 const LINE_PART_MAX: usize = 500;
+/// The largest size of the labels of all groups, in bytes. With it, the first line stays below 4 kB.
+const GROUP_LABELS_MAX: usize = 3_000;
 
 /// Returns the report.
 pub fn page(report: &CheckReport) -> String {
@@ -59,17 +61,22 @@ fn clean(text: &str) -> String {
 }
 
 fn performance(report: &CheckReport) -> String {
-    let mut data = of_groups(&report.groups);
-    if report.groups.len() > GROUPS_NAMED_MAX
-        || data.iter().map(|one| one.len() + 1).sum::<usize>() > LINE_PART_MAX
-    {
-        data = sums(report);
-    }
+    let size = |data: &[String]| data.iter().map(|one| one.len() + 1).sum::<usize>();
+    let named = of_groups(&report.groups);
+    let (mut data, named) = if report.groups.len() > GROUPS_NAMED_MAX || size(&named) > LINE_PART_MAX {
+        (sums(report), named)
+    } else {
+        (named, Vec::new())
+    };
     if let Some(epoch) = &report.epoch {
         data.push(format!("servers={};;;0;{}", epoch.heard, epoch.expected));
         data.push(format!("elapsed={:.3}s", report.elapsed.as_secs_f64()));
     } else {
         data.push("servers=0".to_owned());
+    }
+    // They come last, so that a reader that cuts the line keeps the sums.
+    if size(&named) <= GROUP_LABELS_MAX {
+        data.extend(named);
     }
     data.join(" ")
 }
@@ -77,7 +84,7 @@ fn performance(report: &CheckReport) -> String {
 fn of_groups(groups: &[GroupNumbers]) -> Vec<String> {
     let several = groups.len() > 1;
     let mut data = Vec::new();
-    for group in groups.iter().take(GROUPS_NAMED_MAX) {
+    for group in groups {
         let prefix = if several { format!("{}.", label(&group.numbers.name)) } else { String::new() };
         data.extend(of_group(group).into_iter().map(|(name, value)| format!("{prefix}{name}={value}")));
     }
