@@ -5,7 +5,7 @@ mod forward;
 mod help;
 mod limits;
 mod listen;
-mod values;
+pub(super) mod values;
 mod variables;
 
 pub use delivery::DeliveryFlags;
@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::rules::Basis;
 use crate::shell::config::ConnectFlags;
@@ -409,15 +409,25 @@ const OFFLINE: &[&str] = if cfg!(unix) {
     &["replay", "schema", "completions", "man", "install-docs"]
 };
 
-/// Returns the whole command line, for parsing, completions and documentation.
+/// The exit code of a check without a verdict.
+pub(super) const UNKNOWN: u8 = 3;
+
+/// Returns the command line of [`Cli`]. The program adds further flags and commands to it.
 pub fn command() -> clap::Command {
+    with_connection(Cli::command(), [])
+}
+
+/// Offers the connection flags to all commands. `offline` are further commands that do not show them.
+pub(super) fn with_connection(
+    mut command: clap::Command,
+    offline: impl IntoIterator<Item = &'static str>,
+) -> clap::Command {
     let is_connection = |arg: &clap::Arg| arg.get_help_heading() == Some("Connection");
-    let mut command = Cli::command();
     let connection: Vec<clap::Arg> =
         command.get_arguments().filter(|arg| is_connection(arg)).cloned().collect();
     command = command
         .mut_args(|arg| if is_connection(&arg) { arg.global(true).hide_short_help(true) } else { arg });
-    for name in OFFLINE.iter().copied() {
+    for name in OFFLINE.iter().copied().chain(offline) {
         let hidden: Vec<clap::Arg> = connection
             .iter()
             .filter(|arg| name != "replay" || arg.get_id() != "connection_name")
@@ -440,43 +450,31 @@ pub struct Refused {
 /// Parses a command line.
 pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, Refused> {
     let words: Vec<OsString> = words.into_iter().collect();
-    if let Some(cli) = parse_check(&words) {
-        return Ok(cli);
-    }
-    let parsed = variables::parse(&command(), &words).and_then(|matches| {
-        let cli = Cli::from_arg_matches(&matches)?;
-        match cli.command.as_ref().and_then(Command::limits).and_then(LimitFlags::conflict) {
-            Some(conflict) => Err(command().error(clap::error::ErrorKind::ValueValidation, conflict)),
-            None => Ok(cli),
-        }
-    });
-    parsed.map_err(|error| {
-        let code = if error.use_stderr() { usage_code(&words) } else { 0 };
-        Refused { error: Box::new(error), code }
-    })
-}
-
-/// Parses a valid command line that begins with `check`; `None` for every other one. Setting up the flags of
-/// all commands would take a quarter of the time of a check.
-fn parse_check(words: &[OsString]) -> Option<Cli> {
-    let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "check"))?;
-    let common = OutputFlags::augment_args(ConnectFlags::augment_args(clap::Command::new("check")));
-    let matches =
-        variables::without_unset(CheckFlags::augment_args(common)).try_get_matches_from(words).ok()?;
-    let flags = CheckFlags::from_arg_matches(&matches)
-        .ok()
-        .filter(|flags| flags.rules.limits.conflict().is_none())?;
-    Some(Cli {
-        command: Some(Command::Check(flags)),
-        connect: ConnectFlags::from_arg_matches(&matches).ok()?,
-        output: OutputFlags::from_arg_matches(&matches).ok()?,
-    })
-}
-
-/// Returns the exit code for a wrong command line: 3 for `check`, because it has no verdict, otherwise 1.
-fn usage_code(words: &[OsString]) -> u8 {
     let command = command();
-    let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
-    let called = words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| names.contains(word));
-    if called == Some("check") { 3 } else { 1 }
+    parse_with(&command, &words).map(|(cli, _)| cli).map_err(|error| refuse(error, &command, &words))
+}
+
+/// Parses a command line that may have more than [`Cli`] holds. The rest is in the matches.
+pub(super) fn parse_with(
+    command: &clap::Command,
+    words: &[OsString],
+) -> Result<(Cli, ArgMatches), clap::Error> {
+    let matches = variables::parse(command, words)?;
+    // A command that is no variant of `Command` becomes `None`.
+    let cli = Cli::from_arg_matches(&matches)?;
+    match cli.command.as_ref().and_then(Command::limits).and_then(LimitFlags::conflict) {
+        Some(conflict) => Err(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)),
+        None => Ok((cli, matches)),
+    }
+}
+
+/// Adds the exit code to an error: 0 for help, 3 for `check`, because it has no verdict, otherwise 1.
+pub(super) fn refuse(error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
+    let wrong = if called(command, words) == Some("check") { UNKNOWN } else { 1 };
+    Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
+}
+
+/// Returns the command that a line which cannot be parsed was meant for.
+pub(super) fn called<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
+    words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| command.find_subcommand(word).is_some())
 }

@@ -1,6 +1,5 @@
 //! One look at the cluster, for commands that give one answer.
 
-use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use crate::shell::clock::Clock;
 use crate::shell::collect::{Collector, CollectorOptions, Transport, Trouble};
 use crate::shell::config::ConnectConfig;
 use crate::shell::connect::{Retry, connect};
-use crate::shell::failure::Failure;
+use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::stamp::Stamp;
 
@@ -53,121 +52,168 @@ pub async fn observe(
     settings: Settings,
     how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
-    let Continue(observation) = observe_unless(config, settings, how, |_, _| None::<Infallible>).await?;
-    Ok(observation)
+    observe_within(config, settings, how, None).await
+}
+
+/// Does the same as [`observe`], but ends after `deadline` with what it has seen so far.
+pub(crate) async fn observe_within(
+    config: &ConnectConfig,
+    settings: Settings,
+    how: ObserveUntil<'_>,
+    deadline: Option<Duration>,
+) -> Result<Observation, Failure> {
+    let mut look = Look::new(config, settings, how, deadline);
+    let done = tokio::time::timeout(look.deadline, look.take(|_, _| false)).await;
+    look.end(done.ok())
 }
 
 /// Returns a result from the first epoch alone, if it can.
 pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
 
 /// Does the same as [`observe`], unless `shortcut` has a result.
+#[deprecated(since = "0.2.0", note = "use `observe`")]
 pub async fn observe_unless<T>(
     config: &ConnectConfig,
     settings: Settings,
-    mut how: ObserveUntil<'_>,
+    how: ObserveUntil<'_>,
     shortcut: Shortcut<T>,
 ) -> Result<ControlFlow<T, Observation>, Failure> {
-    let clock = Clock::new();
-    // If a server freezes, half of the time is left for another one.
-    let ping_interval = (config.timeout / 6).max(PING_INTERVAL_MIN);
-    let config = &ConnectConfig { ping_interval, ..config.clone() };
-    let link = connect(config, Retry::Once).await?;
-    let mut collector = Collector::new(link, clock, CollectorOptions::default()).await;
-    let mut pipeline = Pipeline::new(settings);
-    let mut observation =
-        match observe_with(&mut collector, clock, config, &mut pipeline, &mut how, shortcut).await? {
-            Continue(observation) => observation,
-            Break(result) => return Ok(Break(result)),
-        };
-    if matches!(how, ObserveUntil::UntilSettled { .. }) {
-        if ask(&mut pipeline, &observation.step, collector.client().clone(), clock).await {
-            let number = u64::from(observation.epochs) + 1;
-            let gathered = collector.epoch(pipeline.plan(number, clock.now(), config.timeout)).await;
-            if collector.trouble(&gathered).is_none() {
-                observation.step = pipeline.step(&gathered);
-                observation.epochs += 1;
-                // The new epoch may have opened a further question.
-                ask(&mut pipeline, &observation.step, collector.client().clone(), clock).await;
-            }
-        }
-        observation.alerts = pipeline.alert_table().clone();
-    }
-    // The process ends soon, and then the system frees this memory at once.
-    std::mem::forget(pipeline);
-    Ok(Continue(observation))
+    let (mut look, mut result) = (Look::new(config, settings, how, None), None);
+    let is_enough = |gathered: &EpochData, settings: &Settings| {
+        result = shortcut(gathered, settings);
+        result.is_some()
+    };
+    let done = look.take(is_enough).await;
+    result.map_or_else(|| look.end(Some(done)).map(Continue), |result| Ok(Break(result)))
 }
 
-/// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
-/// Returns whether the answers may change the result of another epoch.
-async fn ask(pipeline: &mut Pipeline, step: &Step, client: Client, clock: Clock) -> bool {
-    let mut follow_ups = FollowUpTask::new(client);
-    let mut learned = false;
-    // Each question is asked once. Those that do not fit into one round are asked in the next.
-    for _ in 0..ROUNDS_MAX {
-        let Some(follow_up) = pipeline.follow_ups(step) else { break };
-        follow_ups.ask(follow_up);
-        let (follow_up, replies) = follow_ups.answered().await;
-        pipeline.answer(&follow_up, &replies, step, clock.now());
-        learned |= pipeline.has_learned();
-    }
-    learned
-}
-
-async fn observe_with<P: Transport, T>(
-    collector: &mut Collector<P>,
+/// A look in progress. It can be ended at any moment.
+struct Look<'a> {
+    config: ConnectConfig,
+    how: ObserveUntil<'a>,
+    deadline: Duration,
+    /// It starts with the look.
     clock: Clock,
-    config: &ConnectConfig,
-    pipeline: &mut Pipeline,
-    how: &mut ObserveUntil<'_>,
-    shortcut: Shortcut<T>,
-) -> Result<ControlFlow<T, Observation>, Failure> {
-    let (mut settled, mut reported) = (Settled::default(), false);
-    let mut last: Option<Observation> = None;
-    // The clock was created when the look began.
-    let (until, mut epochs) = (Stamp::new(0, 0).plus(config.timeout), 0);
-    for number in 1.. {
-        let plan = pipeline.plan(number, clock.now(), config.timeout);
-        let gathered = collector.epoch(plan).await;
-        if let Some(trouble) = collector.trouble(&gathered) {
-            let lost = trouble == Trouble::Disconnected;
-            if lost && last.is_none() && collector.reconnected(until).await {
-                continue;
-            }
-            // What was seen before still counts; it is only not final.
-            return last.map(Continue).ok_or_else(|| trouble.failure(&config.inbox_prefix));
+    pipeline: Pipeline,
+    /// The result of the last epoch that saw anything.
+    last: Option<Step>,
+    epochs: u32,
+}
+
+impl<'a> Look<'a> {
+    fn new(
+        config: &ConnectConfig,
+        settings: Settings,
+        how: ObserveUntil<'a>,
+        deadline: Option<Duration>,
+    ) -> Self {
+        let deadline = deadline.unwrap_or(Duration::MAX);
+        // The connection and the first epoch may each take the whole timeout.
+        let timeout = config.timeout.min(deadline / 2);
+        // If a server freezes, half of the time is left for another one.
+        let ping_interval = (timeout / 6).max(PING_INTERVAL_MIN);
+        let config = ConnectConfig { timeout, ping_interval, ..config.clone() };
+        Self {
+            config,
+            how,
+            deadline,
+            clock: Clock::new(),
+            pipeline: Pipeline::new(settings),
+            last: None,
+            epochs: 0,
         }
-        epochs += 1;
-        if number == 1
-            && let Some(result) = shortcut(&gathered, pipeline.settings())
-        {
-            std::mem::forget(gathered);
-            return Ok(Break(result));
-        }
-        let step = pipeline.step(&gathered);
-        let more = match how {
-            ObserveUntil::Once => More::No,
-            ObserveUntil::UntilSettled { .. } => {
-                settled.wants_more(&step, gathered.opened, gathered.closed, epochs)
-            }
-        };
-        let observation = Observation { step, alerts: pipeline.alert_table().clone(), epochs };
-        match (more, &mut *how) {
-            (More::No, _) | (_, ObserveUntil::Once) => {
-                // The process ends soon, and then the system frees this memory at once.
-                std::mem::forget(gathered);
-                return Ok(Continue(observation));
-            }
-            (More::ForALeader | More::ForCertainty, ObserveUntil::UntilSettled { progress }) if !reported => {
-                reported = true;
-                let why = if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };
-                progress(&format!("{why}: watching for up to {} s to be sure", ELECTION.as_secs()));
-            }
-            (More::Yes | More::ForALeader | More::ForCertainty, ObserveUntil::UntilSettled { .. }) => {}
-        }
-        last = Some(observation);
-        collector.idle_until(gathered.opened.plus(STEP)).await;
     }
-    unreachable!("the epochs never run out")
+
+    /// Connects and looks. `is_enough` may end the look before the first epoch is judged.
+    async fn take(&mut self, is_enough: impl FnMut(&EpochData, &Settings) -> bool) -> Result<(), Failure> {
+        let link = connect(&self.config, Retry::Once).await?;
+        let mut collector = Collector::new(link, self.clock, CollectorOptions::default()).await;
+        self.settle(&mut collector, is_enough).await?;
+        if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(collector.client()).await {
+            let plan = self.pipeline.plan(u64::from(self.epochs) + 1, self.clock.now(), self.config.timeout);
+            let gathered = collector.epoch(plan).await;
+            if collector.trouble(&gathered).is_none() {
+                self.last = Some(self.pipeline.step(&gathered));
+                self.epochs += 1;
+                // The new epoch may have opened a further question.
+                self.ask(collector.client()).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what was seen. `done` is `None` if the deadline ended the look.
+    fn end(self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
+        let is_cut_short = done.transpose()?.is_none();
+        let deadline = humantime::format_duration(self.deadline);
+        let mut step = self.last.ok_or_else(|| {
+            let message = format!("the servers did not answer within the deadline of {deadline}");
+            Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
+        })?;
+        if is_cut_short {
+            step.view
+                .notes
+                .push(format!("the deadline of {deadline} ended the check: the verdict may not be final"));
+        }
+        Ok(Observation { step, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+    }
+
+    /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
+    /// Returns whether the answers may change the result of another epoch.
+    async fn ask(&mut self, client: &Client) -> bool {
+        let Some(step) = &self.last else { return false };
+        let mut follow_ups = FollowUpTask::new(client.clone());
+        let mut learned = false;
+        // Each question is asked once. Those that do not fit into one round are asked in the next.
+        for _ in 0..ROUNDS_MAX {
+            let Some(follow_up) = self.pipeline.follow_ups(step) else { break };
+            follow_ups.ask(follow_up);
+            let (follow_up, replies) = follow_ups.answered().await;
+            self.pipeline.answer(&follow_up, &replies, step, self.clock.now());
+            learned |= self.pipeline.has_learned();
+        }
+        learned
+    }
+
+    /// Runs epochs until no further one can change a verdict.
+    async fn settle<P: Transport>(
+        &mut self,
+        collector: &mut Collector<P>,
+        mut is_enough: impl FnMut(&EpochData, &Settings) -> bool,
+    ) -> Result<(), Failure> {
+        let (mut settled, mut reported) = (Settled::default(), false);
+        let timeout = self.config.timeout;
+        for number in 1.. {
+            let gathered = collector.epoch(self.pipeline.plan(number, self.clock.now(), timeout)).await;
+            match collector.trouble(&gathered) {
+                // What was seen before still counts; it is only not final.
+                Some(_) if self.last.is_some() => break,
+                Some(Trouble::Disconnected)
+                    if collector.reconnected(Stamp::new(0, 0).plus(timeout)).await =>
+                {
+                    continue;
+                }
+                Some(trouble) => return Err(trouble.failure(&self.config.inbox_prefix)),
+                None if number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
+                None => self.epochs += 1,
+            }
+            let step = self.last.insert(self.pipeline.step(&gathered));
+            let ObserveUntil::UntilSettled { progress } = &mut self.how else { break };
+            match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
+                More::No => break,
+                more @ (More::ForALeader | More::ForCertainty) if !reported => {
+                    reported = true;
+                    let why =
+                        if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };
+                    let limit = ELECTION.min(self.deadline).as_secs_f32();
+                    progress(&format!("{why}: watching for up to {limit} s to be sure"));
+                }
+                More::Yes | More::ForALeader | More::ForCertainty => {}
+            }
+            collector.idle_until(gathered.opened.plus(STEP)).await;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

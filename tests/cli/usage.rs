@@ -18,7 +18,15 @@ const COMMANDS: [&str; 11] = [
 
 #[test]
 fn every_command_explains_itself_with_an_example() {
-    for command in COMMANDS {
+    let help = super::run(&["-h"], "").out;
+    let list =
+        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let commands: Vec<&str> = list
+        .filter(|line| !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next())
+        .collect();
+    assert!(commands.len() >= COMMANDS.len(), "{help}");
+    for command in commands {
         for help in ["-h", "--help"] {
             let example = format!("metawatch {command}");
             check(&[command, help], "", 0, &["Usage: metawatch", "Example", &example], &[]);
@@ -32,6 +40,28 @@ fn every_command_explains_itself_with_an_example() {
     let offline = check(&["schema", "--help"], "", 0, &[], &[]);
     assert!(!offline.out.contains("--creds"), "a command without a connection does not explain one");
     check(&["replay", "--help"], "", 0, &["--connection-name"], &[]);
+}
+
+#[test]
+fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
+    check(&["check", "--help"], "", 0, &["Check once", "--deadline <DURATION>", "no gate for restarts"], &[]);
+    check(&["man"], "", 0, &["best verdict so far"], &[]);
+    assert!(super::run(&["completions", "bash"], "").out.contains("--deadline"));
+    check(&["check", "--deadline", "soon"], "", 3, &[], &["write a duration"]);
+    check(&["view", "--deadline", "9s"], "", 1, &[], &["unexpected argument"]);
+}
+
+#[test]
+fn a_deadline_ends_a_check_of_a_server_that_never_greets() {
+    let mute = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let server = mute.local_addr().expect("an address").to_string();
+    check(
+        &["check", "-s", &server, "--timeout", "1h", "--deadline", "500ms"],
+        "",
+        3,
+        &["UNKNOWN"],
+        &["hint: "],
+    );
 }
 
 #[test]

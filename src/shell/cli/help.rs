@@ -104,7 +104,7 @@ Exit codes:
 pub(super) const CHECK: &str = "\
 Examples:
   metawatch check --context system
-  metawatch check --context system --format nagios
+  metawatch check --context system --format nagios --deadline 9s
   metawatch check --context system --format json
   metawatch check --context system --format prometheus --outfile metawatch.prom
   metawatch check --context system --checks META_001
@@ -119,6 +119,9 @@ Exit codes:
   2  CRITICAL  a peer is offline, the quorum is lost, there are two leaders, or
                the storage is nearly full
   3  UNKNOWN   no verdict: no access, no reply, no leader, or wrong usage
+
+OK covers the meta group only. It is no gate for restarts: streams may still be
+catching up, and stopping the next server then can lose their messages.
 
 Some checks (META_003, META_007, META_102, SERVER_008) look at changes over time
 and need a running watcher: metawatch run, or view --watch.";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::name::is_subject;
 
-fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
+pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)
         .map_err(|error| format!("{error}; write a duration like 500ms, 2s or 15m"))?;
     let shown = humantime::format_duration;
@@ -17,30 +17,30 @@ fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String>
     Ok(duration)
 }
 
-pub(super) fn interval(text: &str) -> Result<Duration, String> {
+pub(crate) fn interval(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_millis(100), Duration::from_secs(3_600))
 }
 
 /// The shortest value is 2 s, because the last contact with a healthy peer is up to one heartbeat (1 s) ago.
-pub(super) fn lost_contact(text: &str) -> Result<Duration, String> {
+pub(crate) fn lost_contact(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(2), Duration::from_secs(86_400))
 }
 
-pub(super) fn remind(text: &str) -> Result<Duration, String> {
+pub(crate) fn remind(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(1), Duration::MAX)
 }
 
 /// Parses a time in which something is counted.
-pub(super) fn window(text: &str) -> Result<Duration, String> {
+pub(crate) fn window(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_secs(10), Duration::from_secs(86_400))
 }
 
-pub(super) fn positive(text: &str) -> Result<Duration, String> {
+pub(crate) fn positive(text: &str) -> Result<Duration, String> {
     between(text, Duration::from_millis(1), Duration::MAX)
 }
 
 /// Parses a prefix of subjects that anyone may publish to.
-pub(super) fn prefix(text: &str) -> Result<String, String> {
+pub(crate) fn prefix(text: &str) -> Result<String, String> {
     if !is_subject(text) {
         return Err("write a subject like ops.metawatch, without wildcards or spaces".to_owned());
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap_complete::Shell;
 
-use crate::shell::cli;
+use super::command_line;
 use crate::shell::config::Env;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::report::{self, Out};
@@ -13,13 +13,13 @@ use crate::shell::report::{self, Out};
 /// Returns the completion script for a shell.
 pub(super) fn completions(shell: Shell) -> String {
     let mut text = Vec::new();
-    clap_complete::generate(shell, &mut cli::command(), "metawatch", &mut text);
+    clap_complete::generate(shell, &mut command_line(), "metawatch", &mut text);
     String::from_utf8_lossy(&text).into_owned()
 }
 
 /// Returns the manual page of `metawatch`, with a section for each command.
 pub(super) fn manual() -> Result<String, Failure> {
-    let command = cli::command().mut_args(|arg| arg.hide_short_help(false));
+    let command = command_line().mut_args(|arg| arg.hide_short_help(false));
     let mut page = Vec::new();
     let failed = |error: std::io::Error| {
         let message = format!("cannot write the manual page: {error}");

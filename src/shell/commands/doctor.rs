@@ -1,6 +1,8 @@
 //! `metawatch doctor`: prints the findings.
 
-use super::{Place, live, run_options};
+use super::place::Place;
+use super::run::run_options;
+use super::runtime::block_on;
 use crate::doctor::text::{self, Users};
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::report::json;
@@ -10,6 +12,7 @@ use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::publish::Mode;
 use crate::shell::report::Out;
+use crate::shell::{connect, doctor};
 
 /// Prints each finding as soon as it is known; as JSON, all of them at the end.
 pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
@@ -24,7 +27,7 @@ pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> 
         items.push(item);
     };
     // Without a connection, that is the only finding.
-    if let Err(failure) = live::examine(&config, &options, &mut tell) {
+    if let Err(failure) = block_on(doctor::examine(&config, &options, &mut tell)) {
         tell(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
     }
     if let Some(failure) = broken {
@@ -56,7 +59,8 @@ fn remedies(report: &DoctorReport, config: &ConnectConfig, options: &RunOptions)
     for (connection, config, rights) in users {
         let lacks = |item: &Item| item.is_about(connection) && !item.outcome.is_well();
         if report.items.iter().any(lacks) {
-            let users = live::jwt_user(config)?.map_or(Users::Configured, Users::Jwt);
+            let user = block_on(async { Ok(connect::jwt_user(&config.auth).await) })?;
+            let users = user.map_or(Users::Configured, Users::Jwt);
             text += &text::permissions(connection, &rights, &users);
         }
     }

@@ -5,7 +5,6 @@ use crate::shell::collect::fake::{Fake, fake, jsz, statsz};
 use crate::shell::collect::{PING_JSZ, Trouble};
 use crate::shell::config::{ConnectFlags, Env};
 use crate::shell::connect::LinkEvent;
-use crate::shell::failure::FailureKind;
 
 struct Outcome {
     observation: Result<Observation, Failure>,
@@ -25,13 +24,10 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();
     let mut reported = Vec::new();
     let mut progress = |text: &str| reported.push(text.to_owned());
-    let mut how = ObserveUntil::UntilSettled { progress: &mut progress };
-    let observation =
-        observe_with(&mut collector, clock, &config, &mut Pipeline::new(settings), &mut how, |_, _| {
-            None::<Infallible>
-        })
-        .await
-        .map(|Continue(observation)| observation);
+    let how = ObserveUntil::UntilSettled { progress: &mut progress };
+    let mut look = Look { clock, ..Look::new(&config, settings, how, None) };
+    let done = look.settle(&mut collector, |_, _| false).await;
+    let observation = look.end(Some(done));
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 

@@ -1,0 +1,19 @@
+//! `metawatch demo`.
+
+use super::runtime::{block_on, stop_signal};
+use crate::shell::failure::Failure;
+use crate::shell::report::{self, Out};
+
+/// Shows a cluster that breaks, until the end or until SIGINT or SIGTERM.
+pub(super) fn run(keep: bool, out: &mut Out) -> Result<(), Failure> {
+    let done = block_on(async {
+        tokio::select! {
+            done = crate::shell::demo::show(keep, out) => done.map(|()| true),
+            () = stop_signal() => Ok(false),
+        }
+    })?;
+    if !done {
+        report::note("stopped: all processes have ended, and all files are removed");
+    }
+    Ok(())
+}

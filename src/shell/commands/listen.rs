@@ -1,0 +1,108 @@
+//! `metawatch listen`.
+
+use tokio::sync::Notify;
+
+use super::runtime::{block_on, stop_signal};
+use crate::report::{json, lines};
+use crate::shell::cli::{LineFormat, ListenFlags};
+use crate::shell::config::ConnectConfig;
+use crate::shell::failure::Failure;
+use crate::shell::listen::{self, ListenEnd, ListenEvent, ListenOptions};
+use crate::shell::report::{self, Out};
+
+/// Prints what watchers publish, until SIGINT or SIGTERM, until enough was received, or until nobody reads
+/// any more. Returns the exit code.
+pub(super) fn run(
+    config: &ConnectConfig,
+    flags: &ListenFlags,
+    quiet: bool,
+    out: &mut Out,
+) -> Result<u8, Failure> {
+    let over = Notify::new();
+    let shutdown = async {
+        tokio::select! {
+            () = stop_signal() => {}
+            () = over.notified() => {}
+        }
+    };
+    let mut broken = None;
+    let mut tell = |reported: ListenEvent<'_>| {
+        let of_itself = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
+        if of_itself && quiet {
+            return;
+        }
+        if let Err(failure) = print(reported, flags, out) {
+            broken = Some(failure);
+        }
+        if broken.is_some() || out.is_closed() {
+            over.notify_one();
+        }
+    };
+    let count = if flags.once { Some(1) } else { flags.count };
+    let options = ListenOptions { count, state: flags.state.map(Into::into), within: flags.within };
+    let end = block_on(listen::listen(config, &flags.prefix, options, shutdown, &mut tell))?;
+    if let Some(failure) = broken {
+        return Err(failure);
+    }
+    let too_little = match end {
+        ListenEnd::Counted => false,
+        ListenEnd::TimedOut => true,
+        // A script that waits for an alert must not mistake being stopped for an alert.
+        ListenEnd::Stopped => count.is_some(),
+    };
+    Ok(too_little.into())
+}
+
+fn print(reported: ListenEvent<'_>, flags: &ListenFlags, out: &mut Out) -> Result<(), Failure> {
+    let text = match (reported, flags.format) {
+        (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
+            lines::heard_as_json(subject, raw, &event)?
+        }
+        (ListenEvent::Alert { event, .. }, LineFormat::Text) => lines::as_text(&event, out.style()),
+        (ListenEvent::Missed { at, subject, incident }, LineFormat::Json) => {
+            lines::missed_as_json(at, subject, incident)?
+        }
+        (ListenEvent::Missed { at, incident, .. }, LineFormat::Text) => {
+            lines::missed_as_text(at, incident, out.style())
+        }
+        (ListenEvent::Begun { subject, server }, _) => {
+            report::note(&format!("listening on {subject} at {server}"));
+            return Ok(());
+        }
+        (ListenEvent::First(_), _) if flags.heartbeats => return Ok(()),
+        (ListenEvent::First(heartbeat), _) => {
+            report::note(&lines::watched_by(heartbeat));
+            return Ok(());
+        }
+        (ListenEvent::Heartbeat(_), _) if !flags.heartbeats => return Ok(()),
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
+            lines::heartbeat_as_text(&heartbeat, out.style())
+        }
+        (ListenEvent::Unreadable { subject, detail }, _) => {
+            report::warn(&format!("cannot read a message on {subject}: {detail}"));
+            return Ok(());
+        }
+        (ListenEvent::Quiet { system, since, duration }, _) => {
+            report::warn(&lines::quiet(system.as_deref(), since, duration));
+            return Ok(());
+        }
+        (ListenEvent::BackAgain { system, formerly }, _) => {
+            report::note(&lines::back_again(system, formerly));
+            return Ok(());
+        }
+        (ListenEvent::TooManySystems, _) => {
+            report::warn(
+                "more than 64 systems publish on these subjects: for the others, only alerts are shown, not \
+                 missing heartbeats; use --prefix to listen to fewer",
+            );
+            return Ok(());
+        }
+        (ListenEvent::OtherSender(other_sender), _) => {
+            report::warn(&lines::other_sender(other_sender));
+            return Ok(());
+        }
+    };
+    out.write(&text)?;
+    out.flush()
+}

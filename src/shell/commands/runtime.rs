@@ -1,0 +1,64 @@
+//! The async runtime of a command, and the signals that end it.
+
+use crate::shell::failure::{Failure, FailureKind};
+
+/// Runs a future on this thread.
+pub(super) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| {
+        Failure::new(
+            FailureKind::Io,
+            format!("cannot start: {error}"),
+            "check how many files this process may open (ulimit -n)",
+        )
+    })?;
+    let result = runtime.block_on(future);
+    // Anything that still hangs, on a disk or a name server, ends with the process.
+    runtime.shutdown_background();
+    result
+}
+
+/// Waits for SIGINT or SIGTERM.
+pub(super) async fn stop_signal() {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::SignalKind;
+        first_of(&[SignalKind::interrupt(), SignalKind::terminate()]).await;
+    }
+    #[cfg(not(unix))]
+    interrupted().await;
+}
+
+/// Waits for a signal after which the terminal must be restored: also SIGHUP, when it was closed, and
+/// SIGQUIT.
+pub(super) async fn leave_signal() {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::SignalKind;
+        let kinds =
+            [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
+        first_of(&kinds).await;
+    }
+    #[cfg(not(unix))]
+    interrupted().await;
+}
+
+/// Waits for the first of these signals.
+#[cfg(unix)]
+async fn first_of(kinds: &[tokio::signal::unix::SignalKind]) {
+    let signals: Result<Vec<_>, _> = kinds.iter().map(|kind| tokio::signal::unix::signal(*kind)).collect();
+    // Without handlers, the signals end the process anyway.
+    let Ok(mut signals) = signals else { return std::future::pending().await };
+    std::future::poll_fn(|context| {
+        let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
+        if came { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
+    })
+    .await;
+}
+
+#[cfg(not(unix))]
+async fn interrupted() {
+    if tokio::signal::ctrl_c().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}

@@ -1,0 +1,41 @@
+//! Turns flags into the settings of the core.
+
+use std::hash::BuildHasher;
+
+use crate::alert::AlertRules;
+use crate::event::{Monitor, PREFIX};
+use crate::pipeline::Settings;
+use crate::rules::Rules;
+use crate::shell::cli::{LifeFlags, RuleFlags};
+
+pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {
+    Monitor { name, version: env!("CARGO_PKG_VERSION").to_owned(), instance: instance.into() }
+}
+
+/// Returns an id that no other run has.
+pub(super) fn instance() -> String {
+    // The keys of the standard hasher are random.
+    let random = std::hash::RandomState::new().hash_one(std::process::id());
+    format!("{random:016x}")
+}
+
+pub(super) fn rules(flags: &RuleFlags) -> Rules {
+    Rules {
+        lost_contact: flags.lost_contact,
+        lost_contact_silent: flags.lost_contact_silent,
+        basis: flags.basis.into(),
+        ghost_after: flags.ghost_after,
+        checks: flags.limits.checks(),
+        limits: flags.limits.limits(),
+        ..Rules::default()
+    }
+}
+
+pub(super) fn life(flags: &LifeFlags) -> AlertRules {
+    AlertRules { resolve_after: flags.resolve_after, flap_window: flags.flap_window, remind: flags.remind }
+}
+
+/// Returns the settings for a single look at the cluster.
+pub(super) fn one_shot_settings(flags: &RuleFlags, monitor: Monitor) -> Settings {
+    Settings { rules: rules(flags), life: AlertRules::default(), monitor, prefix: PREFIX.to_owned() }
+}
