@@ -62,7 +62,8 @@ async fn a_self_signed_certificate_is_trusted_or_what_is_wrong_with_it_is_told()
     let (tls, cert) = yes;
     server.start(&tls).await;
     let own = ConnectFlags { tlsca: Some(cert), ..server.flags() };
-    fails("CA:TRUE", own, FailureKind::Tls, "uses a CA certificate", "CA:FALSE").await;
+    works("CA:TRUE", &server, own).await;
+    fails("CA:TRUE", server.flags(), FailureKind::Tls, "uses a CA certificate", "CA:FALSE").await;
 }
 
 #[tokio::test]

@@ -9,20 +9,27 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 mod diagnose;
+mod dial;
+mod discovery;
 mod event;
 mod identity;
 mod port;
+mod roam;
 mod servers;
 mod tls;
+mod trust;
 
 pub use event::{LinkEvent, Operation};
 
 use crate::epoch::REPLIES_MAX;
 use crate::shell::config::ConnectConfig;
 use crate::shell::failure::{Failure, FailureKind};
+use dial::Dialer;
 use event::{State, Watcher};
 use identity::Identity;
 pub use identity::jwt_user;
+pub(crate) use roam::Roamer;
+use servers::Loss;
 
 /// How long a server may take to answer. One that accepts a connection and is silent for longer is frozen or
 /// far away, and the next one is tried. Other NATS clients wait as long (nats.go, `DefaultTimeout`). If every
@@ -35,6 +42,10 @@ const SUBSCRIPTION_CAPACITY: usize = 2 * REPLIES_MAX;
 /// How many bytes the client reads at once. It reads 128 times before any reply is taken in, so this keeps the
 /// waiting replies of a burst at 2 MiB.
 const READ_BYTES: u16 = 16 << 10;
+
+/// A subscriber pings like a watcher with this interval. So it has left a frozen server before the alert
+/// about that server is published.
+const SUBSCRIBER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many connection events may wait to be read.
 const EVENT_CAPACITY: usize = 256;
@@ -57,6 +68,8 @@ pub struct Link {
     /// dropped.
     pub events: mpsc::Receiver<LinkEvent>,
     state: Arc<State>,
+    /// Tells background tasks when `events` is dropped.
+    sender: mpsc::Sender<LinkEvent>,
 }
 
 impl Link {
@@ -79,14 +92,43 @@ impl Link {
 
     /// Leaves a server that is about to stop, if another one is known. Returns whether it did.
     pub(crate) async fn leave(&self) -> bool {
-        let another = self.client.server_pool().await.is_ok_and(|known| known.len() > 1);
-        if !another {
-            return false;
-        }
-        self.state.leave();
-        // This fails if the client has ended.
-        self.client.force_reconnect().await.is_ok()
+        self.roamer().leave(Loss::LameDuck, None).await
     }
+
+    pub(crate) fn roamer(&self) -> Roamer {
+        Roamer { client: self.client.clone(), state: Arc::clone(&self.state) }
+    }
+
+    /// Runs a task in the background until the events of the link are dropped.
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(&self, task: impl FnOnce(Roamer) -> F) {
+        let (sender, task) = (self.sender.clone(), task(self.roamer()));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                () = task => {}
+            }
+        });
+    }
+
+    /// Makes the link outlive its server for good: it learns of servers that join, and leaves lame ducks.
+    pub(crate) fn tend(&self) {
+        self.spawn(|roamer| async move { roamer.tend().await });
+    }
+}
+
+/// Connects a subscriber of the alerts and heartbeats under `prefix`.
+pub(crate) async fn connect_subscriber(
+    config: &ConnectConfig,
+    retry: Retry,
+    prefix: &str,
+) -> Result<Link, Failure> {
+    let link = connect(&config.watching_every(SUBSCRIBER_INTERVAL), retry).await?;
+    if retry == Retry::Once {
+        link.tend();
+    }
+    let subject = format!("{prefix}.heartbeat");
+    link.spawn(|roamer| async move { roamer.follow_heartbeats(subject).await });
+    Ok(link)
 }
 
 /// Connects as `config` says.
@@ -96,17 +138,12 @@ impl Link {
 pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failure> {
     let word = |failure| config.role.word(failure);
     let prefix = config.role.prefix();
-    tls::check(&config.tls).await.map_err(word)?;
-    identity::check(&config.auth).await.map_err(word)?;
-    let (sender, events) = mpsc::channel(EVENT_CAPACITY);
+    let dialer = Dialer::new(config).await.map_err(word)?;
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
-        // Each round has its own watcher, so that events of a failed attempt are not taken for those of the
-        // next.
-        let watcher = Watcher::new(sender.clone(), config);
-        let failure = match round(config, patience(config, retry, attempt), &watcher).await {
-            Ok((client, passed_over)) => {
-                let server = address_of(&client);
+        let failure = match round(&dialer, patience(config, retry, attempt)).await {
+            Ok((link, passed_over)) => {
+                let server = address_of(&link.client);
                 match passed_over {
                     _ if logged.is_some() => tracing::warn!(server, "{prefix}connected"),
                     Some(failure) => {
@@ -115,7 +152,11 @@ pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failu
                     }
                     None => {}
                 }
-                return Ok(Link { client, events, state: watcher.state() });
+                if retry == Retry::Forever {
+                    link.tend();
+                    link.spawn(|roamer| async move { roamer.warn_of_no_failover().await });
+                }
+                return Ok(link);
             }
             Err(failure) => word(failure),
         };
@@ -128,6 +169,7 @@ pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failu
             logged = Some(failure.kind());
         }
         sleep(pause(attempt, failure.kind() == FailureKind::Credentials)).await;
+        dialer.renew().await;
     }
     unreachable!("the attempts never run out")
 }
@@ -167,19 +209,17 @@ fn patience(config: &ConnectConfig, retry: Retry, attempt: usize) -> Patience {
     }
 }
 
-/// Tries every server once, in order. Returns the client, and why the servers before it failed.
-async fn round(
-    config: &ConnectConfig,
-    patience: Patience,
-    watcher: &Watcher,
-) -> Result<(Client, Option<Failure>), Failure> {
+/// Tries every server once, in order. Returns the link, and why the servers before it failed.
+async fn round(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
-    for server in &config.servers {
-        match attempt(config, server, patience, watcher).await {
-            Ok(client) => {
-                widen_pool(&client, config).await;
+    for server in &dialer.config.servers {
+        match log_in(dialer, server, patience).await {
+            Ok(link) => {
+                // A client that has lost the server again takes no commands.
+                let advertised = link.client.server_info().connect_urls;
+                timeout(ANSWER_MAX, link.roamer().learn(&advertised)).await.ok();
                 let passed_over = (!failures.is_empty()).then(|| diagnose::most_telling(failures));
-                return Ok((client, passed_over));
+                return Ok((link, passed_over));
             }
             Err(failure) => failures.push(failure),
         }
@@ -187,16 +227,29 @@ async fn round(
     Err(diagnose::most_telling(failures))
 }
 
+/// Tries one server with the login and, if that is refused, with the other readings of the settings.
+async fn log_in(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Result<Link, Failure> {
+    let refusal = match attempt(dialer, server, patience).await {
+        Err(failure) if failure.kind() == FailureKind::Credentials => failure,
+        outcome => return outcome,
+    };
+    for other in &dialer.config.other_logins {
+        let mut dialer = dialer.clone();
+        dialer.identity = Identity { auth: other.auth.clone(), token: other.token.clone() };
+        if let Ok(link) = attempt(&dialer, server, patience).await {
+            tracing::warn!(hint = other.hint, "{}logged in only {}", dialer.config.role.prefix(), other.how);
+            return Ok(link);
+        }
+    }
+    Err(dialer.identity.explain(refusal).await)
+}
+
 /// Tries one server, at each of its addresses.
 ///
 /// Servers are tried one at a time: an attempt at several returns one error, without saying which server it
 /// is from.
-async fn attempt(
-    config: &ConnectConfig,
-    server: &ServerAddr,
-    patience: Patience,
-    watcher: &Watcher,
-) -> Result<Client, Failure> {
+async fn attempt(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Result<Link, Failure> {
+    let config = &*dialer.config;
     let (Patience::Server(limit) | Patience::Address(limit)) = patience;
     let addresses: Vec<SocketAddr> = match timeout(limit, server.socket_addrs()).await {
         Ok(Ok(addresses)) => addresses.collect(),
@@ -209,9 +262,12 @@ async fn attempt(
         Patience::Server(share) => (share / count, share),
         Patience::Address(each) => (each, each * count),
     };
-    let connecting = timeout(share, options(config, each, watcher).connect(server.clone()));
+    let dialer = dialer.within(each);
+    let (sender, events) = mpsc::channel(EVENT_CAPACITY);
+    let watcher = Watcher::new(sender.clone(), dialer.clone());
+    let connecting = timeout(share, options(&dialer, &watcher).connect(server.clone()));
     let asking = async {
-        match addresses.first() {
+        match addresses.first().filter(|_| !server.is_websocket()) {
             Some(address) => port::speaks_http(*address, each / 2).await,
             None => std::future::pending().await,
         }
@@ -223,7 +279,7 @@ async fn attempt(
     let failure = match outcome {
         Ok(Ok(client)) => {
             watcher.begin(server);
-            return Ok(client);
+            return Ok(Link { client, events, state: watcher.state(), sender });
         }
         Ok(Err(error)) => diagnose::failure(server, config, share, &error),
         Err(_) => diagnose::too_late(server, share),
@@ -231,22 +287,16 @@ async fn attempt(
     if failure.kind() != FailureKind::Unreachable || addresses.len() < 2 {
         return Err(failure);
     }
-    Err(refused_at_one(config, server, &addresses, each).await.unwrap_or(failure))
+    Err(refused_at_one(&dialer, server, &addresses).await.unwrap_or(failure))
 }
 
 /// Returns the refusal if one of several addresses refuses the login. The client reports only the error of
 /// the last address, and a refusal matters more than an address where nothing listens.
-async fn refused_at_one(
-    config: &ConnectConfig,
-    server: &ServerAddr,
-    addresses: &[SocketAddr],
-    each: Duration,
-) -> Option<Failure> {
-    // Nobody receives the events of these attempts.
-    let watcher = Watcher::new(mpsc::channel(1).0, config);
+async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[SocketAddr]) -> Option<Failure> {
+    let (config, each) = (&*dialer.config, dialer.limit);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;
-        let connecting = options(config, each, &watcher).connect(single.clone());
+        let connecting = dialer.clone().probe(single.clone());
         if let Ok(Err(error)) = timeout(each, connecting).await {
             let failure = diagnose::failure(&single, config, each, &error);
             if failure.kind() == FailureKind::Credentials {
@@ -257,30 +307,12 @@ async fn refused_at_one(
     None
 }
 
-fn options(config: &ConnectConfig, each: Duration, watcher: &Watcher) -> ConnectOptions {
-    let mut options = match Identity::of(&config.auth) {
-        // The login is read and signed at every connect, so that renewed files are used.
-        Some(identity) => ConnectOptions::with_auth_callback(move |nonce| {
-            let identity = identity.clone();
-            async move { identity.answer(&nonce).await }
-        }),
-        None => ConnectOptions::new(),
-    };
-    if let Some(ca) = &config.tls.ca {
-        options = options.add_root_certificates(ca.clone());
-    }
-    if let Some((cert, key)) = &config.tls.client {
-        options = options.add_client_certificate(cert.clone(), key.clone());
-    }
-    if config.tls.first {
-        options = options.tls_first();
-    }
+fn options(dialer: &Dialer, watcher: &Watcher) -> ConnectOptions {
+    let config = &dialer.config;
     let (on_event, on_loss) = (watcher.clone(), watcher.clone());
-    options
-        .require_tls(config.tls.required())
+    dialer
+        .options()
         .name(&config.name)
-        .custom_inbox_prefix(&config.inbox_prefix)
-        .connection_timeout(each)
         .request_timeout(Some(config.timeout))
         // The client closes a connection at the third unanswered ping.
         .ping_interval(config.ping_interval)
@@ -291,25 +323,7 @@ fn options(config: &ConnectConfig, each: Duration, watcher: &Watcher) -> Connect
             on_event.receive(event);
             std::future::ready(())
         })
-        .reconnect_to_server_callback(move |known, last| std::future::ready(on_loss.choose(&known, &last)))
-}
-
-/// Lets the client reconnect to all configured servers, and to those it has discovered.
-async fn widen_pool(client: &Client, config: &ConnectConfig) {
-    if config.servers.len() < 2 {
-        return;
-    }
-    let mut pool = config.servers.clone();
-    if let Ok(known) = client.server_pool().await {
-        for server in known {
-            if !pool.contains(&server.addr) {
-                pool.push(server.addr);
-            }
-        }
-    }
-    if let Err(error) = client.set_server_pool(pool).await {
-        tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
-    }
+        .reconnect_to_server_callback(move |known, last| on_loss.clone().choose(known, last))
 }
 
 /// Returns the name of the connected server for messages, or its id if it has no name.

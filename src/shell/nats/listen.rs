@@ -15,7 +15,7 @@ use crate::event::{AlertEvent, Heartbeat};
 use crate::name::printable;
 use crate::shell::clock::Clock;
 use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
+use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect_subscriber};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::Stamp;
 
@@ -122,7 +122,7 @@ pub async fn listen(
 ) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let Link { client, mut events, .. } = connect(config, Retry::Once).await?;
+    let Link { client, mut events, .. } = connect_subscriber(config, Retry::Once, prefix).await?;
     let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));
     let mut alerts = subscribe(&client, &alerts_on).await?;
     let mut heartbeats = subscribe(&client, &heartbeats_on).await?;

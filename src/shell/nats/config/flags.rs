@@ -38,10 +38,10 @@ pub struct ConnectFlags {
     /// File with an NKey seed, read at every connect [env: METAWATCH_NKEY, NATS_NKEY]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "FILE"))]
     pub nkey: Option<Secret>,
-    /// User JWT, or where to find it, as with --password; needs --seed [env: METAWATCH_JWT]
+    /// User JWT, or where to find it, as with --password; needs --seed [env: METAWATCH_JWT, NATS_JWT]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "JWT"))]
     pub jwt: Option<Secret>,
-    /// Seed for --jwt, or where to find it, as with --password [env: METAWATCH_SEED]
+    /// Seed for --jwt, or where to find it, as with --password [env: METAWATCH_SEED, NATS_SEED]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "SEED"))]
     pub seed: Option<Secret>,
     /// Client certificate, PEM; needs --tlskey [env: METAWATCH_TLSCERT, NATS_CERT]
@@ -55,7 +55,7 @@ pub struct ConnectFlags {
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tlscacert", value_name = "FILE"))]
     pub tlsca: Option<String>,
     /// Start TLS before the server's greeting (handshake_first) [env: METAWATCH_TLSFIRST]
-    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long))]
+    #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tls-first"))]
     pub tlsfirst: bool,
     /// Context of the nats CLI: a name or a path [env: METAWATCH_CONTEXT, NATS_CONTEXT]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
@@ -134,8 +134,8 @@ const TABLE: [Names; 18] = [
     names(Setting::Token, Some("token"), Some("NATS_TOKEN"), Some("token")),
     names(Setting::Creds, Some("creds"), Some("NATS_CREDS"), Some("creds")),
     names(Setting::Nkey, Some("nkey"), Some("NATS_NKEY"), Some("nkey")),
-    names(Setting::UserJwt, Some("jwt"), None, Some("user_jwt")),
-    names(Setting::UserSeed, Some("seed"), None, Some("user_seed")),
+    names(Setting::UserJwt, Some("jwt"), Some("NATS_JWT"), Some("user_jwt")),
+    names(Setting::UserSeed, Some("seed"), Some("NATS_SEED"), Some("user_seed")),
     names(Setting::Nsc, None, None, Some("nsc")),
     names(Setting::ClientCert, Some("tlscert"), Some("NATS_CERT"), Some("cert")),
     names(Setting::ClientKey, Some("tlskey"), Some("NATS_KEY"), Some("key")),
@@ -192,12 +192,14 @@ impl Origin {
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
     pub(super) origin: Origin,
+    /// Whether `$VAR` in a secret means a variable.
+    pub(super) dollars: bool,
     values: BTreeMap<Setting, Secret>,
 }
 
 impl Layer {
     pub(super) fn new(origin: Origin) -> Self {
-        Self { origin, values: BTreeMap::new() }
+        Self { origin, dollars: false, values: BTreeMap::new() }
     }
 
     pub(super) fn set(&mut self, key: Setting, value: impl Into<Secret>) {
@@ -215,8 +217,7 @@ impl Layer {
     pub(super) fn with<T>(&self, key: Setting, use_it: impl FnOnce(ConfigValue<'_>) -> T) -> Option<T> {
         let value = self.values.get(&key)?.expose();
         let name = self.name_of(key);
-        let dollars = matches!(self.origin, Origin::Context(_));
-        Some(use_it(ConfigValue { name: &name, value, dollars }))
+        Some(use_it(ConfigValue { name: &name, value, dollars: self.dollars }))
     }
 
     pub(super) fn name_of(&self, key: Setting) -> String {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 
+mod auth;
 mod connection_role;
 mod context;
 mod flags;
@@ -26,11 +27,12 @@ pub use secret::{Env, Secret, SecretSource};
 pub(crate) use secret::{pointed_to, reason, unreadable};
 
 use crate::name::is_subject;
-use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::failure::Failure;
+use auth::{LOGINS, OtherLogin};
 use context::Choice;
 use flags::{Layer, Origin, Setting};
 use login::CliContext;
-use secret::{ConfigValue, NSC_HINT, broken};
+use secret::{ConfigValue, broken};
 use server::{Login, Servers};
 
 const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
@@ -47,6 +49,10 @@ pub struct ConnectConfig {
     pub servers: Vec<ServerAddr>,
     /// The login.
     pub auth: Auth,
+    /// A token that is sent beside the login, as auth callouts use it.
+    pub(crate) token: Option<SecretSource>,
+    /// What to try if the login is refused.
+    pub(crate) other_logins: Vec<OtherLogin>,
     /// The encryption.
     pub tls: Tls,
     /// The prefix of the reply subjects.
@@ -137,10 +143,13 @@ impl ConnectConfig {
         let choice = layers.choice()?;
         layers.layers.extend(context::load(&choice, env)?);
         let (servers, login) = layers.servers()?;
+        let (auth, token) = layers.auth(&login)?;
         Ok(Self {
             cli_context: layers.cli_context(&choice, &login),
             servers,
-            auth: layers.auth(login)?,
+            other_logins: layers.other_logins(&login, &auth, token.as_ref()),
+            auth,
+            token,
             tls: layers.tls()?,
             inbox_prefix: layers.inbox_prefix()?,
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
@@ -181,11 +190,6 @@ struct Layers<'a> {
 
 /// The login in the address of a server, with the index of the layer that gave the address.
 type Embedded = Option<(usize, Login)>;
-
-/// The settings that are a login on their own, in the order in which one is chosen from a context that has
-/// several.
-const LOGINS: [Setting; 6] =
-    [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
 
 impl Layers<'_> {
     /// Passes the value of the strongest layer that has one to `use_it`.
@@ -255,87 +259,6 @@ impl Layers<'_> {
         let default = || server::parse("the default", DEFAULT_SERVER);
         let Servers { addresses, login } = self.first(Setting::Server, parse).unwrap_or_else(default)?;
         Ok((addresses, layer.zip(login)))
-    }
-
-    /// Returns the login of the strongest layer that has one, even if it is only in the address of a server.
-    fn auth(&self, embedded: Embedded) -> Result<Auth, Failure> {
-        for (index, layer) in self.layers.iter().enumerate() {
-            let given: Vec<Setting> = LOGINS.into_iter().filter(|key| layer.has(*key)).collect();
-            match (given.as_slice(), &embedded) {
-                // A context of the nats CLI may have several logins, in a fixed order. Elsewhere this is a
-                // mistake.
-                ([first, second, ..], _) if !layer.is_context() => {
-                    let names = (layer.name_of(*first), layer.name_of(*second));
-                    let message = format!("both {} and {} are given", names.0, names.1);
-                    return Err(Failure::new(FailureKind::Config, message, "use only one way to log in"));
-                }
-                ([key, ..], _) => return self.login(*key, layer),
-                ([], Some((from, login))) if *from == index => {
-                    let password = login.password.clone().map(SecretSource::from);
-                    return self.user(login.user.clone().into(), password, layer);
-                }
-                ([], _) => {}
-            }
-        }
-        let alone = [
-            (Setting::Password, "is given without a user", "add --user NAME, or use --token"),
-            (Setting::UserSeed, "is given without a JWT", "add --jwt JWT, or use --nkey for a seed alone"),
-        ];
-        for (key, what, hint) in alone {
-            if let Some(layer) = self.layers.iter().find(|layer| layer.has(key)) {
-                return Err(broken(&layer.name_of(key), what, hint));
-            }
-        }
-        Ok(Auth::Nothing)
-    }
-
-    /// Returns the login that this setting of a layer gives: one of [`LOGINS`].
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the other settings are no logins")]
-    fn login(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
-        let secret = |written: ConfigValue<'_>| secret::secret(written, self.env);
-        let material = |written: ConfigValue<'_>| secret::material(written, self.env);
-        let auth = match key {
-            Setting::Creds => layer.with(key, material).transpose()?.map(Auth::Creds),
-            Setting::Nkey => layer.with(key, material).transpose()?.map(Auth::Nkey),
-            Setting::Token => layer.with(key, secret).transpose()?.map(Auth::Token),
-            Setting::UserJwt => {
-                let seed = self.companion(Setting::UserSeed, layer).transpose()?;
-                layer.with(key, secret).transpose()?.map(|jwt| Auth::Jwt { jwt, seed })
-            }
-            Setting::User => {
-                let user = layer.with(key, secret).transpose()?;
-                user.map(|user| self.user(user, None, layer)).transpose()?
-            }
-            Setting::Nsc => {
-                return Err(broken(&layer.name_of(key), "is deprecated, and not supported", NSC_HINT));
-            }
-            _ => None,
-        };
-        // `layer` has the key, otherwise it would not have been chosen.
-        Ok(auth.unwrap_or_default())
-    }
-
-    /// Returns the login of a user. As in the nats CLI, and in an address with only a user, a user without a
-    /// password is a token.
-    fn user(
-        &self,
-        user: SecretSource,
-        password: Option<SecretSource>,
-        layer: &Layer,
-    ) -> Result<Auth, Failure> {
-        Ok(match password.map(Ok).or_else(|| self.companion(Setting::Password, layer)).transpose()? {
-            Some(password) => Auth::Password { user, password },
-            None => Auth::Token(user),
-        })
-    }
-
-    /// Returns the password for the user of `layer`, or the seed for its JWT. A stronger layer may replace
-    /// the one in a context, but the one in a context is never used with the user or the JWT of another
-    /// layer.
-    fn companion(&self, key: Setting, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
-        let mut fitting = self.layers.iter().filter(|other| !other.is_context() || layer.is_context());
-        let with_it = fitting.find(|other| other.has(key))?;
-        with_it.with(key, |written| secret::secret(written, self.env))
     }
 
     fn tls(&self) -> Result<Tls, Failure> {

@@ -185,9 +185,9 @@ pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSour
     }
 }
 
-/// Returns the path that is written here, with `~` and `$VAR` expanded.
+/// Returns the path that is written here, bare or after `file://`, with `~` and `$VAR` expanded.
 pub(super) fn path(written: ConfigValue<'_>, env: &Env) -> Result<PathBuf, Failure> {
-    expand_path(written.name, written.value, env)
+    expand_path(written.name, written.value.strip_prefix("file://").unwrap_or(written.value), env)
 }
 
 /// Whether the text is a user seed: 58 characters of base 32 that begin with `SU`.
@@ -203,10 +203,17 @@ enum Pointer<'a> {
     Plain(&'a str),
 }
 
+impl Pointer<'_> {
+    /// `echo … | base64` leaves a line end, which the nats CLI drops, too.
+    fn value(text: &str) -> Self {
+        Self::Value(text.trim_end_matches(['\r', '\n']).into())
+    }
+}
+
 fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failure> {
     let (name, value) = (written.name, written.value);
     if let Some(variable) = value.strip_prefix("env://") {
-        let found = env.variable(variable).map(|text| Pointer::Value(Secret::from(text)));
+        let found = env.variable(variable).map(Pointer::value);
         return found.ok_or_else(|| {
             let hint = format!("export {variable}, or give {name} in another way");
             broken(name, &format!("points to the variable {variable}, which is not set"), &hint)
@@ -216,7 +223,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
         return expand_path(name, file, env).map(Pointer::File);
     }
     if let Some(rest) = value.strip_prefix("data:") {
-        return decode_data(rest).map(|text| Pointer::Value(Secret::from(text))).ok_or_else(|| {
+        return decode_data(rest).map(|text| Pointer::value(&text)).ok_or_else(|| {
             broken(
                 name,
                 "is not a valid data: URI",

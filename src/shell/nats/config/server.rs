@@ -22,8 +22,20 @@ pub(super) struct Servers {
 /// Parses a comma-separated list. `name` identifies the list in errors.
 pub(super) fn parse(name: &str, list: &str) -> Result<Servers, Failure> {
     let mut servers = Servers { addresses: Vec::new(), login: None };
-    for text in list.split(',').map(str::trim).filter(|text| !text.is_empty()) {
-        let (address, login) = parse_one(name, text)?;
+    let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
+    for (index, text) in texts.iter().enumerate() {
+        // What precedes a later `@` may be the beginning of a login with a comma, and must not be shown.
+        let mut unschemed = texts[index + 1..].iter().take_while(|later| !later.contains("://"));
+        let (address, login) =
+            match (parse_one(name, text), unschemed.find_map(|later| later.rsplit_once('@'))) {
+                (parsed, None) => parsed?,
+                (Ok(parsed), Some((later, _)))
+                    if parsed.1.is_some() || (later.contains(':') && !text.contains("://")) =>
+                {
+                    parsed
+                }
+                (_, Some(_)) => return Err(broken(name, "seems to have a comma in a login", ESCAPE_HINT)),
+            };
         match (&servers.login, login) {
             // A connection has one login; silently choosing one of two would be a guess.
             (Some(first), Some(other)) if *first != other => {
@@ -43,19 +55,30 @@ pub(super) fn parse(name: &str, list: &str) -> Result<Servers, Failure> {
     if servers.addresses.is_empty() {
         return Err(broken(name, "contains no server", HINT));
     }
+    if servers.addresses.windows(2).any(|pair| pair[0].is_websocket() != pair[1].is_websocket()) {
+        return Err(broken(
+            name,
+            "mixes WebSocket and other addresses",
+            "use ws:// or wss:// for all, or for none",
+        ));
+    }
     Ok(servers)
 }
 
-const HINT: &str = "write nats://HOST:4222 or tls://HOST:4222, with commas between several";
+const HINT: &str = "write nats://HOST:4222, or tls://, ws:// or wss://, with commas between several";
+const ESCAPE_HINT: &str = "give the login with --user and --password, or write , / ? # in it as %2C %2F %3F %23; \
+    in a list, begin every address with its scheme";
 
 fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Failure> {
     // The text before the last `@` may be a password, even if the rest cannot be parsed.
     let shown = text.rsplit_once('@').map_or(text, |(_, address)| address);
     let bad = |what: &str| broken(name, &format!("names the server {shown:?}, {what}"), HINT);
-    let parsed: ServerAddr = text.parse().map_err(|_| bad("which is not a valid address"))?;
-    if parsed.is_websocket() {
-        return Err(bad("but WebSocket is not supported"));
+    // A URL's host ends at any of these, so a part of the login would be taken for it.
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    if rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['/', '?', '#'])) {
+        return Err(broken(name, &format!("has one of / ? # in the login for {shown:?}"), ESCAPE_HINT));
     }
+    let parsed: ServerAddr = text.parse().map_err(|_| bad("which is not a valid address"))?;
     if parsed.host().is_empty() {
         return Err(bad("which has no host"));
     }
@@ -70,10 +93,12 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Fail
         }
         None => None,
     };
-    // Built from its parts, without the path, the query and the login.
+    // Built from its parts, without the query and the login. A proxy may route WebSockets by the path.
+    let url = parsed.clone().into_inner();
+    let path = if parsed.is_websocket() { url.path() } else { "" };
     let host =
         if parsed.host().contains(':') { format!("[{}]", parsed.host()) } else { parsed.host().to_owned() };
-    let clean = format!("{}://{host}:{}", parsed.scheme(), parsed.port());
+    let clean = format!("{}://{host}:{}{path}", parsed.scheme(), parsed.port());
     Ok((clean.parse().map_err(|_| bad("which is not a valid address"))?, login))
 }
 
@@ -89,6 +114,10 @@ mod tests {
             ("nats://[::1]:5,::", vec![]),
             ("nats://[::1]:5", vec!["nats://[::1]:5"]),
             ("nats://a:4222/path?query", vec!["nats://a:4222"]),
+            ("wss://u:p@a/nats?query,ws://b:8080", vec!["wss://a/nats", "ws://b:8080/"]),
+            ("a:1,u:p%2C@b", vec!["nats://a:1", "nats://b:4222"]),
+            ("t@a,t@b", vec!["nats://a:4222", "nats://b:4222"]),
+            ("a,nats://t@b", vec!["nats://a:4222", "nats://b:4222"]),
             ("a,a:4222", vec!["nats://a:4222"]),
         ] {
             let parsed = parse("it", list).map(|servers| servers.addresses).unwrap_or_default();

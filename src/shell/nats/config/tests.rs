@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use super::*;
+use crate::shell::failure::FailureKind;
 
 /// Returns an environment with its own home directory, so that no test depends on the machine.
 fn env(home: &Path, variables: &[(&str, &str)]) -> Env {
@@ -381,18 +382,21 @@ fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
         (token("op://vault/hunter2/x"), "--token points to 1Password", "op run"),
         (token("nsc://o/a/hunter2"), "--token points to nsc", "--creds FILE"),
         (server("nats://u:hunter2@h:99999"), "--server names the server \"h:99999\"", "nats://HOST:4222"),
-        (server("ws://hunter2@h"), "--server names the server \"h\", but WebSocket", "nats://HOST:4222"),
+        (server("ws://hunter2@h,nats://i"), "--server mixes WebSocket", "for all"),
         (server("http://h"), "--server names the server \"http://h\"", "nats://HOST:4222"),
         (server(" , "), "--server contains no server", "nats://HOST:4222"),
         (server("u:hunter2@a,v:hunter2@b"), "--server gives different logins", "--user"),
-        (ConnectFlags { creds: some("/x"), ..token("hunter2") }, "both --creds and --token", "one way"),
+        (
+            ConnectFlags { creds: some("/x"), nkey: some("hunter2"), ..flags() },
+            "both --creds and --nkey",
+            "one way",
+        ),
         (
             ConnectFlags { password: some("hunter2"), ..flags() },
             "--password is given without a user",
             "--user NAME",
         ),
         (ConnectFlags { seed: some("hunter2"), ..flags() }, "--seed is given without a JWT", "--nkey"),
-        (ConnectFlags { jwt: some("hunter2"), ..token("x") }, "both --jwt and --token", "one way"),
         (ConnectFlags { tlscert: Some("/c".into()), ..flags() }, "--tlscert is given without", "--tlskey"),
         (ConnectFlags { tlskey: Some("/k".into()), ..flags() }, "--tlskey is given without", "--tlscert"),
         (
@@ -483,5 +487,36 @@ fn pings_keep_up_with_the_interval_within_limits() {
         let ping_interval = config.watching_every(Duration::from_millis(interval)).ping_interval;
         let after = (ping_interval * 3).as_millis();
         assert!(after.abs_diff(given_up_after) <= 1, "{interval} ms: {after} ms");
+    }
+}
+
+#[test]
+fn a_refused_login_never_sends_the_secrets_of_a_context_to_another_server() {
+    let home = home();
+    context(home.path(), "c", r#"{"url": "own", "user": "cu", "password": "cp"}"#, true);
+    let others = |flags: &ConnectFlags| -> Vec<Auth> {
+        let config = resolve(flags, home.path(), &[]).expect("a configuration");
+        config.other_logins.into_iter().map(|other| other.auth).collect()
+    };
+    let token = ConnectFlags { token: some("t"), ..ConnectFlags::default() };
+    assert_eq!(others(&token), [password("cu", "cp")]);
+    assert_eq!(others(&ConnectFlags { server: some("other"), ..token }), []);
+    assert_eq!(others(&ConnectFlags { creds: some("/c"), ..ConnectFlags::default() }), []);
+}
+
+#[test]
+fn no_part_of_a_login_is_taken_for_an_address() {
+    for login in [
+        "nats://u:1337,x",
+        "nats://u:1337,a,b:c",
+        "u:x1337,y:z",
+        "1337,x",
+        "u:x@1337:y,z",
+        "nats://u:1337/x",
+        "u:1337#",
+    ] {
+        let flags = ConnectFlags { server: some(&format!("{login}@h,i")), ..ConnectFlags::default() };
+        let failure = ConnectConfig::resolve(&flags, &Env::default()).expect_err(login);
+        assert!(failure.hint().contains("%2C") && !format!("{failure:?}").contains("1337"), "{failure:?}");
     }
 }

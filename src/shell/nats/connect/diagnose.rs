@@ -65,7 +65,7 @@ pub(super) fn http_port(server: &ServerAddr) -> Failure {
     let url = server.as_url_str();
     unreachable(
         format!("{url} answers with HTTP: it is the monitoring or WebSocket port, or not a NATS server"),
-        PORT_HINT,
+        &format!("{PORT_HINT}; for the WebSocket port, write ws://HOST:PORT"),
     )
 }
 
@@ -166,9 +166,6 @@ impl<'a> Causes<'a> {
     }
 }
 
-/// The text of the TLS error for a server that presents the certificate of an authority as its own.
-const CA_AS_SERVER: &str = "CaUsedAsEndEntity";
-
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the list of TLS errors is open; the rest speaks for itself"
@@ -189,12 +186,10 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
         TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             ("the server's certificate has expired".into(), "renew it, or check the clock of this host")
         }
-        TlsError::InvalidCertificate(CertificateError::Other(other)) if other.to_string() == CA_AS_SERVER => {
-            (
-                "the server uses a CA certificate (CA:TRUE) as its own, which is not allowed".into(),
-                "create a server certificate with CA:FALSE, signed by the CA or self-signed",
-            )
-        }
+        error if super::trust::is_authority(error) => (
+            "the server uses a CA certificate (CA:TRUE) as its own".into(),
+            "give that very certificate with --tlsca, or create a server certificate with CA:FALSE",
+        ),
         TlsError::AlertReceived(alert) => (
             format!("the server ended the handshake: {alert:?}"),
             match (alert, &config.tls.client) {
@@ -271,6 +266,10 @@ fn io_failure(
             Failure::new(FailureKind::Tls, format!("{url}: the server ended the TLS handshake"), hint)
         }
         Some(kind) => unreachable(format!("{url}: {kind}"), "check the address, the port and the network"),
+        None if server.is_websocket() => unreachable(
+            format!("{url}: no WebSocket connection: {}", error.source().map_or_else(String::new, plain)),
+            "use the port of the server's websocket block, with wss:// unless that has no_tls",
+        ),
         None => {
             let why = error.source().map_or_else(String::new, plain);
             let what = if why.ends_with("got nothing") {

@@ -7,14 +7,16 @@ use std::time::Duration;
 use async_nats::{
     ClientError, ConnectErrorKind, Event, ReconnectToServer, Server, ServerAddr, ServerError, ServerInfo,
 };
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
 
 pub use crate::doctor::Operation;
 
+use super::dial::Dialer;
 use super::servers::{Loss, LostConnection, Servers, Try};
-use super::{diagnose, pause};
-use crate::shell::config::{Auth, ConnectConfig, ConnectionRole};
+use super::{ANSWER_MAX, diagnose};
+use crate::shell::config::ConnectionRole;
 
 /// Something that happened to the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +51,15 @@ impl LinkEvent {
     }
 }
 
-/// How many rounds must fail before the reason is logged. Earlier failures mean little: a server that
+/// How many attempts at a server must fail before the reason is logged. Earlier failures mean little: a server that
 /// restarts is away for a second or two.
-const ROUNDS_BEFORE_SAID: usize = 7;
+const FAILURES_BEFORE_SAID: usize = 7;
 
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
 /// once per outage what is wrong.
 #[derive(Clone, Debug)]
 pub(super) struct Watcher {
     sender: mpsc::Sender<LinkEvent>,
-    auth: Arc<Auth>,
     role: ConnectionRole,
     state: Arc<State>,
 }
@@ -72,24 +73,23 @@ pub(super) struct State {
     said_why: AtomicBool,
     /// When the first request was sent since something was received.
     unanswered: Mutex<Option<Instant>>,
-    /// A server that works answers every request within this time.
-    patience: Duration,
-    /// Whether we are leaving the server because it is about to stop.
-    leaving: AtomicBool,
+    pub(super) dialer: Dialer,
+    /// Whether the server is about to stop. It is sent anew whenever the connection is lost or made.
+    pub(super) lame_duck: watch::Sender<bool>,
     servers: Mutex<Servers>,
     /// How many events were dropped for lack of room.
     dropped: AtomicU64,
 }
 
 impl State {
-    fn new(given: &[ServerAddr], patience: Duration) -> Self {
+    fn new(dialer: Dialer) -> Self {
         Self {
             refused: AtomicBool::new(false),
             said_why: AtomicBool::new(false),
             unanswered: Mutex::new(None),
-            patience,
-            leaving: AtomicBool::new(false),
-            servers: Mutex::new(Servers::new(given)),
+            lame_duck: watch::Sender::new(false),
+            servers: Mutex::new(Servers::new(&dialer.config.servers)),
+            dialer,
             dropped: AtomicU64::new(0),
         }
     }
@@ -109,35 +109,26 @@ impl State {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that we are about to leave for another server.
-    pub(super) fn leave(&self) {
-        self.leaving.store(true, Ordering::Relaxed);
-    }
-
     /// Returns how many events were dropped for lack of room.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    fn servers(&self) -> MutexGuard<'_, Servers> {
+    pub(super) fn servers(&self) -> MutexGuard<'_, Servers> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take_loss(&self) -> Loss {
         // A server that stops may leave the latest requests unanswered, so only older ones count.
-        let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= self.patience);
-        match self.leaving.swap(false, Ordering::Relaxed) {
-            true => Loss::LameDuck,
-            false if unanswered => Loss::Silent,
-            false => Loss::Closed,
-        }
+        let patience = self.dialer.config.ping_interval;
+        let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= patience);
+        if unanswered { Loss::Silent } else { Loss::Closed }
     }
 }
 
 impl Watcher {
-    pub(super) fn new(sender: mpsc::Sender<LinkEvent>, config: &ConnectConfig) -> Self {
-        let state = Arc::new(State::new(&config.servers, config.ping_interval));
-        Self { sender, auth: Arc::new(config.auth.clone()), role: config.role, state }
+    pub(super) fn new(sender: mpsc::Sender<LinkEvent>, dialer: Dialer) -> Self {
+        Self { sender, role: dialer.config.role, state: Arc::new(State::new(dialer)) }
     }
 
     /// Returns the state of the connection.
@@ -153,6 +144,9 @@ impl Watcher {
     /// Handles an event of the client.
     pub(super) fn receive(&self, event: Event) {
         let (state, prefix) = (&self.state, self.role.prefix());
+        if matches!(event, Event::Connected | Event::Disconnected | Event::LameDuckMode) {
+            state.lame_duck.send_replace(event == Event::LameDuckMode);
+        }
         match &event {
             Event::Connected => {
                 state.refused.store(false, Ordering::Relaxed);
@@ -191,8 +185,12 @@ impl Watcher {
         let refused = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_refusal(text) && !is_unsent(text));
         let Some(event) = translate(event) else { return };
         if refused && !self.state.said_why.swap(true, Ordering::Relaxed) {
-            let failure = self.role.word(diagnose::refused(None, &self.auth, self.role));
-            tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}login refused; retrying");
+            let (identity, role) = (state.dialer.identity.clone(), self.role);
+            tokio::spawn(async move {
+                let failure =
+                    role.word(identity.explain(diagnose::refused(None, &identity.auth, role)).await);
+                tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}login refused; retrying");
+            });
         }
         tracing::debug!(?event, "connection");
         // Room is kept for the events that come once. It is fine if nobody reads them.
@@ -206,24 +204,65 @@ impl Watcher {
     /// `INFO` of the server that was lost. `None` lets the client choose: at the very first attempt.
     ///
     /// Only here do we learn at once that a connection is lost, and why attempts to reconnect fail.
-    pub(super) fn choose(&self, known: &[Server], last: &ServerInfo) -> Option<ReconnectToServer> {
-        let (state, prefix) = (&self.state, self.role.prefix());
-        let mut servers = state.servers();
-        servers.current()?;
-        servers.lost(state.take_loss(), &last.server_name);
-        let Try { server, round, opens_round } = servers.next(known)?;
-        if let Some(LostConnection { loss, server, address }) = servers.take_unsaid(known) {
-            let (reason, what) = (loss.reason(), loss.what());
+    pub(super) async fn choose(self, known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
+        let state = &self.state;
+        let tries = {
+            let mut servers = state.servers();
+            servers.current()?;
+            servers.lost(state.take_loss(), &last.server_name);
+            servers.next(&known, state.refused.load(Ordering::Relaxed))?
+        };
+        let server = if let [Try { server, failures, after }] = &tries[..] {
+            if *failures > 0 {
+                self.log_loss();
+                let error =
+                    known.iter().find(|known| known.addr == *server).and_then(|of| of.last_error.as_deref());
+                self.log_failure(server, *failures, error.unwrap_or("unknown"));
+            }
+            sleep(*after).await;
+            state.dialer.renew().await;
+            server.clone()
+        } else {
+            self.first_to_answer(tries).await?
+        };
+        state.servers().begin(&server);
+        Some(ReconnectToServer { addr: server, delay: Some(Duration::ZERO) })
+    }
+
+    /// Probes the servers side by side. The client would try them in turn, and wait for each that is frozen
+    /// or unreachable.
+    async fn first_to_answer(&self, tries: Vec<Try>) -> Option<ServerAddr> {
+        let mut probes = JoinSet::new();
+        for Try { server, after, .. } in tries {
+            let this = self.clone();
+            probes.spawn(async move {
+                sleep(after).await;
+                let dialer = &this.state.dialer;
+                dialer
+                    .wait_for(&server, |count, error| this.log_failure(&server, count, &error.to_string()))
+                    .await;
+                server
+            });
+        }
+        loop {
+            match timeout(ANSWER_MAX, probes.join_next()).await {
+                Ok(first) => return first?.ok(),
+                Err(_) => self.log_loss(),
+            }
+        }
+    }
+
+    fn log_loss(&self) {
+        if let Some(LostConnection { loss, server, address }) = self.state.servers().take_unsaid() {
+            let (prefix, reason, what) = (self.role.prefix(), loss.reason(), loss.what());
             tracing::warn!(server, address, reason, "{prefix}{what}; reconnecting");
         }
-        let failing = round >= ROUNDS_BEFORE_SAID && opens_round;
-        if failing && !state.said_why.swap(true, Ordering::Relaxed) {
-            let of = known.iter().find(|known| known.addr == server);
-            let reason = of.and_then(|known| known.last_error.as_deref()).unwrap_or("unknown");
-            tracing::warn!(server = url(&server), reason, "{prefix}still not connected");
+    }
+
+    fn log_failure(&self, server: &ServerAddr, failures: usize, reason: &str) {
+        if failures >= FAILURES_BEFORE_SAID && !self.state.said_why.swap(true, Ordering::Relaxed) {
+            tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
-        let delay = pause(round.saturating_add(1), state.refused.load(Ordering::Relaxed));
-        Some(ReconnectToServer { addr: server, delay: Some(delay) })
     }
 }
 
@@ -283,6 +322,12 @@ fn denied(text: &str) -> Option<LinkEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shell::config::{ConnectConfig, ConnectFlags, Env};
+
+    async fn dialer() -> Dialer {
+        let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();
+        Dialer::new(&ConnectConfig { ping_interval: Duration::from_secs(1), ..config }).await.unwrap()
+    }
 
     fn from_server(text: &str) -> Option<LinkEvent> {
         translate(Event::ServerError(ServerError::Other(text.to_owned())))
@@ -329,7 +374,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stops_while_it_is_asked_is_not_taken_for_frozen() {
-        let state = State::new(&[], Duration::from_secs(1));
+        let state = State::new(dialer().await);
         state.asked();
         assert_eq!(state.take_loss(), Loss::Closed);
         state.asked();
@@ -346,12 +391,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_of_noise_leaves_room_for_what_comes_once() {
         let (sender, mut events) = mpsc::channel(8);
-        let watcher = Watcher {
-            sender,
-            auth: Arc::default(),
-            role: ConnectionRole::Watching,
-            state: Arc::new(State::new(&[], Duration::ZERO)),
-        };
+        let watcher = Watcher::new(sender, dialer().await);
         for sid in 0..100 {
             watcher.receive(Event::SlowConsumer(sid));
         }

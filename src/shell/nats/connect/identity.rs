@@ -12,7 +12,11 @@ use crate::shell::failure::{Failure, FailureKind};
 
 /// A login. Its files are read at every connect.
 #[derive(Clone, Debug)]
-pub(super) struct Identity(Auth);
+pub(super) struct Identity {
+    pub(super) auth: Auth,
+    /// A token that is sent beside the login.
+    pub(super) token: Option<SecretSource>,
+}
 
 /// The login data for one connect.
 #[derive(Default)]
@@ -26,9 +30,39 @@ struct Keys {
 }
 
 impl Identity {
-    /// Returns `None` if there is no login.
-    pub(super) fn of(auth: &Auth) -> Option<Self> {
-        (*auth != Auth::Nothing).then(|| Self(auth.clone()))
+    fn of(auth: Auth) -> Self {
+        Self { auth, token: None }
+    }
+
+    /// Checks that the login can be used: its files exist and hold what they should.
+    pub(super) async fn check(&self) -> Result<(), Failure> {
+        self.keys().await.map(drop)
+    }
+
+    /// Adds to a refusal what is odd about the file of a secret. It is no error before: a server may want
+    /// exactly that.
+    pub(super) async fn explain(&self, refusal: Failure) -> Failure {
+        let mut secrets: Vec<_> = self.token.iter().map(|token| ("token", token)).collect();
+        match &self.auth {
+            Auth::Token(token) => secrets.push(("token", token)),
+            Auth::Password { user, password } => secrets.extend([("user", user), ("password", password)]),
+            Auth::Nothing | Auth::Nkey(_) | Auth::Creds(_) | Auth::Jwt { .. } => {}
+        }
+        for (what, source) in secrets {
+            let (SecretSource::File(path), Ok(text)) = (source, line(what, source).await) else { continue };
+            let flaws = [
+                (text.trim().is_empty(), "is empty"),
+                (text.ends_with(char::is_whitespace), "ends in spaces"),
+                (text.contains('\n'), "has several lines"),
+                (text.starts_with(char::is_whitespace), "begins with spaces"),
+            ];
+            if let Some((_, flaw)) = flaws.into_iter().find(|(found, _)| *found) {
+                let message = format!("{refusal}: the {what} file {} {flaw}", path.display());
+                let hint = format!("write only the {what} into the file: all but the last line end is sent");
+                return Failure::new(refusal.kind(), message, hint);
+            }
+        }
+        refusal
     }
 
     /// Answers the nonce of a server.
@@ -45,7 +79,15 @@ impl Identity {
     }
 
     async fn keys(&self) -> Result<Keys, Failure> {
-        match &self.0 {
+        let mut keys = self.login_keys().await?;
+        if let Some(token) = &self.token {
+            keys.token = Some(line("the token", token).await?);
+        }
+        Ok(keys)
+    }
+
+    async fn login_keys(&self) -> Result<Keys, Failure> {
+        match &self.auth {
             Auth::Nothing => Ok(Keys::default()),
             Auth::Token(token) => {
                 Ok(Keys { token: Some(line("the token", token).await?), ..Keys::default() })
@@ -80,17 +122,9 @@ impl Identity {
     }
 }
 
-/// Checks that the login can be used: its files exist and hold what they should.
-pub(super) async fn check(auth: &Auth) -> Result<(), Failure> {
-    match Identity::of(auth) {
-        Some(identity) => identity.keys().await.map(drop),
-        None => Ok(()),
-    }
-}
-
 /// Returns the user of a JWT; `None` for any other login.
 pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
-    let keys = Identity::of(auth)?.keys().await.ok()?;
+    let keys = Identity::of(auth.clone()).keys().await.ok()?;
     claims(&keys.jwt?)
 }
 
@@ -191,7 +225,7 @@ mod tests {
     }
 
     async fn checked(auth: Auth) -> Result<(), Failure> {
-        check(&auth).await
+        Identity::of(auth).check().await
     }
 
     #[tokio::test]
@@ -257,10 +291,10 @@ mod tests {
     async fn an_nkey_answers_with_its_public_key_and_a_jwt_without() {
         let seed = seed();
         let public = KeyPair::from_seed(&seed).expect("a seed").public_key();
-        let nkey = Identity(Auth::Nkey(seed.as_str().into()));
+        let nkey = Identity::of(Auth::Nkey(seed.as_str().into()));
         let answer = nkey.answer(b"nonce").await.expect("an answer");
         assert_eq!((answer.nkey, answer.jwt), (Some(public), None));
-        let jwt = Identity(Auth::Jwt { jwt: "eyJ.a.b".into(), seed: Some(seed.as_str().into()) });
+        let jwt = Identity::of(Auth::Jwt { jwt: "eyJ.a.b".into(), seed: Some(seed.as_str().into()) });
         let answer = jwt.answer(b"nonce").await.expect("an answer");
         assert_eq!((answer.nkey, answer.jwt.as_deref()), (None, Some("eyJ.a.b")));
         assert!(answer.signature.is_some());
@@ -272,8 +306,8 @@ mod tests {
         let home = tempfile::tempdir().expect("a directory");
         let path = home.path().join("secret");
         let file = SecretSource::File(path.clone());
-        let token = Identity(Auth::Token(file.clone()));
-        let user = Identity(Auth::Password { user: "u".into(), password: file });
+        let token = Identity::of(Auth::Token(file.clone()));
+        let user = Identity::of(Auth::Password { user: "u".into(), password: file });
         for secret in ["one", "two"] {
             std::fs::write(&path, format!("\u{feff}{secret}\r\n")).expect("a file");
             let answer = token.answer(b"nonce").await.expect("an answer");

@@ -1,8 +1,19 @@
 //! Chooses which server to try next while there is no connection. Reads no clock and opens no socket.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
-use async_nats::{ConnectErrorKind, Server, ServerAddr};
+use async_nats::{Server, ServerAddr};
+
+use super::pause;
+
+/// How many advertised addresses are remembered. Those of servers that have left stay as long as there is
+/// room, because a server without routes advertises nobody.
+const LEARNED_MAX: usize = 32;
+/// The head start of each address over the next one.
+const HEAD_START: Duration = Duration::from_millis(100);
+/// The head start of all others over the address that was left on purpose, and of the one it was left for.
+const LONG_HEAD_START: Duration = Duration::from_millis(700);
 
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +24,8 @@ pub(super) enum Loss {
     Silent,
     /// The server is about to stop, and we left it before that.
     LameDuck,
+    /// The server lacks routes, and we left it for one that has them.
+    CutOff,
     /// The server ended the connection because of the login: it has expired, was changed or was revoked.
     Login,
 }
@@ -23,7 +36,7 @@ impl Loss {
         match self {
             Self::Closed | Self::Login => "connection lost",
             Self::Silent => "connection timed out",
-            Self::LameDuck => "connection ended",
+            Self::LameDuck | Self::CutOff => "connection ended",
         }
     }
 
@@ -33,6 +46,7 @@ impl Loss {
             Self::Closed => "the server or the network closed it, or pings were not answered",
             Self::Silent => "requests and pings get no answer: the server is frozen or cut off",
             Self::LameDuck => "the server is in lame duck mode, about to stop",
+            Self::CutOff => "the server is cut off from servers that another one reaches",
             Self::Login => "the login has expired, or was changed at the server",
         }
     }
@@ -43,6 +57,10 @@ impl Loss {
 pub(super) struct Servers {
     /// The configured servers, in their order.
     given: Vec<ServerAddr>,
+    /// The advertised servers, the most recent last.
+    learned: Vec<ServerAddr>,
+    /// Why we are about to leave the server, and for which one.
+    leaving: Option<(Loss, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
     current: Option<ServerAddr>,
     /// Whether the server has said that it ends the connection because of the login.
@@ -53,15 +71,20 @@ pub(super) struct Servers {
 /// A search for a server, from the loss of a connection to the next connection.
 #[derive(Debug)]
 struct Search {
-    /// The server that was left because it is frozen or about to stop. It may still accept connections, each
-    /// of which would cost the whole timeout.
+    /// The server that was left although it may still accept connections.
     left: Option<ServerAddr>,
-    /// How many times every server has been tried.
-    round: usize,
-    /// The servers that were tried in this round.
-    tried: Vec<ServerAddr>,
+    /// The server that it was left for.
+    wanted: Option<ServerAddr>,
+    /// How often the client has tried each server.
+    tried: Vec<(ServerAddr, usize)>,
     /// The loss, until it is logged.
     unsaid: Option<LostConnection>,
+}
+
+impl Search {
+    fn failures(&self, server: &ServerAddr) -> usize {
+        self.tried.iter().find(|(tried, _)| tried == server).map_or(0, |(_, count)| *count)
+    }
 }
 
 /// A connection that was lost.
@@ -82,20 +105,59 @@ pub(super) struct Found {
     pub(super) unsaid: Option<LostConnection>,
 }
 
-/// What to do next.
+/// A server to try.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Try {
     /// The server to connect to.
     pub(super) server: ServerAddr,
-    /// How many times every server has been tried before.
-    pub(super) round: usize,
-    /// Whether it is the first one of its round.
-    pub(super) opens_round: bool,
+    /// How often the client has failed there since the loss.
+    pub(super) failures: usize,
+    /// How long to wait first.
+    pub(super) after: Duration,
 }
 
 impl Servers {
     pub(super) fn new(given: &[ServerAddr]) -> Self {
-        Self { given: given.to_vec(), current: None, login_is_over: false, search: None }
+        Self {
+            given: given.to_vec(),
+            learned: Vec::new(),
+            leaving: None,
+            current: None,
+            login_is_over: false,
+            search: None,
+        }
+    }
+
+    /// Returns all addresses: the configured ones, then the advertised ones.
+    pub(super) fn pool(&self) -> Vec<ServerAddr> {
+        [&self.given[..], &self.learned].concat()
+    }
+
+    /// Returns all addresses with the number of connections that it takes to find another server there. Only
+    /// a configured one may be a load balancer.
+    pub(super) fn with_tries(&self, balancer: usize) -> Vec<(ServerAddr, usize)> {
+        let given = self.given.iter().map(|server| (server.clone(), balancer));
+        given.chain(self.learned.iter().map(|server| (server.clone(), 1))).collect()
+    }
+
+    /// Remembers advertised addresses (`host:port`) under the scheme of the current one. Returns the pool.
+    pub(super) fn learn(&mut self, advertised: &[String]) -> Vec<ServerAddr> {
+        let scheme = self.current.as_ref().map_or("nats", ServerAddr::scheme);
+        for address in advertised {
+            let Ok(server) = format!("{scheme}://{address}").parse::<ServerAddr>() else { continue };
+            if !self.given.contains(&server) {
+                self.learned.retain(|known| *known != server);
+                self.learned.push(server);
+                self.learned.drain(..self.learned.len().saturating_sub(LEARNED_MAX));
+            }
+        }
+        self.pool()
+    }
+
+    /// Records that we are about to leave the server. Returns false if there is nowhere to go.
+    pub(super) fn leave(&mut self, why: Loss, to: Option<ServerAddr>) -> bool {
+        self.leaving = (to.is_some() || self.pool().len() > 1).then_some((why, to));
+        self.leaving.is_some()
     }
 
     /// Returns the server that is connected or was tried last; `None` before the first connection.
@@ -103,9 +165,14 @@ impl Servers {
         self.current.as_ref()
     }
 
-    /// Records the first connection.
+    /// Records that the client connects to this server.
     pub(super) fn begin(&mut self, server: &ServerAddr) {
         self.current = Some(server.clone());
+        let Some(search) = &mut self.search else { return };
+        match search.tried.iter_mut().find(|(tried, _)| tried == server) {
+            Some((_, count)) => *count += 1,
+            None => search.tried.push((server.clone(), 1)),
+        }
     }
 
     /// Ends the search: there is a connection again. Returns `None` if it had not been lost.
@@ -125,11 +192,12 @@ impl Servers {
 
     /// Records that the connection to the server of this name is lost.
     pub(super) fn lost(&mut self, loss: Loss, server: &str) {
+        let (loss, wanted) = self.leaving.take().unwrap_or((loss, None));
         let loss = if self.login_is_over { Loss::Login } else { loss };
         let current = self.current.as_ref();
         self.search.get_or_insert_with(|| Search {
-            left: current.filter(|_| matches!(loss, Loss::Silent | Loss::LameDuck)).cloned(),
-            round: 0,
+            left: current.filter(|_| matches!(loss, Loss::Silent | Loss::LameDuck | Loss::CutOff)).cloned(),
+            wanted,
             tried: Vec::new(),
             unsaid: current.map(|address| LostConnection {
                 loss,
@@ -139,45 +207,45 @@ impl Servers {
         });
     }
 
-    /// Returns the loss if it should be logged now. A short search is logged only at its end, as one message.
-    /// It is no longer short once every server was tried, or one attempt timed out.
-    pub(super) fn take_unsaid(&mut self, known: &[Server]) -> Option<LostConnection> {
-        let search = self.search.as_mut()?;
-        let slow = known.iter().any(|server| search.tried.contains(&server.addr) && timed_out(server));
-        if search.round > 0 || slow { search.unsaid.take() } else { None }
+    /// Returns the loss, once. A short search is logged only at its end, as one message.
+    pub(super) fn take_unsaid(&mut self) -> Option<LostConnection> {
+        self.search.as_mut()?.unsaid.take()
     }
 
-    /// Chooses the server to try now, of those that the client knows; `None` before the first connection.
+    /// Returns the servers to try side by side, of those that the client knows; `None` before the first
+    /// connection. `refused` tells whether the login was refused last time.
     ///
-    /// Each is tried once per round. The configured servers come first, in their order, because the first one
-    /// is the local server. The server that was left, and those whose last attempt timed out, come last.
-    pub(super) fn next(&mut self, known: &[Server]) -> Option<Try> {
-        let (current, search) = (self.current.as_mut()?, self.search.as_mut()?);
-        let untried = |search: &Search| {
-            let servers = known.iter().enumerate().filter(|(_, server)| !search.tried.contains(&server.addr));
-            let rank = |(index, server): &(usize, &Server)| {
-                let slow = timed_out(server) || search.left.as_ref() == Some(&server.addr);
-                let given = self.given.iter().position(|given| *given == server.addr);
-                // The last ones come first: a server lists its own addresses first, and we have just lost it
-                // (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
-                (slow, given.is_none(), given, Reverse(*index))
-            };
-            servers.min_by_key(rank).map(|(_, server)| server.addr.clone())
+    /// The configured servers start first, in their order, because the first one is the local server.
+    pub(super) fn next(&self, known: &[Server], refused: bool) -> Option<Vec<Try>> {
+        let (current, search) = (self.current.as_ref()?, self.search.as_ref()?);
+        let plan = |server: &ServerAddr, behind: Duration| {
+            let failures = search.failures(server);
+            Try { server: server.clone(), failures, after: behind + pause(failures + 1, refused) }
         };
-        let server = untried(search).or_else(|| {
-            (search.round, search.tried) = (search.round.saturating_add(1), Vec::new());
-            untried(search)
-        })?;
-        let opens_round = search.tried.is_empty();
-        search.tried.push(server.clone());
-        current.clone_from(&server);
-        Some(Try { server, round: search.round, opens_round })
+        if let [only] = known {
+            return Some(vec![plan(&only.addr, Duration::ZERO)]);
+        }
+        // It answered the probe, but not the client. A load balancer that takes turns between a live and a
+        // dead server would do that forever.
+        if search.failures(current) % 2 == 1 {
+            return Some(vec![plan(current, Duration::ZERO)]);
+        }
+        let is_last = |server: &ServerAddr| match &search.wanted {
+            Some(wanted) => wanted != server,
+            None => search.left.as_ref() == Some(server),
+        };
+        let mut servers: Vec<_> = known.iter().map(|server| &server.addr).enumerate().collect();
+        servers.sort_by_key(|&(index, server)| {
+            let given = self.given.iter().position(|given| given == server);
+            // The last ones come first: a server lists its own addresses first, and we have just lost it
+            // (nats-server `server/server.go`, updateServerINFOAndSendINFOToClients).
+            (search.failures(server), is_last(server), given.is_none(), given, Reverse(index))
+        });
+        let planned = servers.into_iter().zip(0_u32..).map(|((_, server), place)| {
+            plan(server, if is_last(server) { LONG_HEAD_START } else { HEAD_START * place })
+        });
+        Some(planned.collect())
     }
-}
-
-/// Whether the last attempt to connect to this server timed out.
-fn timed_out(server: &Server) -> bool {
-    server.last_error.as_ref() == Some(&ConnectErrorKind::TimedOut.to_string())
 }
 
 #[cfg(test)]
@@ -188,14 +256,13 @@ mod tests {
         format!("nats://{name}:4222").parse().expect("an address")
     }
 
-    /// The servers that the client knows. The last attempts at those in `slow` timed out.
-    fn known(names: &[&str], slow: &[&str]) -> Vec<Server> {
+    fn known(names: &[&str]) -> Vec<Server> {
         let server = |name: &&str| Server {
             addr: addr(name),
             failed_attempts: 0,
             did_connect: true,
             is_discovered: false,
-            last_error: slow.contains(name).then(|| "timed out".to_owned()),
+            last_error: None,
         };
         names.iter().map(server).collect()
     }
@@ -206,89 +273,80 @@ mod tests {
         servers
     }
 
-    /// The next attempts, as `round:host`.
-    fn tries(servers: &mut Servers, known: &[Server], count: usize) -> Vec<String> {
-        let mut next = || {
-            let Try { server, round, .. } = servers.next(known).expect("a server");
-            format!("{round}:{}", server.host())
-        };
-        (0..count).map(|_| next()).collect()
+    /// The next attempts, as `host+milliseconds`.
+    fn tries(servers: &Servers, names: &[&str]) -> String {
+        let tries = servers.next(&known(names), false).expect("a search");
+        let show = |next: &Try| format!("{}+{}", next.server.host(), next.after.as_millis());
+        tries.iter().map(show).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn after_a_loss_servers_are_tried_in_their_order_and_a_silent_one_last() {
-        let all = known(&["a", "b", "c"], &[]);
-        for (loss, connected_to, order) in [
-            (Loss::Closed, "a", ["0:a", "0:b", "0:c", "1:a"]),
-            (Loss::Silent, "a", ["0:b", "0:c", "0:a", "1:b"]),
-            (Loss::LameDuck, "a", ["0:b", "0:c", "0:a", "1:b"]),
-            (Loss::Login, "a", ["0:a", "0:b", "0:c", "1:a"]),
-            (Loss::Silent, "b", ["0:a", "0:c", "0:b", "1:a"]),
+    fn given_servers_start_first_and_one_that_was_left_starts_last_but_within_a_second() {
+        for (loss, to, order) in [
+            (Loss::Closed, None, "a+0 b+100 other+200 own+300"),
+            (Loss::Login, None, "a+0 b+100 other+200 own+300"),
+            (Loss::Silent, None, "b+0 other+100 own+200 a+700"),
+            (Loss::LameDuck, None, "b+0 other+100 own+200 a+700"),
+            (Loss::CutOff, Some("other"), "other+0 a+700 b+700 own+700"),
         ] {
-            let mut servers = connected(&["a", "b", "c"], connected_to);
-            servers.lost(loss, "one");
-            assert_eq!(tries(&mut servers, &all, 4), order, "{loss:?} of {connected_to}");
+            let mut servers = connected(&["a", "b"], "a");
+            assert!(servers.leave(loss, to.map(addr)));
+            servers.lost(Loss::Closed, "one");
+            assert_eq!(tries(&servers, &["a", "b", "own", "other"]), order, "{loss:?}");
         }
     }
 
     #[test]
-    fn a_server_that_kept_a_try_waiting_comes_after_those_that_did_not() {
-        let mut servers = connected(&["a", "b", "c"], "a");
+    fn a_server_that_fails_the_client_gets_a_second_try_and_then_comes_last() {
+        let mut servers = connected(&["a", "b"], "a");
         servers.lost(Loss::Closed, "one");
-        assert_eq!(tries(&mut servers, &known(&["a", "b", "c"], &["a"]), 3), ["0:b", "0:c", "0:a"]);
-        assert_eq!(tries(&mut servers, &known(&["a", "b", "c"], &["a", "b"]), 3), ["1:c", "1:a", "1:b"]);
+        for order in ["a+0 b+100", "a+50", "b+0 a+200"] {
+            assert_eq!(tries(&servers, &["a", "b"]), order);
+            servers.begin(&addr("a"));
+        }
     }
 
     #[test]
-    fn servers_that_the_lost_one_named_come_after_those_given_and_its_own_addresses_last() {
-        // It is configured as `door`, and calls itself `own` and `own6`.
-        let all = known(&["door", "own", "own6", "b", "c"], &[]);
-        let mut servers = connected(&["door"], "door");
-        servers.lost(Loss::Silent, "one");
-        assert_eq!(tries(&mut servers, &all, 5), ["0:c", "0:b", "0:own6", "0:own", "0:door"]);
-        assert!(servers.found().is_some());
-        servers.begin(&addr("door"));
-        servers.lost(Loss::Closed, "one");
-        assert_eq!(tries(&mut servers, &all, 2), ["0:door", "0:c"]);
-    }
-
-    #[test]
-    fn a_single_server_is_tried_round_after_round() {
+    fn a_single_server_is_not_left_and_is_tried_again_and_again() {
         let mut servers = connected(&["a"], "a");
+        assert!(!servers.leave(Loss::LameDuck, None));
         servers.lost(Loss::Silent, "one");
-        assert_eq!(tries(&mut servers, &known(&["a"], &["a"]), 3), ["0:a", "1:a", "2:a"]);
+        for order in ["a+0", "a+50", "a+100"] {
+            assert_eq!(tries(&servers, &["a"]), order);
+            servers.begin(&addr("a"));
+        }
     }
 
     #[test]
-    fn a_loss_that_ends_at_once_is_told_with_its_end_and_one_that_lasts_before() {
+    fn advertised_addresses_keep_the_scheme_and_the_oldest_are_forgotten() {
+        for scheme in ["nats", "tls", "ws", "wss"] {
+            let at = |port: usize| format!("{scheme}://a:{port}").parse::<ServerAddr>().expect("an address");
+            let mut servers = Servers::new(&[at(1)]);
+            servers.begin(&at(1));
+            servers.learn(&["a:1", "a:2", "a:x", "a:2"].map(str::to_owned));
+            assert_eq!(servers.learn(&[]), [at(1), at(2)]);
+            let pool = servers.learn(&(3..=50).map(|port| format!("a:{port}")).collect::<Vec<_>>());
+            assert_eq!(pool, [1].into_iter().chain(19..=50).map(at).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_loss_is_told_once_either_while_it_lasts_or_with_its_end() {
         let mut servers = connected(&["a", "b"], "a");
         assert_eq!(servers.found(), None, "nothing was lost");
-        let all = known(&["a", "b"], &[]);
         servers.lost(Loss::Silent, "one");
+        servers.begin(&addr("b"));
         servers.lost(Loss::Closed, "other");
-        let first = servers.next(&all).expect("a server");
-        assert!(first.opens_round && first.server == addr("b"));
-        assert_eq!(servers.take_unsaid(&all), None, "it may be over in a moment");
         let lost = LostConnection {
             loss: Loss::Silent,
             server: "one".to_owned(),
             address: "nats://a:4222".to_owned(),
         };
         assert_eq!(servers.found(), Some(Found { unsaid: Some(lost) }));
-        assert_eq!(servers.found(), None);
-        // Now the other server is lost, and no server answers.
         servers.lost(Loss::Silent, "two");
-        assert_eq!(tries(&mut servers, &all, 2), ["0:a", "0:b"]);
-        assert_eq!(servers.take_unsaid(&all), None);
-        assert_eq!(tries(&mut servers, &all, 1), ["1:a"]);
-        let lost = servers.take_unsaid(&all).expect("a loss that lasts");
+        let lost = servers.take_unsaid().expect("a loss that lasts");
         assert_eq!((lost.server.as_str(), lost.address.as_str()), ("two", "nats://b:4222"));
-        assert_eq!(servers.take_unsaid(&all), None, "said once");
         assert_eq!(servers.found(), Some(Found { unsaid: None }));
-        // If an attempt times out, the loss is reported before all servers were tried.
-        servers.lost(Loss::Closed, "one");
-        servers.next(&all).expect("a server");
-        assert!(servers.take_unsaid(&known(&["a", "b"], &["a", "b"])).is_some());
     }
 
     #[test]
@@ -313,8 +371,8 @@ mod tests {
     #[test]
     fn before_the_first_connection_there_is_nothing_to_choose() {
         let mut servers = Servers::new(&[addr("a")]);
-        assert_eq!(servers.next(&known(&["a"], &[])), None);
+        assert_eq!(servers.next(&known(&["a"]), false), None);
         servers.lost(Loss::Closed, "one");
-        assert_eq!(servers.next(&known(&["a"], &[])), None);
+        assert_eq!(servers.next(&known(&["a"]), false), None);
     }
 }

@@ -1,20 +1,32 @@
-//! Checks the TLS files before they are used, so that an error names the file.
+//! Reads the TLS files. An error names the file.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use async_nats::rustls::RootCertStore;
+use async_nats::rustls::crypto::ring::sign::any_supported_type;
 use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use async_nats::rustls::{ClientConfig, RootCertStore};
+use async_nats::rustls::sign::CertifiedKey;
 
 use crate::shell::config::{Tls, reason};
 use crate::shell::failure::{Failure, FailureKind};
 
-/// Checks that the files exist, hold the right kind of PEM, and match each other.
-pub(super) async fn check(tls: &Tls) -> Result<(), Failure> {
+/// The content of the TLS files.
+#[derive(Debug, Default)]
+pub(super) struct TlsFiles {
+    /// `None` for those of the system.
+    pub(super) authorities: Option<Vec<CertificateDer<'static>>>,
+    pub(super) client: Option<Arc<CertifiedKey>>,
+}
+
+/// Reads the files, which must hold the right kind of PEM and match each other.
+pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
+    let mut files = TlsFiles::default();
     if let Some(ca) = &tls.ca {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates("the CA file", ca).await? {
-            roots.add(certificate).map_err(|_| {
+        for certificate in files.authorities.insert(certificates("the CA file", ca).await?) {
+            roots.add(certificate.clone()).map_err(|_| {
                 let what = "contains a certificate that cannot be used as a CA";
                 wrong("the CA file", ca, what, "give the CA certificate that signed the server's certificate")
             })?;
@@ -22,19 +34,23 @@ pub(super) async fn check(tls: &Tls) -> Result<(), Failure> {
     }
     if let Some((cert, key)) = &tls.client {
         let chain = certificates("the client certificate", cert).await?;
-        let private = private_key(key).await?;
-        let builder = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
-        builder.with_client_auth_cert(chain, private).map_err(|_| {
-            let what = format!("does not belong to the private key {}", key.display());
-            wrong(
-                "the client certificate",
-                cert,
-                &what,
-                "give the private key of this certificate with --tlskey",
-            )
+        let private = any_supported_type(&private_key(key).await?).map_err(|_| {
+            let hint = "use RSA with 2,048 to 4,096 bits, ECDSA with P-256 or P-384, or Ed25519";
+            wrong("the client key", key, "is of a kind that is not supported", hint)
         })?;
+        // The check of rustls refuses X.509 v1, which `openssl x509 -req` makes and servers accept.
+        let is_foreign = chain
+            .first()
+            .zip(private.public_key())
+            .is_some_and(|(own, public)| memchr::memmem::find(own, &public).is_none());
+        if is_foreign {
+            let what = format!("does not belong to the private key {}", key.display());
+            let hint = "give the private key of this certificate with --tlskey";
+            return Err(wrong("the client certificate", cert, &what, hint));
+        }
+        files.client = Some(Arc::new(CertifiedKey::new(chain, private)));
     }
-    Ok(())
+    Ok(files)
 }
 
 async fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
@@ -57,10 +73,11 @@ async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
 }
 
 async fn read(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
-    tokio::fs::read(path).await.map_err(|error| {
+    let pem = tokio::fs::read(path).await.map_err(|error| {
         let problem = format!("cannot be read: {}", reason(&error));
         wrong(what, path, &problem, "check the path, and that this user may read the file")
-    })
+    })?;
+    Ok(pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem).to_vec())
 }
 
 fn wrong(what: &str, path: &Path, problem: &str, hint: &str) -> Failure {
@@ -84,7 +101,8 @@ mod tests {
         let home = tempfile::tempdir().expect("a directory");
         let one = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
         let two = rcgen::generate_simple_self_signed(["b".to_owned()]).expect("a certificate");
-        let cert = file(home.path(), "cert.pem", &one.cert.pem());
+        let cert =
+            file(home.path(), "cert.pem", &format!("\u{feff}{}", one.cert.pem().replace('\n', "\r\n")));
         let key = file(home.path(), "key.pem", &one.signing_key.serialize_pem());
         let other = file(home.path(), "other.pem", &two.signing_key.serialize_pem());
         let text = file(home.path(), "text.pem", "not PEM");
@@ -104,7 +122,7 @@ mod tests {
             (pair(&cert, &text), Some("text.pem contains no private key")),
             (pair(&cert, &other), Some("cert.pem does not belong to the private key")),
         ] {
-            let outcome = check(&tls).await;
+            let outcome = load(&tls).await;
             assert_eq!(outcome.is_ok(), wanted.is_none(), "{tls:?}: {outcome:?}");
             if let (Err(failure), Some(wanted)) = (outcome, wanted) {
                 assert_eq!(failure.kind(), FailureKind::Config);

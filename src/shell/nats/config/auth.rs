@@ -1,0 +1,163 @@
+//! Chooses the login from the layers of settings.
+
+use super::flags::{Layer, Origin, Setting};
+use super::secret::{self, ConfigValue, NSC_HINT, broken};
+use super::{Auth, Embedded, Layers, SecretSource};
+use crate::shell::failure::{Failure, FailureKind};
+
+/// The settings that are a login on their own, in the order in which one is chosen from a context that has
+/// several.
+pub(super) const LOGINS: [Setting; 6] =
+    [Setting::User, Setting::Creds, Setting::Nkey, Setting::UserJwt, Setting::Token, Setting::Nsc];
+
+/// Another reading of settings that can be read in two ways.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OtherLogin {
+    pub(crate) auth: Auth,
+    pub(crate) token: Option<SecretSource>,
+    /// How it differs, and how to make the settings say so.
+    pub(crate) how: &'static str,
+    pub(crate) hint: &'static str,
+}
+
+impl Layers<'_> {
+    /// Returns the login of the strongest layer that has one, even if it is only in the address of a server.
+    /// A token of the same layer comes beside it.
+    pub(super) fn auth(&self, embedded: &Embedded) -> Result<(Auth, Option<SecretSource>), Failure> {
+        for (index, layer) in self.layers.iter().enumerate() {
+            let given: Vec<Setting> = LOGINS.into_iter().filter(|key| layer.has(*key)).collect();
+            // What the nats CLI reads, too, may have several logins, in a fixed order. Elsewhere this is a
+            // mistake.
+            let is_ours = matches!(layer.origin, Origin::Flags | Origin::OwnVariables);
+            match (given.as_slice(), embedded) {
+                ([first, second, ..], _) if is_ours && *second != Setting::Token => {
+                    let names = (layer.name_of(*first), layer.name_of(*second));
+                    let message = format!("both {} and {} are given", names.0, names.1);
+                    return Err(Failure::new(FailureKind::Config, message, "use only one way to log in"));
+                }
+                ([key, ..], _) => {
+                    let auth = self.login(*key, layer)?;
+                    let token = self.token(layer).filter(|_| !matches!(auth, Auth::Token(_)));
+                    return Ok((auth, token.transpose()?));
+                }
+                ([], Some((from, login))) if *from == index => {
+                    let password = login.password.clone().map(SecretSource::from);
+                    return Ok((self.user(login.user.clone().into(), password, layer)?, None));
+                }
+                ([], _) => {}
+            }
+        }
+        let alone = [
+            (Setting::Password, "is given without a user", "add --user NAME, or use --token"),
+            (Setting::UserSeed, "is given without a JWT", "add --jwt JWT, or use --nkey for a seed alone"),
+        ];
+        for (key, what, hint) in alone {
+            // Other programs use NATS_SEED on its own.
+            let is_foreign =
+                |layer: &Layer| key == Setting::UserSeed && layer.origin == Origin::NatsVariables;
+            if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
+                return Err(broken(&layer.name_of(key), what, hint));
+            }
+        }
+        Ok((Auth::Nothing, None))
+    }
+
+    fn token(&self, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
+        layer.with(Setting::Token, |written| secret::secret(written, self.env))
+    }
+
+    /// Returns the readings of the settings that differ from this login.
+    pub(super) fn other_logins(
+        &self,
+        embedded: &Embedded,
+        auth: &Auth,
+        token: Option<&SecretSource>,
+    ) -> Vec<OtherLogin> {
+        let others = [self.merged(auth), self.expanded(embedded)].into_iter().flatten();
+        others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
+    }
+
+    /// Reads the layers as the nats CLI does: a token of one goes with the login of another, and `NATS_JWT`
+    /// gives way to every other login. The secrets of a context still go only to its own servers.
+    fn merged(&self, auth: &Auth) -> Option<OtherLogin> {
+        let elsewhere = self.layers.iter().any(|layer| !layer.is_context() && layer.has(Setting::Server));
+        let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
+        let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.origin);
+        let (gives_way, token) = match auth {
+            Auth::Token(token) => (true, Some(token.clone())),
+            Auth::Jwt { .. } => (jwt_from == Some(&Origin::NatsVariables), None),
+            Auth::Nothing | Auth::Password { .. } | Auth::Nkey(_) | Auth::Creds(_) => (false, None),
+        };
+        let mut logins =
+            LOGINS.into_iter().filter_map(|key| self.login(key, layers().find(|layer| layer.has(key))?).ok());
+        Some(OtherLogin {
+            auth: if gives_way {
+                logins.find(|login| !matches!(login, Auth::Token(_)))?
+            } else {
+                auth.clone()
+            },
+            token: token.or_else(|| layers().find_map(|layer| self.token(layer))?.ok()),
+            how: "with flags, variables and the context taken together",
+            hint: "give the whole login in one of them",
+        })
+    }
+
+    /// Reads `$VAR` in the secrets of a context as a variable. To the nats CLI it is part of the secret.
+    fn expanded(&self, embedded: &Embedded) -> Option<OtherLogin> {
+        let mut layers = self.layers.clone();
+        layers.iter_mut().for_each(|layer| layer.dollars = layer.is_context());
+        let (auth, token) = Layers { layers, env: self.env }.auth(embedded).ok()?;
+        let (how, hint) =
+            ("with $VAR in the context replaced", "write env://VAR, which the nats CLI reads, too");
+        Some(OtherLogin { auth, token, how, hint })
+    }
+
+    /// Returns the login that this setting of a layer gives: one of [`LOGINS`].
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other settings are no logins")]
+    fn login(&self, key: Setting, layer: &Layer) -> Result<Auth, Failure> {
+        let secret = |written: ConfigValue<'_>| secret::secret(written, self.env);
+        let material = |written: ConfigValue<'_>| secret::material(written, self.env);
+        let auth = match key {
+            Setting::Creds => layer.with(key, material).transpose()?.map(Auth::Creds),
+            Setting::Nkey => layer.with(key, material).transpose()?.map(Auth::Nkey),
+            Setting::Token => layer.with(key, secret).transpose()?.map(Auth::Token),
+            Setting::UserJwt => {
+                let seed = self.companion(Setting::UserSeed, layer).transpose()?;
+                layer.with(key, secret).transpose()?.map(|jwt| Auth::Jwt { jwt, seed })
+            }
+            Setting::User => {
+                let user = layer.with(key, secret).transpose()?;
+                user.map(|user| self.user(user, None, layer)).transpose()?
+            }
+            Setting::Nsc => {
+                return Err(broken(&layer.name_of(key), "is deprecated, and not supported", NSC_HINT));
+            }
+            _ => None,
+        };
+        // `layer` has the key, otherwise it would not have been chosen.
+        Ok(auth.unwrap_or_default())
+    }
+
+    /// Returns the login of a user. As in the nats CLI, and in an address with only a user, a user without a
+    /// password is a token.
+    fn user(
+        &self,
+        user: SecretSource,
+        password: Option<SecretSource>,
+        layer: &Layer,
+    ) -> Result<Auth, Failure> {
+        Ok(match password.map(Ok).or_else(|| self.companion(Setting::Password, layer)).transpose()? {
+            Some(password) => Auth::Password { user, password },
+            None => Auth::Token(user),
+        })
+    }
+
+    /// Returns the password for the user of `layer`, or the seed for its JWT. A stronger layer may replace
+    /// the one in a context, but the one in a context is never used with the user or the JWT of another
+    /// layer.
+    fn companion(&self, key: Setting, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
+        let mut fitting = self.layers.iter().filter(|other| !other.is_context() || layer.is_context());
+        let with_it = fitting.find(|other| other.has(key))?;
+        with_it.with(key, |written| secret::secret(written, self.env))
+    }
+}

@@ -1,0 +1,100 @@
+//! Hears the addresses of servers that join later.
+//!
+//! A server sends them in further `INFO` lines, which async-nats 0.51 reads and drops. So a second connection
+//! logs in, subscribes to nothing, and reads only those. Connecting again and again instead would fill the
+//! servers' logs and load their auth callouts.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_nats::rustls::pki_types::ServerName;
+use async_nats::{ServerAddr, ServerInfo};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::dial::Dialer;
+use crate::name::printable;
+
+/// The longest line that is read: an `INFO` with thousands of addresses.
+const LINE_MAX: u64 = 256 << 10;
+/// After this long a silence the server is pinged, which also keeps load balancers from closing the connection.
+const IDLE: Duration = Duration::from_secs(20);
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// The connection that hears `INFO` lines.
+pub(super) struct Discovery(BufReader<Box<dyn Stream>>);
+
+impl Discovery {
+    /// Logs in. Returns the server's greeting, too.
+    pub(super) async fn open(dialer: &Dialer, server: &ServerAddr) -> io::Result<(Self, ServerInfo)> {
+        let tls = &dialer.config.tls;
+        dialer.renew().await;
+        let mut this = Self::over(TcpStream::connect((server.host(), server.port())).await?);
+        if tls.first {
+            this = this.encrypted(dialer, server).await?;
+        }
+        let greeting = this.next().await?;
+        let encrypt = tls.required() || server.tls_required() || greeting.tls_required;
+        if encrypt && !tls.first {
+            this = this.encrypted(dialer, server).await?;
+        }
+        let auth = dialer.identity.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
+        let login = serde_json::json!({
+            "name": format!("{}-discovery", dialer.config.name),
+            "lang": "rust",
+            // Asks for the later `INFO` lines. They begin after the first ping.
+            "protocol": 1,
+            "verbose": false,
+            "tls_required": encrypt,
+            "user": auth.username,
+            "pass": auth.password,
+            "auth_token": auth.token,
+            "jwt": auth.jwt,
+            "nkey": auth.nkey,
+            "sig": auth.signature.map(|signature| URL_SAFE_NO_PAD.encode(signature)),
+        });
+        this.send(&format!("CONNECT {login}\r\nPING\r\n")).await?;
+        Ok((this, greeting))
+    }
+
+    fn over(stream: impl Stream + 'static) -> Self {
+        Self(BufReader::new(Box::new(stream)))
+    }
+
+    async fn encrypted(self, dialer: &Dialer, server: &ServerAddr) -> io::Result<Self> {
+        let host = ServerName::try_from(server.host().to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(Arc::new(dialer.trust.client_config()));
+        Ok(Self::over(connector.connect(host, self.0.into_inner()).await?))
+    }
+
+    /// Waits for the next `INFO`.
+    pub(super) async fn next(&mut self) -> io::Result<ServerInfo> {
+        loop {
+            if timeout(IDLE, self.0.fill_buf()).await.is_err() {
+                self.send("PING\r\n").await?;
+            }
+            let mut line = String::new();
+            timeout(IDLE, (&mut self.0).take(LINE_MAX).read_line(&mut line)).await??;
+            if let Some(info) = line.strip_prefix("INFO ") {
+                return Ok(serde_json::from_str(info)?);
+            }
+            match line.trim_end() {
+                "PING" => self.send("PONG\r\n").await?,
+                "PONG" => {}
+                other => return Err(io::Error::other(format!("closed: {:.100}", printable(other)))),
+            }
+        }
+    }
+
+    async fn send(&mut self, text: &str) -> io::Result<()> {
+        self.0.write_all(text.as_bytes()).await?;
+        self.0.flush().await
+    }
+}

@@ -1,0 +1,219 @@
+//! Keeps a link able to go to another server, and takes it there when its own is of no use.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_nats::connection::State as ClientState;
+use async_nats::{Client, ServerAddr};
+use futures_util::StreamExt;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::dial::Dialer;
+use super::discovery::Discovery;
+use super::event::State;
+use super::servers::Loss;
+use crate::doctor::{Item, Outcome};
+use crate::name::printable;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The longest pause between two attempts to open the connection for discovery.
+const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long to stay with a server in lame duck mode, so that the alert about it does not fall into the move.
+const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
+/// How often a configured address is tried to see whether it leads to several servers.
+const BALANCER_TRIES: usize = 6;
+/// How long servers that start together with us may take to meet.
+const SERVERS_MEET: Duration = Duration::from_secs(3);
+/// How long to listen for a heartbeat at other servers, and every how many seconds at most.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);
+const HEARTBEAT_SEARCH_EVERY: u32 = 15;
+
+/// A handle on a link for choosing its server. It keeps the connection open.
+#[derive(Clone, Debug)]
+pub(crate) struct Roamer {
+    pub(crate) client: Client,
+    pub(super) state: Arc<State>,
+}
+
+impl Roamer {
+    fn dialer(&self) -> &Dialer {
+        &self.state.dialer
+    }
+
+    /// Identifies the current connection; `None` while there is none.
+    fn generation(&self) -> Option<u64> {
+        let connected = self.client.connection_state() == ClientState::Connected;
+        connected.then(|| self.client.statistics().connects.load(Ordering::Relaxed))
+    }
+
+    /// Lets the client reconnect to the configured servers, and to these advertised ones.
+    pub(super) async fn learn(&self, advertised: &[String]) {
+        let pool = self.state.servers().learn(advertised);
+        tracing::debug!(addresses = pool.len(), "servers to reconnect to");
+        if let Err(error) = self.client.set_server_pool(pool).await {
+            tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
+        }
+    }
+
+    /// Leaves the server, if another address is known. Returns whether it did.
+    pub(super) async fn leave(&self, why: Loss, to: Option<ServerAddr>) -> bool {
+        let leaves = self.generation().is_some() && self.state.servers().leave(why, to);
+        // This fails if the client has ended.
+        leaves && self.client.force_reconnect().await.is_ok()
+    }
+
+    /// Learns addresses and leaves lame ducks, on this connection and all later ones. Never returns.
+    pub(super) async fn tend(&self) {
+        let mut lame_duck = self.state.lame_duck.subscribe();
+        loop {
+            let is_lame = *lame_duck.borrow_and_update();
+            let tending = async {
+                if is_lame {
+                    sleep(LAME_DUCK_STAY).await;
+                    self.leave(Loss::LameDuck, None).await;
+                } else if self.generation().is_some() {
+                    self.discover().await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = tending => {}
+                _ = lame_duck.changed() => {}
+            }
+        }
+    }
+
+    async fn discover(&self) {
+        let info = self.client.server_info();
+        self.learn(&info.connect_urls).await;
+        let current = self.state.servers().current().cloned();
+        let Some(server) = current.filter(|server| info.cluster.is_some() && !server.is_websocket()) else {
+            return;
+        };
+        let mut pause = SECOND;
+        loop {
+            let Err(error) = self.hear_addresses(&server).await;
+            tracing::debug!(%error, "the connection for discovery has ended");
+            sleep(pause).await;
+            pause = (pause * 2).min(DISCOVERY_PAUSE_MAX);
+        }
+    }
+
+    async fn hear_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
+        let opening = Discovery::open(self.dialer(), server);
+        let (mut discovery, mut info) = timeout(self.dialer().config.timeout, opening).await??;
+        loop {
+            self.learn(&info.connect_urls).await;
+            info = discovery.next().await?;
+        }
+    }
+
+    /// Connects to all known addresses at once. Returns the first that leads to another server which passes
+    /// the test.
+    async fn find<F>(&self, test: impl Fn(Client) -> F + Clone + Send + 'static) -> Option<ServerAddr>
+    where
+        F: Future<Output = bool> + Send,
+    {
+        let addresses = self.state.servers().with_tries(BALANCER_TRIES);
+        let mut probes = JoinSet::new();
+        for (server, tries) in addresses {
+            let (dialer, own, test) =
+                (self.dialer().clone(), self.client.server_info().server_id, test.clone());
+            probes.spawn(async move {
+                for _ in 0..tries {
+                    let there = dialer.clone().probe(server.clone()).await.ok()?;
+                    if there.server_info().server_id != own {
+                        return test(there).await.then_some(server);
+                    }
+                }
+                None
+            });
+        }
+        loop {
+            if let Ok(Some(server)) = probes.join_next().await? {
+                return Some(server);
+            }
+        }
+    }
+
+    /// Moves to another server that `is_better`, given a client of it. Returns whether there was one.
+    pub(crate) async fn move_if<F>(&self, is_better: impl Fn(Client) -> F + Clone + Send + 'static) -> bool
+    where
+        F: Future<Output = bool> + Send,
+    {
+        let Some(generation) = self.generation() else { return false };
+        let Some(server) = self.find(is_better).await else { return false };
+        self.generation() == Some(generation) && self.leave(Loss::CutOff, Some(server)).await
+    }
+
+    /// Returns a warning if the server is part of a cluster, and the link could reach no other one.
+    pub(crate) async fn failover(&self) -> Option<Item> {
+        let (info, config) = (self.client.server_info(), &self.dialer().config);
+        let [given] = &config.servers[..] else { return None };
+        info.cluster.as_ref()?;
+        let resolved = given.socket_addrs().await.into_iter().flatten();
+        let (v4, v6): (Vec<_>, Vec<_>) = resolved.partition(std::net::SocketAddr::is_ipv4);
+        let names_several = [v4, v6].iter().any(|hosts| hosts.windows(2).any(|pair| pair[0] != pair[1]));
+        if names_several || self.find(|_| async { true }).await.is_some() {
+            return None;
+        }
+        let (prefix, server) = (config.role.prefix(), printable(&info.server_name));
+        let text = format!(
+            "{prefix}no other address to go to: if {server} fails, this connection is down until it is back"
+        );
+        let flag = if prefix.is_empty() { "--server" } else { "--alert-server" };
+        let hint = format!(
+            "name two or more servers in {flag}, or let the servers advertise addresses that can be reached \
+             from here and that their certificates cover (client_advertise, no_advertise)"
+        );
+        Some(Item::new("connection", Outcome::Warning, text).next(hint))
+    }
+
+    /// Logs the warning of [`Self::failover`], and its end.
+    pub(super) async fn warn_of_no_failover(&self) {
+        sleep(SERVERS_MEET).await;
+        let mut known = self.state.servers().pool().len();
+        let Some(Item { text, next, .. }) = self.failover().await else { return };
+        tracing::warn!(hint = next, "{text}");
+        loop {
+            sleep(SERVERS_MEET).await;
+            let before = std::mem::replace(&mut known, self.state.servers().pool().len());
+            if known > before && self.failover().await.is_none() {
+                return tracing::info!("{}another server is known now", self.dialer().config.role.prefix());
+            }
+        }
+    }
+
+    /// Moves a subscriber whose server passes no heartbeats on to one that does. Never returns.
+    pub(super) async fn follow_heartbeats(&self, subject: String) {
+        let statistics = self.client.statistics();
+        let received = || statistics.in_messages.load(Ordering::Relaxed);
+        // In seconds: the current silence, and the one that is normal for this watcher's interval.
+        let (mut silence, mut usual) = (0_u32, 2);
+        loop {
+            let before = received();
+            let due = silence.checked_sub(usual + 2).is_some_and(|late| late % HEARTBEAT_SEARCH_EVERY == 0);
+            if due {
+                let (subject, here) = (subject.clone(), Arc::clone(&statistics));
+                let search = self.move_if(move |there| {
+                    let (subject, here) = (subject.clone(), Arc::clone(&here));
+                    async move {
+                        let Ok(mut heartbeats) = there.subscribe(subject).await else { return false };
+                        let heard = matches!(timeout(HEARTBEAT_WAIT, heartbeats.next()).await, Ok(Some(_)));
+                        // The same heartbeat may be on its way here.
+                        sleep(SECOND / 2).await;
+                        heard && here.in_messages.load(Ordering::Relaxed) == before
+                    }
+                });
+                search.await;
+            }
+            sleep(SECOND).await;
+            silence = silence.saturating_add(1);
+            if received() != before {
+                usual = std::mem::take(&mut silence).clamp(2, 4 * HEARTBEAT_SEARCH_EVERY);
+            }
+        }
+    }
+}
