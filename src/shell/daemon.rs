@@ -2,6 +2,7 @@
 //! thread and reports back with a wake. The loop itself waits only for the next wake.
 
 mod annex_files;
+mod detour;
 mod epochs;
 mod page;
 
@@ -37,6 +38,7 @@ use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
 use crate::system::SystemId;
 use annex_files::AnnexFiles;
+use detour::Detour;
 use epochs::{EpochReport, Epochs};
 use page::{Page, TURN_MAX};
 
@@ -94,6 +96,7 @@ pub async fn run(
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
+    let detour = Detour::new(link.roamer());
     let collector = Collector::new(link, clock, options).await;
     say_what_begins(&settings, &collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -104,11 +107,11 @@ pub async fn run(
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let mut daemon = Daemon::new(options, held.flatten(), clock.now());
-    let connection = connection_of(alerts, &client, interval);
+    let connection = connection_of(alerts, &client, interval, &detour);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (plans, planned) = mpsc::channel(1);
     let (ended, epochs) = mpsc::channel(REPORTS_MAX);
-    let task = Epochs { collector, recorder, clock, inbox_prefix: config.inbox_prefix.clone() };
+    let task = Epochs { collector, detour, recorder, clock, inbox_prefix: config.inbox_prefix.clone() };
     let task = task.start(planned, ended);
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
@@ -160,9 +163,14 @@ async fn first_link(
 }
 
 /// The connection that alerts are published on.
-fn connection_of(own: Option<ConnectConfig>, shared: &Client, interval: Duration) -> AlertConnection {
+fn connection_of(
+    own: Option<ConnectConfig>,
+    shared: &Client,
+    interval: Duration,
+    detour: &Detour,
+) -> AlertConnection {
     match own {
-        Some(config) => AlertConnection::own(config.watching_every(interval)),
+        Some(config) => AlertConnection::among(config.watching_every(interval), detour.majority()),
         None => AlertConnection::Shared(shared.clone()),
     }
 }

@@ -1,5 +1,8 @@
 //! Connections to real servers: every login, every kind of encryption, and every way to fail.
 
+mod failover;
+mod logins;
+
 use std::net::TcpListener;
 use std::time::Duration;
 

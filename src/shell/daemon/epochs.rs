@@ -6,6 +6,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
+use super::detour::Detour;
 use crate::daemon::{EpochEnd, LossKind};
 use crate::epoch::Plan;
 use crate::shell::clock::Clock;
@@ -39,6 +40,7 @@ pub(super) enum EpochReport {
 #[derive(Debug)]
 pub(super) struct Epochs {
     pub(super) collector: Collector,
+    pub(super) detour: Detour,
     pub(super) recorder: Option<Recorder>,
     pub(super) clock: Clock,
     pub(super) inbox_prefix: String,
@@ -77,6 +79,7 @@ impl Epochs {
                     // it arrive, too.
                     tokio::task::yield_now().await;
                     self.collector.drain();
+                    self.detour.epoch_ended(&gathered);
                     let raw = self.collector.take_capture();
                     if let Some(recorder) = &mut self.recorder {
                         recorder.record(&gathered, raw);

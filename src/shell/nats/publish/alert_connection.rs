@@ -1,15 +1,17 @@
 //! The connection for events: the observing connection, or a separate one into the account of the
 //! subscribers.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_nats::Client;
 use async_nats::connection::State;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Retry, connect};
+use crate::shell::connect::{Link, LinkEvent, Retry, Roamer, connect};
 use crate::shell::failure::Failure;
 
 /// When to try again after the configuration could not be used.
@@ -39,9 +41,18 @@ pub struct Own {
 impl AlertConnection {
     /// Starts a separate connection.
     pub fn own(config: ConnectConfig) -> Self {
+        Self::among(config, watch::Sender::default().subscribe())
+    }
+
+    /// Starts a separate connection that moves to the servers with these ids, whenever there are some.
+    pub(crate) fn among(config: ConnectConfig, majority: watch::Receiver<BTreeSet<String>>) -> Self {
         let inbox_prefix = config.inbox_prefix.clone();
         let mut connecting = JoinSet::new();
-        connecting.spawn(reach(config));
+        connecting.spawn(async move {
+            let link = reach(config).await;
+            link.spawn(|roamer| stay_with(majority, roamer));
+            link
+        });
         Self::Own(Own { link: None, lent: false, inbox_prefix, connecting })
     }
 
@@ -104,6 +115,18 @@ impl AlertConnection {
                 None => std::future::pending().await,
             },
             None => std::future::pending().await,
+        }
+    }
+}
+
+/// Leaves a server that the watcher does not hear: it would accept alerts and pass them on to nobody.
+async fn stay_with(mut majority: watch::Receiver<BTreeSet<String>>, roamer: Roamer) {
+    while majority.changed().await.is_ok() {
+        let ids = majority.borrow_and_update().clone();
+        if !ids.is_empty() && !ids.contains(&roamer.client.server_info().server_id) {
+            roamer
+                .move_if(move |there| std::future::ready(ids.contains(&there.server_info().server_id)))
+                .await;
         }
     }
 }

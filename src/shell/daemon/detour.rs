@@ -1,0 +1,120 @@
+//! Takes a watcher whose server lacks routes to a server that has them.
+//!
+//! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A watcher moves
+//! only to where more servers answer, so it never goes back and forth.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use async_nats::Client;
+use futures_util::StreamExt;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::epoch::{EpochData, ServerKey};
+use crate::shell::collect::PING_JSZ;
+use crate::shell::connect::Roamer;
+use crate::stamp::Stamp;
+use crate::wire::Row;
+
+/// A leader hears a live peer every second.
+const IN_CONTACT: Duration = Duration::from_secs(2);
+/// How long replies are counted.
+const REPLIES_WITHIN: Duration = Duration::from_millis(500);
+/// The pause between two searches grows within these limits, because the servers may really be down.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// How much of its meta group answers through the connected server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reach {
+    All,
+    Majority,
+    /// A majority, but not a peer that the leader hears.
+    LessThanTheLeader,
+    Minority,
+}
+
+impl Reach {
+    /// Returns `None` if the connected server did not answer as a member.
+    fn of(epoch: &EpochData) -> Option<Self> {
+        let own = epoch.replies.iter().find(|reply| Some(reply.server.peer) == epoch.connected_to)?;
+        let (size, domain) = (usize::try_from(own.jetstream.meta()?.size).ok()?, &own.server.domain);
+        let neighbours = epoch.replies.iter().filter(|reply| reply.server.domain == *domain);
+        let members = neighbours.filter_map(|reply| reply.jetstream.meta());
+        let is_hidden = |row: &Row| {
+            row.last_contact().is_some_and(|age| age < IN_CONTACT)
+                && !epoch.heard(&ServerKey { domain: domain.clone(), peer: row.peer })
+        };
+        Some(match members.clone().count() {
+            count if count >= size => Self::All,
+            count if count * 2 <= size => Self::Minority,
+            _ if members.flat_map(|meta| &meta.rows).any(is_hidden) => Self::LessThanTheLeader,
+            _ => Self::Majority,
+        })
+    }
+}
+
+/// The search for a better server. No epoch waits for it.
+#[derive(Debug)]
+pub(super) struct Detour {
+    roamer: Roamer,
+    /// When to search next, and the pause after that.
+    due: Option<(Stamp, Duration)>,
+    search: JoinSet<bool>,
+    majority: watch::Sender<BTreeSet<String>>,
+}
+
+impl Detour {
+    pub(super) fn new(roamer: Roamer) -> Self {
+        Self { roamer, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
+    }
+
+    /// The ids of the servers that answer while they are a majority but not all; otherwise none.
+    pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.majority.subscribe()
+    }
+
+    pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
+        let reach = Reach::of(epoch);
+        let mut ids = BTreeSet::new();
+        if matches!(reach, Some(Reach::Majority | Reach::LessThanTheLeader)) {
+            ids.extend(epoch.replies.iter().map(|reply| reply.server.id.to_string()));
+        }
+        if *self.majority.borrow() != ids {
+            self.majority.send_replace(ids);
+        }
+        let patience = match reach {
+            Some(Reach::Minority) => Duration::ZERO,
+            // Until then, a peer that has crashed looks the same.
+            Some(Reach::LessThanTheLeader) => IN_CONTACT,
+            Some(Reach::All | Reach::Majority) | None => {
+                self.due = None;
+                return;
+            }
+        };
+        let now = epoch.closed;
+        let (due, pause) = *self.due.get_or_insert((now.plus(patience), PAUSE_MIN));
+        self.search.try_join_next();
+        if now.has_reached(due) && self.search.is_empty() {
+            self.due = Some((now.plus(pause), (pause * 2).min(PAUSE_MAX)));
+            let (roamer, here) = (self.roamer.clone(), self.roamer.client.clone());
+            self.search
+                .spawn(async move { roamer.move_if(move |there| hears_more(there, here.clone())).await });
+        }
+    }
+}
+
+/// Asks through both at once, so that a server that has just returned counts for both.
+async fn hears_more(there: Client, here: Client) -> bool {
+    matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there > here.max(1))
+}
+
+async fn replies(client: &Client) -> Option<usize> {
+    // The same form as the inbox of an epoch, which permissions allow.
+    let inbox = format!("{}.detour.0", client.new_inbox());
+    let replies = client.subscribe(inbox.clone()).await.ok()?;
+    client.publish_with_reply(PING_JSZ, inbox, "".into()).await.ok()?;
+    Some(replies.take_until(sleep(REPLIES_WITHIN)).count().await)
+}

@@ -1,0 +1,100 @@
+//! With a single address, every lasting connection outlives its server.
+
+use std::path::Path;
+use std::process::Command;
+
+use metawatch::alert::State;
+use metawatch::event::heartbeat::Status;
+
+use super::*;
+use crate::cluster::proxy::Proxy;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, Layout, Mode};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
+const AS_APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
+
+fn advertised() -> Layout {
+    Layout { advertised: true, ..Layout::cluster(3).version(tested_version().as_deref()) }
+}
+
+async fn says(log: impl Fn() -> String, words: &str) {
+    let said = async {
+        while !log().contains(words) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert!(timeout(SOON, said).await.is_ok(), "{words:?} is missing: {}", log());
+}
+
+/// Starts `metawatch listen` in the account APP. Returns what reads its output; it ends with `place`.
+fn listen(place: &mut Server, flags: &[&str]) -> impl Fn() -> String + use<> {
+    let log = place.home.path().join("listen.log");
+    let mut command = Command::new(BINARY);
+    command.args(["listen", "--no-context", "--user", "app", "--password", "app"]).args(flags).env_clear();
+    place.process = Some(Process::spawn(command, &log, &mut place.reaper).unwrap());
+    move || std::fs::read_to_string(&log).unwrap_or_default()
+}
+
+#[tokio::test]
+async fn servers_that_join_later_are_learned_and_verified_against_the_configured_name() {
+    let mut place = Server::new();
+    let named = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let cert = place.write("cert.pem", &named.cert.pem());
+    let key = place.write("key.pem", &named.signing_key.serialize_pem());
+    // Only the harness goes without TLS.
+    let extra = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
+    let mut cluster = Cluster::prepare(Layout { extra, ..advertised() }).await.unwrap();
+    cluster.boot("s1").unwrap();
+    let url = cluster.url("s1").replace("nats://127.0.0.1", "tls://localhost");
+    let flags = [&AS_APP[..], &["--tlsca", &cert]].concat();
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
+    says(|| watcher.log(), "alerts: no other address to go to: if s1 fails").await;
+    says(|| watcher.log(), "two or more servers in --server").await;
+    let heard = listen(&mut place, &["--server", &url, "--tlsca", &cert]);
+    says(&heard, "metawatch.alert.>").await;
+    cluster.boot("s2").unwrap();
+    cluster.boot("s3").unwrap();
+    let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
+    says(|| watcher.log(), "another server is known now").await;
+    watch.expect_status(Status::Ok).await;
+    cluster.kill("s1").unwrap();
+    watch.expect_peer("s1", State::Firing).await;
+    says(&heard, "CRITICAL firing    META_001 default s1").await;
+    assert!(heard().contains("tls://127.0.0.1:"), "{}", heard());
+}
+
+#[tokio::test]
+async fn the_given_address_is_tried_again_while_other_attempts_hang() {
+    let server = Server::with("").await;
+    let balancer = Proxy::start(server.port).await.unwrap();
+    let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
+    // No attempt times out within this test.
+    let flags = ConnectFlags { server: secret(&list), timeout: Some(SOON * 10), ..server.flags() };
+    let mut link = once(&flags).await.unwrap();
+    balancer.set(Mode::Reset);
+    receive(&mut link, LinkEvent::Disconnected).await;
+    let _hanging = timeout(SOON, unreachable.accept()).await.unwrap().unwrap();
+    balancer.set(Mode::Pass);
+    receive(&mut link, LinkEvent::Connected).await;
+}
+
+#[tokio::test]
+async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscriber() {
+    let cluster = Cluster::start(advertised().proxied()).await.unwrap();
+    let (url, mut place) = (cluster.url("s1"), Server::new());
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &AS_APP).unwrap();
+    let heard = listen(&mut place, &["--server", &url]);
+    let beyond = Watching { user: "app", servers: cluster.url("s2"), ..Watching::default() };
+    let mut watch = cluster.observe(beyond).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    says(&heard, "metawatch.alert.>").await;
+    cluster.routes("s1", Mode::Reset);
+    says(&heard, "the server is cut off").await;
+    says(&heard, "CRITICAL firing    META_001 default s1").await;
+    let log = watcher.log();
+    assert!(log.contains("alerts: connection ended"), "{log}");
+    assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
+}

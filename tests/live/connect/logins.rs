@@ -1,0 +1,162 @@
+//! One table of logins, given word for word to metawatch and to the nats CLI.
+
+use std::process::Output;
+
+use serde_json::json;
+use tokio::process::Command;
+
+use super::*;
+use crate::support::skipped;
+
+const USER: &str = "authorization { user: u, password: 'pa$WORD' }";
+const TLS: &str = "cert_file: DIR/self.pem, key_file: DIR/self.key";
+
+/// How a login ends.
+#[derive(Clone, Copy)]
+enum End {
+    Connects,
+    /// Only metawatch connects, and says this.
+    OnlyHere(&'static str),
+    /// Neither connects, and metawatch says this.
+    Refused(&'static str),
+}
+use End::{Connects, OnlyHere, Refused};
+
+/// A login is written as words: `NAME=value` is a variable, `.field=value` is part of the context, and the rest
+/// are flags.
+fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
+    let passwords = vec![
+        ("--user u --password pa$WORD", Connects),
+        ("NATS_USER=u NATS_PASSWORD=pa$WORD NATS_SEED=<seed>", Connects),
+        ("-s nats://u:pa%24WORD@127.0.0.1:PORT", Connects),
+        (".user=u .password=pa$WORD WORD=other", Connects),
+        (".user=u .password=env://KEPT KEPT=pa$WORD", Connects),
+        (".user=u .password=$KEPT KEPT=pa$WORD", OnlyHere("write env://VAR")),
+        (".user=u .password=data:;base64,cGEkV09SRAo=", Connects),
+        (".user=u .password=file://DIR/crlf", Connects),
+        (".user=u .password=file://DIR/empty", Refused("empty is empty")),
+        (".user=u .password=file://DIR/spaces", Refused("spaces ends in spaces")),
+        ("--user u --password pa$WORD --token t", Connects),
+        (".user=u .password=pa$WORD NATS_TOKEN=t", Connects),
+        (".user=u .password=pa$WORD NATS_JWT=<jwt>", Connects),
+        ("-s ws://127.0.0.1:WEB --user u --password pa$WORD", Connects),
+        ("-s ws://127.0.0.1:WEB/nats --user u --password wrong", Refused("refuses the user")),
+    ];
+    let tokens = vec![
+        ("--token t", Connects),
+        ("--user t", Connects),
+        ("--user u --password p --token t", Connects),
+        ("--user u --password p NATS_TOKEN=t", Connects),
+        (".user=u .password=p .token=t", Connects),
+    ];
+    let jwts = vec![
+        ("--creds DIR/creds", Connects),
+        (".creds=file://DIR/creds --token t", Connects),
+        ("NATS_JWT=<jwt> NATS_SEED=<seed>", Connects),
+        ("NATS_JWT=other NATS_CREDS=DIR/creds", Connects),
+        ("NATS_JWT=<jwt>", Refused("--seed")),
+    ];
+    let certificates = vec![
+        ("--tlsca DIR/self.pem --tlscert DIR/v1.pem --tlskey DIR/v1.key", Connects),
+        (".ca=file://DIR/self.pem .cert=file://DIR/v1.pem .key=file://DIR/v1.key", Connects),
+        (".ca=DIR/self.pem .cert=DIR/v1.pem .key=DIR/self.key", Refused("does not belong")),
+        ("-s wss://127.0.0.1:WEB --tlsca DIR/self.pem", Connects),
+        ("-s wss://127.0.0.1:WEB SSL_CERT_FILE=DIR/self.pem", Connects),
+        ("-s wss://127.0.0.1:WEB", Refused("--tlsca")),
+    ];
+    let web = "websocket { listen: '127.0.0.1:WEB'";
+    vec![
+        (format!("{USER}\n{web}, no_tls: true }}"), passwords),
+        ("authorization { token: t }".to_owned(), tokens),
+        (operator.config.clone(), jwts),
+        (
+            format!("tls {{ {TLS}, ca_file: DIR/self.pem, verify: true }}\n{web}, tls {{ {TLS} }} }}"),
+            certificates,
+        ),
+        (
+            "tls { cert_file: DIR/server.pem, key_file: DIR/server.key, handshake_first: true }".to_owned(),
+            vec![("--tls-first --tlsca DIR/ca.pem SSL_CERT_FILE=DIR/missing", Connects)],
+        ),
+    ]
+}
+
+/// Makes certificates as tutorials do: a self-signed one, and a client's without extensions.
+async fn openssl(server: &Server) {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    for line in [
+        format!(
+            "req -x509 {key} -keyout self.key -out self.pem -subj /CN=s -addext subjectAltName=IP:127.0.0.1"
+        ),
+        format!("req {key} -keyout v1.key -out v1.csr -subj /CN=client"),
+        "x509 -req -in v1.csr -CA self.pem -CAkey self.key -set_serial 2 -out v1.pem".to_owned(),
+    ] {
+        let made = Command::new("openssl").args(line.split(' ')).current_dir(&server.home).output().await;
+        assert!(made.as_ref().is_ok_and(|made| made.status.success()), "openssl {line}: {made:?}");
+    }
+}
+
+async fn run(server: &Server, program: &[&str], login: &str) -> std::io::Result<Output> {
+    let mut command = Command::new(program[0]);
+    command.args(&program[1..]).env_clear().env("XDG_CONFIG_HOME", server.home.path());
+    command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    let mut context = json!({ "url": server.url() });
+    for word in login.split(' ') {
+        match word.split_once('=') {
+            Some((field, value)) if field.starts_with('.') => context[&field[1..]] = json!(value),
+            Some((name, value)) => _ = command.env(name, value),
+            None => _ = command.arg(word),
+        }
+    }
+    let context = server.write("login.json", &context.to_string());
+    command.args(["--timeout", "30s", "--context", &context]).output().await
+}
+
+#[tokio::test]
+async fn whatever_connects_with_the_nats_cli_connects_here() {
+    let (mut server, operator, web) = (Server::new(), Operator::new(), free_port());
+    let has_cli = Command::new("nats").arg("--version").output().await.is_ok();
+    if !has_cli {
+        skipped("there is no nats CLI to compare the logins with");
+    }
+    openssl(&server).await;
+    Certificates::new(&server);
+    let creds = operator.creds(&operator.user_jwt(0));
+    for (name, text) in [("crlf", "pa$WORD\r\n"), ("empty", ""), ("spaces", "pa$WORD \n"), ("creds", &creds)]
+    {
+        server.write(name, text);
+    }
+    let places = [
+        (":PORT", format!(":{}", server.port)),
+        (":WEB", format!(":{web}")),
+        ("DIR/", format!("{}/", server.home.path().display())),
+        ("<jwt>", operator.user_jwt(0)),
+        ("<seed>", operator.seed()),
+    ];
+    let filled = |text: &str| places.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    let mut wrong = Vec::new();
+    for (config, logins) in table(&operator) {
+        server.start(&filled(&config)).await;
+        for (login, end) in logins {
+            let listen = [env!("CARGO_BIN_EXE_metawatch"), "listen", "--for", "100ms"];
+            let ours = run(&server, &listen, &filled(login)).await.unwrap();
+            let said = String::from_utf8([ours.stdout, ours.stderr].concat()).unwrap();
+            let (connects, words) = match end {
+                Connects => (true, ""),
+                OnlyHere(words) => (true, words),
+                Refused(words) => (false, words),
+            };
+            if said.contains("metawatch.alert.>") != connects || !said.contains(words) || said.contains("pa$")
+            {
+                wrong.push(format!("metawatch {login}: {said}"));
+            }
+            if has_cli {
+                let theirs = run(&server, &["nats", "pub", "a", "b"], &filled(login)).await.unwrap();
+                if theirs.status.success() != matches!(end, Connects) {
+                    wrong.push(format!("nats {login}: {theirs:?}"));
+                }
+            }
+        }
+        server.stop();
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
