@@ -27,6 +27,10 @@ pub(crate) struct Churn {
     pub(crate) length: Duration,
     pub(crate) stress: Stress,
     pub(crate) seed: u64,
+    /// How many streams exist throughout.
+    pub(crate) streams: usize,
+    /// How many watchers run, each beside another server.
+    pub(crate) sidecars: usize,
     /// The file to which every epoch is recorded.
     pub(crate) record: Option<PathBuf>,
 }
@@ -38,7 +42,9 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
         return say(&format!("{}: left out; it takes root, loop devices and fsfreeze", churn.stress.label()));
     };
     let mut watch = scene.cluster.observe(Watching::default()).await?;
-    let sidecar = sidecar(&scene, &metawatch, churn.record.as_deref())?;
+    create_streams(&scene, churn.streams).await?;
+    let start = |number| sidecar(&scene, &metawatch, number, churn.record.as_deref().filter(|_| number == 0));
+    let sidecars = (0..churn.sidecars).map(start).collect::<io::Result<Vec<_>>>()?;
     watch.expect_status(Status::Ok).await;
     let version = scene.version().await?;
     progress(&format!("churn: {} for {:?} on nats-server {version}", churn.stress.label(), churn.length));
@@ -65,12 +71,17 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     let truth = witness.truth().with(&scene.away);
     let tally = Tally::new(watch.seen(), &truth);
     say(&format!(
-        "{:.0} minutes of {} on 3 servers {version}: {}",
+        "{:.0} minutes of {} on 3 servers {version}, {} lasting streams, {} watchers: {}",
         begun.elapsed().as_secs_f64() / 60.0,
         churn.stress.label(),
+        churn.streams,
+        churn.sidecars,
         scene.done()
     ))?;
-    say(&format!("  {} epochs; {}", last.saturating_sub(first), tally.summary()))?;
+    // Each watcher counts its own epochs.
+    let epochs =
+        if churn.sidecars == 1 { format!("{} epochs; ", last.saturating_sub(first)) } else { String::new() };
+    say(&format!("  {epochs}{}; resolved twice {}", tally.summary(), resolved_twice(watch.seen())))?;
     say(&format!("  {}; all is well at the end: {}", truth.summary(), if calm { "yes" } else { "NO" }))?;
     if churn.stress == Stress::None {
         say(&format!("  restarts not reported: {}", tally.untold(watch.seen(), &scene)))?;
@@ -78,14 +89,43 @@ pub(crate) async fn run(churn: &Churn) -> io::Result<()> {
     for line in &tally.falsely {
         say(&format!("  FALSE: {line}"))?;
     }
-    drop(sidecar);
+    drop(sidecars);
     Ok(())
 }
 
-fn sidecar(scene: &Scene, metawatch: &Path, record: Option<&Path>) -> io::Result<Sidecar> {
+/// Creates streams on files, every tenth with three replicas.
+async fn create_streams(scene: &Scene, count: usize) -> io::Result<()> {
+    let app = scene.cluster.client("app").await?;
+    for number in 0..count {
+        let name = format!("LASTING{number}");
+        let stream =
+            serde_json::json!({ "name": name, "num_replicas": if number % 10 == 0 { 3 } else { 1 } });
+        let reply = app.request(format!("$JS.API.STREAM.CREATE.{name}"), stream.to_string().into()).await;
+        let reply: serde_json::Value = serde_json::from_slice(&reply.map_err(io::Error::other)?.payload)?;
+        if let Some(error) = reply.get("error") {
+            return Err(io::Error::other(format!("{name}: {error}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns how often the end of an alert followed its end.
+fn resolved_twice(seen: &[Seen]) -> usize {
+    let mut last = BTreeMap::new();
+    let repeats = seen.iter().filter(|seen| {
+        let alert = seen.subject.rsplit_once('.').map(|(alert, _)| alert.to_owned());
+        last.insert(alert, seen.event.state) == Some(State::Resolved) && seen.event.state == State::Resolved
+    });
+    repeats.count()
+}
+
+fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>) -> io::Result<Sidecar> {
     let record = record.map(|file| file.display().to_string());
     let more: Vec<&str> = record.iter().flat_map(|file| ["--record", file.as_str()]).collect();
-    Sidecar::start(&scene.cluster, metawatch, "alone", &scene.cluster.urls(), &more)
+    let names = scene.cluster.names();
+    let urls: Vec<_> =
+        names.iter().cycle().skip(number).take(names.len()).map(|name| scene.cluster.url(name)).collect();
+    Sidecar::start(&scene.cluster, metawatch, &format!("watcher{number}"), &urls.join(","), &more)
 }
 
 /// Returns the number of the next epoch for which a heartbeat arrives.

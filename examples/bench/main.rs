@@ -24,6 +24,8 @@ mod figures;
 mod fleet;
 mod hardship;
 mod memory;
+mod pager;
+mod pages;
 mod stress;
 #[expect(dead_code, reason = "the simulation needs its random numbers alone")]
 #[path = "../../tests/support/mod.rs"]
@@ -61,14 +63,17 @@ commands:
            partitions; needs no server; about 5 minutes
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
+  pages    from kill -9 to the receiver behind a real Alertmanager, in six situations; about 90 s a round
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults` makes only those whose name holds this
+  --fault TEXT   `faults` and `pages` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, load, wan, or disk (as root); NATS_SERVER chooses the server
+  --streams N    how many streams exist throughout `churn` [default: 0]
+  --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded
   --seed N       other random moments for `churn` [default: 1]
   --seeds N      how many random runs `elections` makes [default: 10]
@@ -76,7 +81,7 @@ options:
   -h, --help     this text
 
 `check`, `memory`, `delivery`, `hardship`, `watchers` and `churn` measure the release build of metawatch: run
-`cargo build --release` first.
+`cargo build --release` first, or name another build in BENCH_METAWATCH.
 ";
 
 /// The command line arguments.
@@ -120,6 +125,8 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             length: Duration::from_secs(3_600),
             stress: stress::Stress::None,
             seed: 1,
+            streams: 0,
+            sidecars: 1,
             record: None,
         },
         nats: tools::on_path("nats"),
@@ -130,11 +137,9 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
         match word.as_str() {
-            "--rounds" => {
-                let rounds = value()?;
-                let number = rounds.parse().ok().filter(|number| *number > 0);
-                arguments.rounds = number.ok_or_else(|| format!("--rounds {rounds} is no count"))?;
-            }
+            "--rounds" => arguments.rounds = count(&word, &value()?)?,
+            "--streams" => arguments.churn.streams = count(&word, &value()?)?,
+            "--sidecars" => arguments.churn.sidecars = count(&word, &value()?)?,
             "--for" => {
                 let length = value()?;
                 arguments.churn.length =
@@ -164,6 +169,10 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         }
     }
     if arguments.command.is_empty() { Err("which figures?".to_owned()) } else { Ok(arguments) }
+}
+
+fn count(option: &str, value: &str) -> Result<usize, String> {
+    value.parse().ok().filter(|number| *number > 0).ok_or_else(|| format!("{option} {value} is no count"))
 }
 
 /// Whether the command accepts numbers of watchers.
@@ -197,6 +206,9 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
     }
     if wanted("faults") {
         faults::run(arguments.rounds, &arguments.fault, nats).await?;
+    }
+    if arguments.command == "pages" {
+        return pages::run(arguments.rounds, &arguments.fault).await;
     }
     if arguments.command == "churn" {
         return churn::run(&arguments.churn).await;

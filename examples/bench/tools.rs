@@ -12,8 +12,11 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Returns the release build of metawatch, which is next to this program.
+/// Returns `$BENCH_METAWATCH`, or else the release build of metawatch, which is next to this program.
 pub(crate) fn metawatch() -> io::Result<PathBuf> {
+    if let Some(named) = std::env::var_os("BENCH_METAWATCH") {
+        return Ok(named.into());
+    }
     let own = std::env::current_exe()?;
     let target =
         own.ancestors().nth(3).ok_or_else(|| io::Error::other("this program has no target folder"))?;

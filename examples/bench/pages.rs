@@ -1,0 +1,168 @@
+//! From kill -9 to the receiver behind a real Alertmanager. One `run` and one `forward` get a single address,
+//! the shipped user, and the variables of the shipped units.
+
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use metawatch::event::heartbeat::Status;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Child;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG, Layout};
+use crate::figures::{Samples, progress, say};
+use crate::pager::Pager;
+use crate::tools::{self, Tool};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Situation {
+    Another,
+    Own,
+    Tls,
+    LateJoiner,
+    Balancer,
+    Second,
+}
+
+const SITUATIONS: [(Situation, &str); 6] = [
+    (Situation::Another, "another server"),
+    (Situation::Own, "its own server"),
+    (Situation::Tls, "its own, TLS by name"),
+    (Situation::LateJoiner, "its own, the others joined late"),
+    (Situation::Balancer, "its own, behind a load balancer"),
+    (Situation::Second, "a second of three, right after the first page"),
+];
+
+/// Measures the situations whose name holds `only`. In every other round the victim leads the meta group.
+pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
+    say("| kill -9 of | median | longest | rounds |\n|---|---|---|---|")?;
+    for (situation, name) in SITUATIONS.into_iter().filter(|(_, name)| name.contains(only)) {
+        let mut samples = Samples::default();
+        for leads in [false, true].into_iter().cycle().take(rounds) {
+            let took = measure(situation, leads).await?;
+            progress(&format!("  {name}, {}: {took:.1?}", if leads { "leader" } else { "follower" }));
+            samples.push(took);
+        }
+        say(&format!("| {name} | {:.1} s | {:.1} s | {rounds} |", samples.median(), samples.max()))?;
+    }
+    Ok(())
+}
+
+async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
+    let mut site = Site::prepare(situation).await?;
+    let mut pager = Pager::start(&site.cluster.folder()).await?;
+    let (early, late) = ["s1", "s2", "s3"].split_at(if situation == Situation::LateJoiner { 1 } else { 3 });
+    early.iter().try_for_each(|name| site.cluster.boot(name))?;
+    if late.is_empty() {
+        site.cluster.wait_until_well().await?;
+    }
+    let _run = site.start("run", include_str!("../deploy/metawatch.service"), &pager).await?;
+    let _forward = site.start("forward", include_str!("../deploy/metawatch-forward.service"), &pager).await?;
+    let cluster = &mut site.cluster;
+    late.iter().try_for_each(|name| cluster.boot(name))?;
+    cluster.wait_until_well().await?;
+    let own = cluster.server_of("run").await?;
+    let victim = if situation == Situation::Another { "s2" } else { &own };
+    let mut watch = cluster.observe(Watching::default()).await?;
+    // The first victim of two is s3, which must not lead.
+    let fits =
+        |leader: String| (leader == victim) == leads && (situation != Situation::Second || leader != "s3");
+    while !cluster.leader().await?.is_some_and(fits) {
+        cluster.step_down().await?;
+        cluster.wait_until_well().await?;
+    }
+    // Right after a heartbeat, the next poll is furthest away.
+    watch.expect_status(Status::Ok).await;
+    watch.expect_status(Status::Ok).await;
+    if situation == Situation::Second {
+        cluster.kill("s3")?;
+        pager.paged("s3", Instant::now()).await?;
+    }
+    let killed = Instant::now();
+    cluster.kill(victim)?;
+    let took = pager.paged(victim, killed).await;
+    if !took.as_ref().is_ok_and(|took| took.as_secs() < 10) {
+        progress(&format!("{}{}", site.log("run"), site.log("forward")));
+    }
+    took
+}
+
+/// The servers, and the way to them.
+struct Site {
+    cluster: Cluster,
+    flags: Vec<String>,
+    _balancer: JoinSet<()>,
+    /// Advertised addresses at which every attempt hangs.
+    _unreachable: Vec<TcpListener>,
+}
+
+impl Site {
+    async fn prepare(situation: Situation) -> io::Result<Self> {
+        let accounts = include_str!("../deploy/user.conf")
+            .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
+            .replace("password: $", "password: ");
+        let extra = "include own.conf\n".to_owned();
+        let layout = Layout { advertised: true, accounts: Some(accounts), extra, ..Layout::cluster(3) };
+        let cluster = Cluster::prepare(layout).await?;
+        let (mut url, mut flags, mut own) = (cluster.url("s1"), Vec::new(), String::new());
+        if situation == Situation::Tls {
+            let named =
+                rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(io::Error::other)?;
+            let [cert, key] = ["cert.pem", "key.pem"].map(|name| cluster.folder().join(name));
+            fs::write(&cert, named.cert.pem())?;
+            fs::write(&key, named.signing_key.serialize_pem())?;
+            // Only the harness goes without TLS.
+            own = format!("tls {{ cert_file: {cert:?}, key_file: {key:?} }}\nallow_non_tls: true\n");
+            url = url.replace("nats://127.0.0.1", "tls://localhost");
+            flags.push(format!("--tlsca={}", cert.display()));
+        }
+        let (mut balancer, mut unreachable) = (JoinSet::new(), Vec::new());
+        if situation == Situation::Balancer {
+            let listener = TcpListener::bind("127.0.0.1:0").await?;
+            url = listener.local_addr()?.to_string();
+            balancer.spawn(balance(listener, cluster.urls().replace("nats://", "")));
+        }
+        for name in cluster.names() {
+            if situation == Situation::Balancer {
+                let listener = TcpListener::bind("127.0.0.1:0").await?;
+                own = format!("client_advertise: \"{}\"\n", listener.local_addr()?);
+                unreachable.push(listener);
+            }
+            fs::create_dir(cluster.folder().join(&name))?;
+            fs::write(cluster.folder().join(name).join("own.conf"), &own)?;
+        }
+        flags.push(format!("--server={url}"));
+        Ok(Self { cluster, flags, _balancer: balancer, _unreachable: unreachable })
+    }
+
+    /// Starts a command with the variables of its unit, and waits until it is connected.
+    async fn start(&self, name: &'static str, unit: &str, pager: &Pager) -> io::Result<Child> {
+        let login = [name, "--user=metawatch", "--password=METAWATCH_PASSWORD", "--connection-name", name];
+        let folder = self.cluster.folder();
+        let mut command = Tool::new(name, &tools::metawatch()?, &login).command(&folder);
+        command.envs(unit.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('=')));
+        command.env("METAWATCH_ALERTMANAGER", format!("http://{}", pager.address));
+        let child = command.args(&self.flags).stderr(fs::File::create(folder.join(name))?).spawn()?;
+        let connected = async {
+            while self.cluster.server_of(name).await.is_err() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        timeout(LONG, connected).await.map(|()| child).map_err(|_| io::Error::other(self.log(name)))
+    }
+
+    fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.cluster.folder().join(name)).unwrap_or_default()
+    }
+}
+
+/// Hands connections to the servers in turn, to dead ones too.
+async fn balance(listener: TcpListener, servers: String) {
+    for server in servers.split(',').cycle() {
+        let Ok((mut client, _)) = listener.accept().await else { return };
+        let Ok(mut server) = TcpStream::connect(server).await else { continue };
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    }
+}
