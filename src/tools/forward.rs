@@ -9,6 +9,7 @@
 
 pub mod alertmanager;
 pub mod answer;
+mod book;
 mod notice;
 mod receiver;
 mod saved;
@@ -387,103 +388,6 @@ impl Forward {
             self.leave(&notice.incident, now);
         }
         if is_end || unwanted { Vec::new() } else { self.stand(notice, now) }
-    }
-
-    /// Adds an alert, or updates it.
-    fn stand(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
-        let mut labels = notice.labels;
-        if let Some(known) = self.followed.get(&notice.incident) {
-            // The name of a peer may become known only later, and a system may get another id. With another
-            // name, an Alertmanager would see another alert.
-            let is_fixed = |name: &str| ["peer", "group", "system"].contains(&name);
-            let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
-            labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
-            if known.labels != labels {
-                self.leave(&notice.incident, now);
-            }
-        }
-        if self.book.len() >= STANDING_MAX && !self.book.contains_key(&labels) {
-            self.make_room();
-        }
-        let full = self.book.len() >= STANDING_MAX;
-        let crowded = self.followed.len() >= STANDING_MAX && !self.followed.contains_key(&notice.incident);
-        if crowded || (full && !self.book.contains_key(&labels)) {
-            let text =
-                format!("more than {STANDING_MAX} alerts are open: the rest is not sent to Alertmanagers");
-            let news = !std::mem::replace(&mut self.logged_full, true);
-            let hint = "use --prefix to listen to fewer systems";
-            return news.then(|| line(Level::Warn, text, hint)).into_iter().collect();
-        }
-        self.logged_full &= full || crowded;
-        self.revision += 1;
-        self.changes += 1;
-        let standing = self.book.entry(labels.clone()).or_insert_with(|| Standing {
-            labels: labels.clone(),
-            annotations: Annotations::new(),
-            since: notice.since,
-            state: self.changes,
-            ended: None,
-            incidents: BTreeSet::new(),
-        });
-        if standing.ended.take().is_some() {
-            standing.since = notice.since;
-            standing.state = self.changes;
-        }
-        if standing.annotations != notice.annotations {
-            standing.annotations = notice.annotations;
-            standing.state = self.changes;
-        }
-        standing.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, Followed { labels, system: notice.system });
-        Vec::new()
-    }
-
-    /// Removes an incident from its alert, because it is over or has other labels now.
-    fn leave(&mut self, incident: &str, now: Stamp) {
-        let Some(followed) = self.followed.remove(incident) else { return };
-        self.revision += 1;
-        let Some(standing) = self.book.get_mut(&followed.labels) else { return };
-        standing.incidents.remove(incident);
-        if standing.incidents.is_empty() && standing.ended.is_none() {
-            self.changes += 1;
-            (standing.ended, standing.state) = (Some(now), self.changes);
-        }
-    }
-
-    /// Forgets alerts whose end every Alertmanager has received for long enough.
-    fn forget(&mut self, now: Stamp) {
-        let Self { book, receivers, .. } = &*self;
-        let tellers = |receivers: &[Receiver], standing: &Standing| {
-            receivers.iter().all(|receiver| match &receiver.backlog {
-                Backlog::States(posted) => posted.has_done_with(standing, now),
-                Backlog::Events(_) => true,
-            })
-        };
-        let over: Vec<Labels> = book
-            .values()
-            .filter(|standing| standing.ended.is_some() && tellers(receivers, standing))
-            .map(|standing| standing.labels.clone())
-            .collect();
-        over.iter().for_each(|labels| self.remove(labels));
-    }
-
-    /// Forgets the alert that ended first. An Alertmanager that has not received its end, and may be gone for
-    /// good, ends it by itself.
-    fn make_room(&mut self) {
-        let ended = self.book.values().filter_map(|standing| Some((standing.ended?, &standing.labels)));
-        let first = ended.min_by_key(|(ended, _)| ended.steady_ns()).map(|(_, labels)| labels.clone());
-        if let Some(labels) = first {
-            self.remove(&labels);
-        }
-    }
-
-    fn remove(&mut self, labels: &Labels) {
-        self.book.remove(labels);
-        for receiver in &mut self.receivers {
-            if let Backlog::States(posted) = &mut receiver.backlog {
-                posted.forget(labels);
-            }
-        }
     }
 }
 
