@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::alert::State;
+use crate::check::Severity;
 use crate::event::Outgoing;
 use crate::stamp::Stamp;
 
@@ -43,6 +44,20 @@ pub struct Dispatched {
     pub outgoing: Outgoing,
 }
 
+/// How much is lost with an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Worth {
+    severity: Severity,
+    is_newest: bool,
+    is_open: bool,
+}
+
+impl Worth {
+    fn of(Outgoing { event, .. }: &Outgoing, is_newest: bool) -> Self {
+        Self { severity: event.severity, is_newest, is_open: is_newest && event.state != State::Resolved }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Entry {
     outgoing: Outgoing,
@@ -58,8 +73,9 @@ struct Entry {
 /// The events that are decided but have not arrived.
 ///
 /// When it is full, events are removed in this order: those that have arrived and only wait to be repeated,
-/// those with a newer event of the same incident, those of resolved incidents, and then all others, always
-/// the oldest first. So the newest state of a firing alert goes last.
+/// warnings, and then critical events. Of the same severity, those with a newer event of the same incident go
+/// first, then those of resolved incidents, and then all others, always the oldest first. So the newest state
+/// of a critical firing alert goes last.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     /// By their place in the order of arrival.
@@ -70,8 +86,8 @@ pub struct Outbox {
     incidents: BTreeMap<String, BTreeSet<u64>>,
     /// The places of events with a newer event of the same incident.
     superseded: BTreeSet<u64>,
-    /// The places of events that resolve their incident and are the newest one of it.
-    resolved: BTreeSet<u64>,
+    /// The places of all events, in the order in which they are given up.
+    by_worth: BTreeSet<(Worth, u64)>,
     stages: Stages,
     /// Queued events without an earlier event of the same incident.
     ready: BTreeSet<u64>,
@@ -90,7 +106,7 @@ impl Outbox {
             by_id: BTreeMap::new(),
             incidents: BTreeMap::new(),
             superseded: BTreeSet::new(),
-            resolved: BTreeSet::new(),
+            by_worth: BTreeSet::new(),
             stages: Stages::default(),
             ready: BTreeSet::new(),
             limit: limit.max(1),
@@ -354,9 +370,7 @@ impl Outbox {
         }
         // Dropping the previous event may have removed the incident, so look it up again.
         self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
-        if outgoing.event.state == State::Resolved {
-            self.resolved.insert(place);
-        }
+        self.by_worth.insert((Worth::of(&outgoing, true), place));
         self.by_id.insert(outgoing.event.id.clone(), place);
         let entry = Entry { outgoing, stage, repeat_at, failures: 0, refused: false };
         self.entries.insert(place, entry);
@@ -374,7 +388,6 @@ impl Outbox {
 
     /// Handles a newer event of the same incident.
     fn supersede(&mut self, place: u64) {
-        self.resolved.remove(&place);
         let entry = &self.entries[&place];
         match entry.stage {
             // It has arrived. Repeated now, it would come after the newer one.
@@ -384,14 +397,14 @@ impl Outbox {
             Stage::Parked { .. } if entry.refused => self.drop_one(place, Loss::Superseded),
             Stage::Held | Stage::Queued | Stage::InFlight { .. } | Stage::Parked { .. } => {
                 self.superseded.insert(place);
+                self.by_worth.remove(&(Worth::of(&entry.outgoing, true), place));
+                self.by_worth.insert((Worth::of(&entry.outgoing, false), place));
             }
         }
     }
 
     fn most_dispensable(&self) -> Option<u64> {
-        let oldest = || self.entries.first_key_value().map(|(place, _)| place);
-        let first = self.stages.repeats.first().or_else(|| self.superseded.first());
-        first.or_else(|| self.resolved.first()).or_else(oldest).copied()
+        self.stages.repeats.first().or_else(|| self.by_worth.first().map(|(_, place)| place)).copied()
     }
 
     fn drop_one(&mut self, place: u64, loss: Loss) {
@@ -424,8 +437,8 @@ impl Outbox {
         let entry = self.entries.remove(&place)?;
         self.stages.remove(place, entry.stage);
         self.ready.remove(&place);
-        self.superseded.remove(&place);
-        self.resolved.remove(&place);
+        let is_newest = !self.superseded.remove(&place);
+        self.by_worth.remove(&(Worth::of(&entry.outgoing, is_newest), place));
         self.by_id.remove(&entry.outgoing.event.id);
         let incident = &entry.outgoing.event.incident;
         if let Some(places) = self.incidents.get_mut(incident) {

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alert::State;
+use crate::check::Severity;
 use crate::daemon::{Level, Line};
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
@@ -378,6 +379,7 @@ impl Forward {
                         id: notice.id.clone(),
                         lane: notice.incident.clone(),
                         is_end,
+                        is_warning: !is_critical(&notice.labels),
                         body: notice.body.clone(),
                     };
                     queue.push(delivery, now);
@@ -393,6 +395,15 @@ impl Forward {
 
 fn is_quiet(labels: &Labels) -> bool {
     labels.get("alertname").is_some_and(|name| name == QUIET)
+}
+
+fn is_critical(labels: &Labels) -> bool {
+    labels.get("severity").is_some_and(|severity| severity == Severity::Critical.as_str())
+}
+
+/// Orders alerts. That nobody watches comes before any fault, because it hides all further ones.
+fn urgency(labels: &Labels) -> (bool, bool) {
+    (is_quiet(labels), is_critical(labels))
 }
 
 fn line(level: Level, text: String, hint: &str) -> Line {

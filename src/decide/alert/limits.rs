@@ -3,13 +3,13 @@
 //! Any user of the system account can answer like a server and invent groups by the thousand. A flood of
 //! false faults or a full table must not suppress the fault of a real group. So groups that have been known
 //! for long come first, the groups take turns, and if the table is full, the group with the most alerts gives
-//! one up.
+//! one up. In all of this, a warning gives way to a critical alert.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ALERTS_MAX, Alert, AlertTable, EpochCoverage, Identity, Reason, SubjectInfo, Transition};
-use crate::check::Finding;
+use crate::check::{Finding, Severity, Verdict};
 use crate::name::Name;
 use crate::rules::UNSHOWN_MAX;
 use crate::stamp::Stamp;
@@ -41,11 +41,24 @@ struct Seen {
     /// When one of its alerts was last displaced.
     displaced: Option<Stamp>,
     alerts: usize,
+    /// How many of them are resolved, or only warnings.
+    minor: usize,
 }
 
 impl Seen {
     fn new(now: Stamp) -> Self {
-        Self { first: now, last: now, served: None, displaced: None, alerts: 0 }
+        Self { first: now, last: now, served: None, displaced: None, alerts: 0, minor: 0 }
+    }
+}
+
+fn is_critical(finding: &Finding) -> bool {
+    finding.verdict == Verdict::Fault && finding.severity == Severity::Critical
+}
+
+impl Alert {
+    /// Whether it is resolved, or only a warning.
+    fn is_minor(&self) -> bool {
+        !self.is_open() || self.severity() < Severity::Critical
     }
 }
 
@@ -64,9 +77,11 @@ impl Groups {
             let Some(youngest) = youngest.map(|(name, _)| name.clone()) else { break };
             self.seen.remove(&youngest);
         }
-        self.seen.values_mut().for_each(|seen| seen.alerts = 0);
-        for identity in alerts.keys() {
-            self.count(&identity.group, now).alerts += 1;
+        self.seen.values_mut().for_each(|seen| (seen.alerts, seen.minor) = (0, 0));
+        for (identity, alert) in alerts {
+            let seen = self.count(&identity.group, now);
+            seen.alerts += 1;
+            seen.minor += usize::from(alert.is_minor());
         }
     }
 
@@ -89,8 +104,8 @@ impl Groups {
     }
 
     /// Returns the indices of the findings that matter, in the order in which to process them. If there are few,
-    /// that is their own order. Otherwise groups known for long come first, then the groups take turns, and
-    /// those that have waited longest go first.
+    /// that is their own order. Otherwise warnings come last, groups known for long come first, then the groups
+    /// take turns, and those that have waited longest go first.
     pub(super) fn order(
         &self,
         findings: &[Finding],
@@ -109,7 +124,8 @@ impl Groups {
                 let seen = self.seen.get(&finding.group);
                 let is_new = seen.is_none_or(|seen| now.since(seen.first) < KNOWN_AFTER);
                 let served = seen.and_then(|seen| seen.served);
-                ((is_new, *turn, served, seen.map(|seen| seen.first)), index)
+                let is_warning = finding.verdict.is_bad() && !is_critical(finding);
+                ((is_warning, is_new, *turn, served, seen.map(|seen| seen.first)), index)
             })
             .collect();
         order.sort_unstable();
@@ -118,25 +134,30 @@ impl Groups {
 
     /// Returns the alert to remove from a full table to make room for one about `group`, if any. It belongs
     /// to the group with the most alerts, or to the newest of several such groups. Resolved alerts go first.
+    /// A critical alert goes only for a `critical` one, and only if all are critical.
     pub(super) fn displaced(
         &mut self,
         group: &Name,
+        critical: bool,
         alerts: &BTreeMap<Identity, Alert>,
         now: Stamp,
     ) -> Option<Identity> {
         let own = *self.count(group, now);
+        let only_minor = !critical || self.seen.values().any(|seen| seen.minor > 0);
+        let size = |seen: &Seen| if only_minor { seen.minor } else { seen.alerts };
         let (largest, seen) =
-            self.seen.iter_mut().max_by_key(|(_, seen)| (seen.alerts, seen.first.steady_ns()))?;
-        let is_younger = seen.alerts > own.alerts && seen.first.steady_ns() > own.first.steady_ns();
-        if seen.alerts <= own.alerts + 1 && !is_younger {
+            self.seen.iter_mut().max_by_key(|(_, seen)| (size(seen), seen.first.steady_ns()))?;
+        let is_younger = size(seen) > size(&own) && seen.first.steady_ns() > own.first.steady_ns();
+        if !(size(seen) > size(&own) + 1 || is_younger || (critical && only_minor)) {
             return None;
         }
-        seen.alerts = seen.alerts.saturating_sub(1);
-        seen.displaced = Some(now);
         let of_largest = alerts.iter().filter(|(identity, _)| identity.group == *largest);
-        let last = of_largest
-            .max_by_key(|(identity, alert)| (!alert.is_open(), alert.since, identity.peer, identity.check));
-        last.map(|(identity, _)| identity.clone())
+        let (identity, _) = of_largest
+            .filter(|(_, alert)| !only_minor || alert.is_minor())
+            .max_by_key(|(identity, alert)| (!alert.is_open(), alert.since, identity.peer, identity.check))?;
+        (seen.alerts, seen.minor) = (seen.alerts.saturating_sub(1), seen.minor.saturating_sub(1));
+        seen.displaced = Some(now);
+        Some(identity.clone())
     }
 }
 
@@ -153,7 +174,8 @@ impl AlertTable {
         let mut end = None;
         if self.alerts.len() >= ALERTS_MAX {
             self.overflow = self.overflow.saturating_add(1);
-            let displaced = self.groups.displaced(&identity.group, &self.alerts, now)?;
+            let displaced =
+                self.groups.displaced(&identity.group, is_critical(finding), &self.alerts, now)?;
             let mut displaced = self.alerts.remove(&displaced)?;
             if displaced.is_open() {
                 displaced.end();
@@ -161,6 +183,7 @@ impl AlertTable {
             }
         }
         let since = self.groups.opened(&identity.group, finding.problem.since.unwrap_or(now), now);
+        self.groups.count(&identity.group, now).minor += usize::from(!is_critical(finding));
         let alert = Alert::open(identity.clone(), finding, since, now, about(identity));
         self.alerts.insert(identity.clone(), alert);
         end

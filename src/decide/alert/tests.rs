@@ -138,3 +138,21 @@ fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
     let ended = (0..3).any(|_| step(&mut table, &calm).contains(&real));
     assert!(ended && !table.active().any(|alert| alert.identity == real));
 }
+
+#[test]
+fn a_table_full_of_warnings_about_the_same_group_gives_one_up_for_a_critical_fault() {
+    let warning = |number: usize| Finding {
+        severity: Severity::Warning,
+        ..finding("default", &format!("p{number}"), Verdict::Fault)
+    };
+    let mut findings: Vec<Finding> = (0..ALERTS_MAX).map(warning).collect();
+    let (mut table, now) = (AlertTable::default(), Stamp::new(0, 0));
+    for some in findings.chunks(SHOWN_TRANSITIONS_MAX) {
+        step(&mut table, some, now, &BTreeSet::new());
+    }
+    findings.push(finding("default", "s1", Verdict::Fault));
+    let told = step(&mut table, &findings, now, &BTreeSet::new());
+    let told: Vec<_> = told.iter().map(|told| (told.reason, told.alert.severity())).collect();
+    assert_eq!(told, [(Reason::Reported, Severity::Critical), (Reason::Displaced, Severity::Warning)]);
+    assert_eq!(step(&mut table, &findings, now, &BTreeSet::new()), [], "the warning does not push back");
+}

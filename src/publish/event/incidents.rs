@@ -24,8 +24,8 @@ use crate::alert::State;
 use crate::check::Severity;
 use senders::System;
 
-/// How many incidents are remembered. The one reported longest ago is forgotten first, resolved ones before
-/// all others.
+/// How many incidents are remembered. Resolved ones are forgotten first, then warnings, and of those the one
+/// reported longest ago.
 const KNOWN_MAX: usize = 1_000;
 /// How many systems are followed.
 const SYSTEMS_MAX: usize = 64;
@@ -461,7 +461,8 @@ impl Incidents {
     fn keep(&mut self, known: Known) {
         self.known.insert(known.incident.incident.clone(), known);
         if self.known.len() > KNOWN_MAX {
-            let age = |known: &Known| (known.incident.state != State::Resolved, known.at);
+            let age =
+                |known: &Known| (known.incident.state != State::Resolved, known.incident.severity, known.at);
             let oldest = self.known.iter().min_by_key(|(_, known)| age(known));
             if let Some(id) = oldest.map(|(id, _)| id.clone()) {
                 self.known.remove(&id);

@@ -347,3 +347,14 @@ fn in_any_order_of_things_nothing_leaves_but_by_delivery_or_a_counted_drop() {
         }
     }
 }
+
+#[test]
+fn warnings_push_no_critical_event_out() {
+    let mut outbox = filled(3, &[("a", 1, Firing), ("a", 2, Resolved)]);
+    for incident in ["b", "c", "d"] {
+        let mut warning = outgoing(incident, 1, Firing);
+        warning.event.severity = Severity::Warning;
+        outbox.enqueue(warning, None);
+    }
+    assert_eq!(left(&outbox), ["a.1", "a.2", "d.1"]);
+}

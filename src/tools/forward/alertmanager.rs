@@ -6,12 +6,13 @@
 //! of them is.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::Standing;
+use super::{Standing, urgency};
 use crate::stamp::Stamp;
 
 /// How often an open alert is posted.
@@ -74,7 +75,9 @@ impl PostedStates {
     pub(super) fn next(&mut self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<String> {
         let due = || book.values().filter(|standing| self.is_due(standing, now));
         let together = due().filter(|standing| !self.alone.contains(&standing.labels));
-        let mut posted: Vec<&Standing> = together.take(POST_MAX).collect();
+        let mut posted: Vec<&Standing> = together.collect();
+        posted.sort_by_key(|standing| Reverse(urgency(&standing.labels)));
+        posted.truncate(POST_MAX);
         if posted.is_empty() {
             posted.extend(due().next());
         }

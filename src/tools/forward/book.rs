@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::alertmanager::{Annotations, Labels};
 use super::notice::Notice;
 use super::receiver::{Backlog, Receiver};
-use super::{Followed, Forward, STANDING_MAX, Standing, line};
+use super::{Followed, Forward, STANDING_MAX, Standing, line, urgency};
 use crate::daemon::{Level, Line};
 use crate::stamp::Stamp;
 
@@ -23,19 +23,21 @@ impl Forward {
                 self.leave(&notice.incident, now);
             }
         }
+        let crowded = self.followed.len() >= STANDING_MAX && !self.followed.contains_key(&notice.incident);
+        let mut lines = Vec::new();
+        if crowded && !self.logged_full {
+            let text = format!(
+                "more than {STANDING_MAX} alerts are open: the least severe are not sent to Alertmanagers"
+            );
+            lines.push(line(Level::Warn, text, "use --prefix to listen to fewer systems"));
+        }
+        self.logged_full = crowded || (self.logged_full && self.followed.len() >= STANDING_MAX);
+        if crowded && !self.displace(&labels, now) {
+            return lines;
+        }
         if self.book.len() >= STANDING_MAX && !self.book.contains_key(&labels) {
             self.make_room();
         }
-        let full = self.book.len() >= STANDING_MAX;
-        let crowded = self.followed.len() >= STANDING_MAX && !self.followed.contains_key(&notice.incident);
-        if crowded || (full && !self.book.contains_key(&labels)) {
-            let text =
-                format!("more than {STANDING_MAX} alerts are open: the rest is not sent to Alertmanagers");
-            let news = !std::mem::replace(&mut self.logged_full, true);
-            let hint = "use --prefix to listen to fewer systems";
-            return news.then(|| line(Level::Warn, text, hint)).into_iter().collect();
-        }
-        self.logged_full &= full || crowded;
         self.revision += 1;
         self.changes += 1;
         let standing = self.book.entry(labels.clone()).or_insert_with(|| Standing {
@@ -56,7 +58,16 @@ impl Forward {
         }
         standing.incidents.insert(notice.incident.clone());
         self.followed.insert(notice.incident, Followed { labels, system: notice.system });
-        Vec::new()
+        lines
+    }
+
+    /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.
+    fn displace(&mut self, labels: &Labels, now: Stamp) -> bool {
+        let least = self.followed.iter().min_by_key(|(_, followed)| urgency(&followed.labels));
+        let least = least.filter(|(_, followed)| urgency(&followed.labels) < urgency(labels));
+        let Some(incident) = least.map(|(incident, _)| incident.clone()) else { return false };
+        self.leave(&incident, now);
+        true
     }
 
     /// Removes an incident from its alert, because it is over or has other labels now.
@@ -88,11 +99,13 @@ impl Forward {
         over.iter().for_each(|labels| self.remove(labels));
     }
 
-    /// Forgets the alert that ended first. An Alertmanager that has not received its end, and may be gone for
-    /// good, ends it by itself.
+    /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may
+    /// be gone for good, ends it by itself.
     fn make_room(&mut self) {
         let ended = self.book.values().filter_map(|standing| Some((standing.ended?, &standing.labels)));
-        let first = ended.min_by_key(|(ended, _)| ended.steady_ns()).map(|(_, labels)| labels.clone());
+        let first = ended
+            .min_by_key(|(ended, labels)| (urgency(labels), ended.steady_ns()))
+            .map(|(_, labels)| labels.clone());
         if let Some(labels) = first {
             self.remove(&labels);
         }

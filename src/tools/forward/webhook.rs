@@ -2,7 +2,8 @@
 //!
 //! Each incident has a lane of its own. A refused event waits there. If a newer event of the same incident is
 //! waiting behind it, it is tried once more, and then the newer one replaces it. A lane that grows too long
-//! keeps only its newest event. All events that are not delivered are counted.
+//! keeps only its newest event and its newest page. Lanes with a critical event are posted first and dropped
+//! last. All events that are not delivered are counted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -31,6 +32,9 @@ pub(super) struct Delivery {
     pub(super) lane: String,
     /// Whether it ends the incident.
     pub(super) is_end: bool,
+    /// Whether it is less than critical.
+    #[serde(default)]
+    pub(super) is_warning: bool,
     /// The body, shared by all receivers.
     pub(super) body: Arc<str>,
 }
@@ -44,6 +48,12 @@ struct Lane {
     refused: u32,
     /// When to retry that event.
     parked_until: Option<Stamp>,
+}
+
+impl Lane {
+    fn is_critical(&self) -> bool {
+        self.waiting.iter().any(|delivery| !delivery.is_warning)
+    }
 }
 
 /// The events that wait for one webhook.
@@ -73,11 +83,7 @@ pub(super) struct Refusal {
 
 impl Queue {
     pub(super) fn push(&mut self, delivery: Delivery, now: Stamp) {
-        if !self.lanes.contains_key(&delivery.lane) && self.lanes.len() >= LANES_MAX {
-            self.make_room(&delivery.lane);
-        }
         self.number += 1;
-        let flying = self.is_on_the_way(&delivery.lane);
         self.bytes += delivery.body.len();
         let name = delivery.lane.clone();
         let lane = self.lanes.entry(name.clone()).or_default();
@@ -89,47 +95,52 @@ impl Queue {
             lane.parked_until = Some(now);
         }
         if lane.waiting.len() > LANE_MAX {
-            self.overtake(&name, flying);
+            self.overtake(&name);
         }
-        while self.bytes > BYTES_MAX && self.shrink(&name) {}
+        if self.lanes.len() > LANES_MAX {
+            self.make_room();
+        }
+        while self.bytes > BYTES_MAX && self.shrink() {}
     }
 
     fn is_on_the_way(&self, lane: &str) -> bool {
         self.on_the_way.as_deref() == Some(lane)
     }
 
-    /// Removes all events of a lane except the newest and one that is being sent. Returns whether any was.
-    fn overtake(&mut self, lane: &str, flying: bool) -> bool {
-        let Some(lane) = self.lanes.get_mut(lane) else { return false };
-        let (first, last) = (usize::from(flying), lane.waiting.len().saturating_sub(1));
-        if first >= last {
-            return false;
-        }
-        self.bytes -= lane.waiting.drain(first..last).map(|delivery| delivery.body.len()).sum::<usize>();
-        if !flying {
+    /// Returns the places of the events that a lane can do without: all but the newest one, the newest page,
+    /// and one that is being sent.
+    fn outdated(&self, name: &str) -> Vec<usize> {
+        let Some(Lane { waiting, .. }) = self.lanes.get(name) else { return Vec::new() };
+        let page = waiting.iter().rposition(|delivery| !delivery.is_warning && !delivery.is_end);
+        let older = usize::from(self.is_on_the_way(name))..waiting.len().saturating_sub(1);
+        older.filter(|place| Some(*place) != page).collect()
+    }
+
+    /// Removes the outdated events of a lane. Returns whether there were any.
+    fn overtake(&mut self, name: &str) -> bool {
+        let outdated = self.outdated(name);
+        let Some(lane) = self.lanes.get_mut(name) else { return false };
+        let removed = outdated.iter().rev().filter_map(|place| lane.waiting.remove(*place));
+        self.bytes -= removed.map(|delivery| delivery.body.len()).sum::<usize>();
+        if outdated.contains(&0) {
             (lane.refused, lane.parked_until) = (0, None);
         }
-        self.overtaken += (last - first) as u64;
-        true
+        self.overtaken += outdated.len() as u64;
+        !outdated.is_empty()
     }
 
-    /// Frees memory. Replaced events are removed before the newest event of any incident. `kept` stays.
-    fn shrink(&mut self, kept: &str) -> bool {
-        let replaced = |(name, lane): &(&String, &Lane)| {
-            lane.waiting.len().saturating_sub(1 + usize::from(self.is_on_the_way(name)))
-        };
-        let Some(most) = self.lanes.iter().max_by_key(replaced).map(|(name, _)| name.clone()) else {
-            return false;
-        };
-        let flying = self.is_on_the_way(&most);
-        self.overtake(&most, flying) || self.make_room(kept)
+    /// Frees memory. Outdated events are removed before any incident.
+    fn shrink(&mut self) -> bool {
+        let most = self.lanes.keys().max_by_key(|name| self.outdated(name).len()).cloned();
+        most.is_some_and(|most| self.overtake(&most)) || self.make_room()
     }
 
-    /// Removes a lane: ended incidents first, then the oldest. `kept` stays, and one being sent. Returns
-    /// whether one was removed.
-    fn make_room(&mut self, kept: &str) -> bool {
-        let rank = |lane: &Lane| (lane.waiting.back().is_none_or(|last| !last.is_end), lane.order);
-        let others = self.lanes.iter().filter(|(name, _)| !self.is_on_the_way(name) && *name != kept);
+    /// Removes the least severe lane that is not being sent: ended incidents first, then the oldest. Returns
+    /// whether there was one.
+    fn make_room(&mut self) -> bool {
+        let is_open = |lane: &Lane| lane.waiting.back().is_none_or(|last| !last.is_end);
+        let rank = |lane: &Lane| (lane.is_critical(), is_open(lane), lane.order);
+        let others = self.lanes.iter().filter(|(name, _)| !self.is_on_the_way(name));
         let least = others.min_by_key(|(_, lane)| rank(lane)).map(|(name, _)| name.clone());
         let Some(lane) = least.and_then(|name| self.lanes.remove(&name)) else { return false };
         self.bytes -= lane.waiting.iter().map(|delivery| delivery.body.len()).sum::<usize>();
@@ -137,11 +148,11 @@ impl Queue {
         true
     }
 
-    /// Returns the next event to post, from the lane that has waited longest, and counts it as being sent.
+    /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
     pub(super) fn next(&mut self, now: Stamp) -> Option<Delivery> {
         let ready = |lane: &&Lane| lane.parked_until.is_none_or(|until| now.has_reached(until));
         let lanes = self.lanes.iter().filter(|(_, lane)| ready(lane));
-        let (name, lane) = lanes.min_by_key(|(_, lane)| lane.order)?;
+        let (name, lane) = lanes.min_by_key(|(_, lane)| (!lane.is_critical(), lane.order))?;
         let delivery = lane.waiting.front()?.clone();
         self.on_the_way = Some(name.clone());
         Some(delivery)

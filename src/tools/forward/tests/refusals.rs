@@ -164,3 +164,28 @@ fn invented_incidents_about_the_same_are_limited_too() {
     stage.post(|_| OK);
     assert_eq!(stage.alerts().len(), 1);
 }
+
+#[test]
+fn pages_come_first_and_stay_however_many_warnings_come_before_and_after() {
+    let mut stage = Stage::new(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook]);
+    (0..1_000).for_each(|number| stage.event(&format!("a{number}"), 1, State::Suspected));
+    stage.event("page", 1, State::Firing);
+    stage.now = 15;
+    stage.forward.wake(at(15));
+    (0..1_000).for_each(|number| stage.event(&format!("z{number}"), 1, State::Suspected));
+    stage.post(|_| OK);
+    let first: Vec<_> = stage.alerts().into_iter().take(2).map(|(_, name, _)| name).collect();
+    assert_eq!(first, ["MetawatchQuiet/critical", "META_001/critical"]);
+    let keys = stage.all_keys();
+    assert!(keys[0] == "page.1" && keys[1].starts_with("quiet."), "{:?}", &keys[..2]);
+    assert_eq!(stage.forward.incidents.state_of("page"), Some(State::Firing));
+}
+
+#[test]
+fn a_long_lane_keeps_its_page() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    (1..=16).for_each(|seq| stage.event("a", seq, State::Firing));
+    stage.event("a", 17, State::Resolved);
+    stage.post(|_| OK);
+    assert_eq!(stage.keys(), ["a.16", "a.17"]);
+}
