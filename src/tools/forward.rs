@@ -25,10 +25,10 @@ use crate::daemon::{Level, Line};
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
 use crate::event::{AlertEvent, Heartbeat};
-use crate::stamp::Stamp;
+use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
-use notice::{Notice, QUIET};
+use notice::{Notice, QUIET, Silence};
 use receiver::{Backlog, Receiver};
 pub use saved::SavedForward;
 use webhook::Delivery;
@@ -104,6 +104,8 @@ pub struct Forward {
     quiet_before: BTreeSet<Option<String>>,
     /// The systems of alerts from before a restart, as long as they have not been heard since.
     unheard: BTreeSet<Option<String>>,
+    /// The time in the last heartbeat of each system, in milliseconds. All forwarders name a silence by it.
+    last_beats: BTreeMap<Option<String>, i64>,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -125,6 +127,7 @@ impl Forward {
             quiet: BTreeMap::new(),
             quiet_before: BTreeSet::new(),
             unheard: BTreeSet::new(),
+            last_beats: BTreeMap::new(),
             changes: 0,
             revision: 0,
             logged_full: false,
@@ -151,7 +154,9 @@ impl Forward {
 
     /// Handles a received heartbeat.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+        let expected = self.incidents.expected();
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
+        self.revision += u64::from(self.incidents.expected() != expected);
         self.deaf = false;
         self.unheard.remove(&heartbeat.system);
         let mut lines = Vec::new();
@@ -165,9 +170,15 @@ impl Forward {
         for system in back {
             if self.quiet.remove(&system).is_some() {
                 lines.push(line(Level::Warn, "heartbeats arrive again".to_owned(), ""));
-                lines.extend(self.take(Notice::of_return(system, now), Some(State::Firing), now));
+                let notice = Notice::of_return(self.silence(system, now), now);
+                lines.extend(self.take(notice, Some(State::Firing), now));
             }
         }
+        if self.last_beats.len() >= STANDING_MAX {
+            self.last_beats.pop_first();
+        }
+        let sent_ns = parse_wall_ns(&heartbeat.timestamp).unwrap_or(now.wall_ns());
+        self.last_beats.insert(heartbeat.system.clone(), sent_ns / 1_000_000);
         // Whoever lists an incident answers for it now.
         for incident in &heartbeat.active {
             if let Some(followed) = self.followed.get_mut(&incident.incident) {
@@ -204,10 +215,19 @@ impl Forward {
 
     /// Handles the passing of time. Everything that has arrived by now must have been handled before.
     pub fn wake(&mut self, now: Stamp) -> Vec<Line> {
+        let expected = self.incidents.expected();
         let mut lines = self.miss_heartbeats(now);
+        self.revision += u64::from(self.incidents.expected() != expected);
         lines.extend(self.give_up(now));
         self.forget(now);
         lines
+    }
+
+    fn silence(&self, system: Option<String>, now: Stamp) -> Silence {
+        Silence {
+            after_ms: self.last_beats.get(&system).copied().unwrap_or(now.wall_ns() / 1_000_000),
+            system,
+        }
     }
 
     fn miss_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
@@ -231,7 +251,7 @@ impl Forward {
             if self.quiet.len() < STANDING_MAX {
                 self.quiet.insert(system.clone(), last);
             }
-            lines.extend(self.take(Notice::of_quiet(system, last, now), None, now));
+            lines.extend(self.take(Notice::of_quiet(self.silence(system, now), last, now), None, now));
         }
         lines
     }
@@ -250,7 +270,7 @@ impl Forward {
         for (system, last) in gone {
             self.quiet.remove(&system);
             self.quiet_before.remove(&system);
-            let notice = Notice::of_gone(system, last, now);
+            let notice = Notice::of_gone(self.silence(system, now), last, now);
             lines.push(line(Level::Warn, notice.summary().to_owned(), ""));
             lines.extend(self.take(notice, Some(State::Firing), now));
         }

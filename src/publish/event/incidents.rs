@@ -19,9 +19,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{ActiveIncident, Heartbeat, Status};
-use super::{AlertEvent, EventEpoch, SEQ_MAX};
+use super::{AlertEvent, EventEpoch, LIST_MAX, SEQ_MAX};
 use crate::alert::State;
 use crate::check::Severity;
+pub(crate) use senders::SavedSystem;
 use senders::System;
 
 /// How many incidents are remembered. Resolved ones are forgotten first, then warnings, and of those the one
@@ -179,6 +180,20 @@ impl Incidents {
         SavedIncidents(self.known.values().cloned().collect())
     }
 
+    /// Returns the systems whose heartbeats are expected.
+    pub(crate) fn expected(&self) -> Vec<(Option<String>, SavedSystem)> {
+        let heard = self.systems.iter().filter(|(_, system)| !system.quiet);
+        heard.map(|(id, system)| (id.clone(), system.save())).collect()
+    }
+
+    /// Expects the heartbeats of a system that an earlier run has heard.
+    pub(crate) fn expect(&mut self, id: Option<String>, saved: SavedSystem) {
+        if self.has_room() {
+            let system = self.systems.entry(id.clone()).or_insert_with(|| System::restore(saved));
+            system.ids.extend(id);
+        }
+    }
+
     /// Returns the state of an incident, if it is known.
     pub fn state_of(&self, incident: &str) -> Option<State> {
         self.known.get(incident).map(|known| known.incident.state)
@@ -233,6 +248,10 @@ impl Incidents {
         let name = &heartbeat.monitor.name;
         let rival = system.record_sender(instance, name, now);
         let rival = rival.map(|rival| OtherSender::Watcher { names: [rival, name.clone()] });
+        if heartbeat.groups.iter().any(|group| group.leader.is_some()) {
+            system.groups = heartbeat.groups.iter().take(LIST_MAX).cloned().collect();
+        }
+        self.find_twin();
         let renamed = self.follow_renaming(|system| system.quiet);
         back |= renamed.is_some();
         for alias in aliases.cloned().map(Some) {
@@ -324,6 +343,17 @@ impl Incidents {
             self.systems.remove(&from);
         }
         quiet.then_some(from)
+    }
+
+    /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
+    /// kind is active while sidecars are replaced one by one.
+    fn find_twin(&mut self) {
+        let Some(nameless) = self.systems.get(&None) else { return };
+        let same = self.systems.iter().filter(|(_, system)| system.shows_the_same(nameless));
+        let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
+        if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
+            nameless.twin = Some(twin.clone());
+        }
     }
 
     /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without

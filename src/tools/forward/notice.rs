@@ -40,6 +40,13 @@ pub(super) struct Notice {
     pub(super) body: Arc<str>,
 }
 
+/// A time without heartbeats.
+pub(super) struct Silence {
+    pub(super) system: Option<String>,
+    /// The time in the last heartbeat before it, in milliseconds since 1970.
+    pub(super) after_ms: i64,
+}
+
 /// A change of an incident that only a heartbeat reported.
 #[derive(Serialize)]
 struct IncidentDocument<'a> {
@@ -98,7 +105,9 @@ impl Notice {
     /// event was missed.
     pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat, now: Stamp) -> Self {
         let system = heartbeat.system.clone();
-        let id = format!("{}.{}.{}", incident.incident, incident.seq, incident.state.as_str());
+        // An open one stands in for its last event, which another forwarder may have posted.
+        let end = if incident.state == State::Resolved { ".resolved" } else { "" };
+        let id = format!("{}.{}{end}", incident.incident, incident.seq);
         let peer = (incident.name != "_").then_some(incident.name.as_str());
         let about = peer.map_or_else(|| format!("group {}", incident.group), str::to_owned);
         let summary = format!("{about}: {}, since {}", incident.state.as_str(), incident.since);
@@ -123,30 +132,31 @@ impl Notice {
     }
 
     /// Creates the notice that nobody has been watching since `last`.
-    pub(super) fn of_quiet(system: Option<String>, last: Stamp, now: Stamp) -> Self {
-        let summary = match &system {
+    pub(super) fn of_quiet(silence: Silence, last: Stamp, now: Stamp) -> Self {
+        let summary = match &silence.system {
             Some(system) => {
                 format!("nobody watches the system {}: no heartbeats of metawatch arrive", printable(system))
             }
             None => "nobody watches: no heartbeats of metawatch arrive".to_owned(),
         };
-        Self::about_quiet(system, State::Firing, &summary, last, now)
+        Self::about_quiet(silence, State::Firing, &summary, last, now)
     }
 
     /// Creates the notice that somebody is watching again.
-    pub(super) fn of_return(system: Option<String>, now: Stamp) -> Self {
-        Self::about_quiet(system, State::Resolved, "heartbeats of metawatch arrive again", now, now)
+    pub(super) fn of_return(silence: Silence, now: Stamp) -> Self {
+        Self::about_quiet(silence, State::Resolved, "heartbeats of metawatch arrive again", now, now)
     }
 
     /// Creates the notice that a system has long been silent while another one is heard.
-    pub(super) fn of_gone(system: Option<String>, last: Stamp, now: Stamp) -> Self {
-        let name = system.as_deref().map_or_else(String::new, |system| format!(" {}", printable(system)));
+    pub(super) fn of_gone(silence: Silence, last: Stamp, now: Stamp) -> Self {
+        let name =
+            silence.system.as_deref().map_or_else(String::new, |system| format!(" {}", printable(system)));
         let summary = format!(
             "nobody has watched the system{name} for {}, but another one is watched: it was probably renamed \
              or removed",
             human_duration(now.since(last))
         );
-        Self::about_quiet(system, State::Resolved, &summary, now, now)
+        Self::about_quiet(silence, State::Resolved, &summary, now, now)
     }
 
     /// Creates a test. It looks like a critical alert about a peer, so that an Alertmanager sends it to the
@@ -180,9 +190,10 @@ impl Notice {
         self.annotations.get("summary").map_or("", String::as_str)
     }
 
-    fn about_quiet(system: Option<String>, state: State, summary: &str, since: Stamp, now: Stamp) -> Self {
+    fn about_quiet(silence: Silence, state: State, summary: &str, since: Stamp, now: Stamp) -> Self {
+        let Silence { system, after_ms } = silence;
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
-        let id = format!("{incident}.{}.{}", state.as_str(), now.wall_ns() / 1_000_000);
+        let id = format!("{incident}.{}.{after_ms}", state.as_str());
         let document = QuietDocument {
             kind: QUIET_TYPE,
             id: &id,

@@ -13,7 +13,7 @@ use super::receiver::Backlog;
 use super::webhook::Delivery;
 use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet, line};
 use crate::daemon::{Level, Line};
-use crate::event::incidents::{Incidents, SavedIncidents};
+use crate::event::incidents::{Incidents, SavedIncidents, SavedSystem};
 use crate::stamp::Stamp;
 
 /// The saved state of a [`Forward`].
@@ -25,6 +25,11 @@ pub struct SavedForward {
     waiting: Vec<(String, Vec<Delivery>)>,
     /// The systems that nobody is watching, with the time of their last heartbeat in nanoseconds since 1970.
     quiet: Vec<(Option<String>, i64)>,
+    /// The systems whose heartbeats were arriving.
+    #[serde(default)]
+    expected: Vec<(Option<String>, SavedSystem)>,
+    #[serde(default)]
+    last_beats: Vec<(Option<String>, i64)>,
 }
 
 /// An alert in its current state.
@@ -63,6 +68,8 @@ impl Forward {
             incidents: self.incidents.save(),
             standing: standing.collect(),
             waiting: waiting.collect(),
+            expected: self.incidents.expected(),
+            last_beats: self.last_beats.clone().into_iter().collect(),
             quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
         }
     }
@@ -94,6 +101,13 @@ impl Forward {
         let open = self.followed.values().filter(|followed| !is_quiet(&followed.labels));
         let systems = open.map(|followed| &followed.system);
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
+        self.last_beats = saved.last_beats.into_iter().collect();
+        // Without a list of systems, the open alerts tell at least some.
+        let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));
+        let expected = if saved.expected.is_empty() { alerted.collect() } else { saved.expected };
+        for (id, system) in expected {
+            self.incidents.expect(id, system);
+        }
         self.restore_waiting(saved.waiting, now)
     }
 

@@ -388,7 +388,7 @@ fn after_a_restart_what_is_open_is_learned_from_two_heartbeats() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager, ReceiverKind::Webhook]);
     let open = event("a", 7, State::Firing);
     stage.run(4, &[&open], |_| OK);
-    assert_eq!(stage.keys(), ["a.7.firing"]);
+    assert_eq!(stage.keys(), ["a.7"]);
     let body = stage.posts.iter().find_map(|(_, post)| post.key.as_ref().map(|_| post.body.clone())).unwrap();
     let body: Value = serde_json::from_str(&body).unwrap();
     assert_eq!((&body["type"], &body["incident"]), (&json!("io.metawatch.forward.v1.incident"), &json!("a")));
@@ -397,9 +397,9 @@ fn after_a_restart_what_is_open_is_learned_from_two_heartbeats() {
     stage.event("a", 8, State::Firing);
     stage.event("a", 8, State::Firing);
     stage.post(|_| OK);
-    assert_eq!(stage.keys(), ["a.7.firing", "a.8"]);
+    assert_eq!(stage.keys(), ["a.7", "a.8"]);
     stage.run(60, &[], |_| OK);
-    assert_eq!(stage.keys(), ["a.7.firing", "a.8", "a.8.resolved"], "over on the word of two heartbeats");
+    assert_eq!(stage.keys(), ["a.7", "a.8", "a.8.resolved"], "over on the word of two heartbeats");
     assert_eq!(stage.alerts().last().unwrap().2, wall(8));
 }
 

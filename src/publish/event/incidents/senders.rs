@@ -4,7 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use super::FIRST_WITHIN;
 use crate::alert::State;
+use crate::event::EventGroup;
 use crate::rules::UNSHOWN_MAX;
 
 /// The largest number of watchers of one system that are followed.
@@ -33,10 +37,22 @@ pub(super) struct System {
     pub(super) reported: bool,
     /// The ids that its last heartbeat told: its own and the others.
     pub(super) ids: BTreeSet<String>,
+    /// The groups of its last heartbeat that showed a leader.
+    pub(super) groups: Vec<EventGroup>,
+    /// For watchers without a system id: the id of a system that has shown the same groups.
+    pub(super) twin: Option<String>,
     spacings: VecDeque<Duration>,
     /// The spacing that the last heartbeat promises.
     promised: Duration,
     senders: BTreeMap<String, HeartbeatSender>,
+}
+
+/// What a listener keeps of a system over its own restart, so that it misses its heartbeats afterwards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedSystem {
+    ids: BTreeSet<String>,
+    twin: Option<String>,
+    promised: Duration,
 }
 
 /// A watcher that sends heartbeats for the system.
@@ -62,10 +78,33 @@ impl System {
             quiet: false,
             reported: false,
             ids: BTreeSet::new(),
+            groups: Vec::new(),
+            twin: None,
             spacings: VecDeque::new(),
             promised: Duration::ZERO,
             senders: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn save(&self) -> SavedSystem {
+        SavedSystem { ids: self.ids.clone(), twin: self.twin.clone(), promised: self.promised }
+    }
+
+    pub(super) fn restore(SavedSystem { ids, twin, promised }: SavedSystem) -> Self {
+        Self { ids, twin, promised: promised.max(FIRST_WITHIN / 4), ..Self::new(Duration::ZERO) }
+    }
+
+    /// Whether both show the same groups. If they were heard side by side, the leaders must agree too,
+    /// because the names of clusters repeat from system to system.
+    pub(super) fn shows_the_same(&self, other: &Self) -> bool {
+        let in_turn = self.began > other.last || other.began > self.last;
+        let is_same = |(one, two): (&EventGroup, &EventGroup)| {
+            (&one.domain, &one.clusters, one.size) == (&two.domain, &two.clusters, two.size)
+                && (one.leader == two.leader || (in_turn && (self.quiet || other.quiet)))
+        };
+        !self.groups.is_empty()
+            && self.groups.len() == other.groups.len()
+            && self.groups.iter().zip(&other.groups).all(is_same)
     }
 
     /// How long to wait for a heartbeat before it is overdue.
@@ -82,9 +121,12 @@ impl System {
 
     /// Whether this is the silent system `other` under another id: the two share one, and this one began when
     /// that one fell silent. While one watcher takes over from another, both may be heard for a moment.
+    /// Twins are heard side by side for as long as an upgrade takes.
     pub(super) fn continues(&self, other: &Self) -> bool {
         let began_then = self.began.saturating_add(other.patience()) >= other.last;
-        !self.quiet && began_then && !self.ids.is_disjoint(&other.ids)
+        let names = |one: &Self, two: &Self| one.twin.as_ref().is_some_and(|twin| two.ids.contains(twin));
+        let are_twins = names(self, other) || names(other, self);
+        !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
     }
 
     /// Records a heartbeat. Returns true if it ends a silence that was reported.

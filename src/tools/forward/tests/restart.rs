@@ -4,7 +4,7 @@ use super::*;
 
 impl Stage {
     /// Ends the process and starts another one with the saved state and these receivers.
-    fn restart(&mut self, kinds: &[ReceiverKind], after: u64) {
+    pub(super) fn restart(&mut self, kinds: &[ReceiverKind], after: u64) {
         let saved = serde_json::to_string(&self.forward.save()).expect("JSON");
         self.now += after;
         let receivers = kinds.iter().enumerate().map(|(number, kind)| (*kind, format!("receiver {number}")));

@@ -168,3 +168,65 @@ fn without_the_right_to_hear_heartbeats_none_is_missing_until_one_arrives() {
         assert_eq!(stage.forward.next_wake(at(stage.now)).is_some(), heard);
     }
 }
+
+impl Stage {
+    /// Runs until this time with a heartbeat a second of each of these systems, each with its meta leader.
+    fn hear(&mut self, until: u64, systems: &[(Option<&str>, &str)]) {
+        while self.now < until {
+            self.now += 1;
+            for (system, leader) in systems {
+                let mut beat = heartbeat(self.now, "ok", &[]);
+                beat.groups = vec![event("a", 1, State::Firing).group];
+                beat.groups[0].leader = Some((*leader).to_owned());
+                (beat.system, beat.monitor.instance) = (system.map(str::to_owned), format!("{system:?}"));
+                self.forward.heartbeat(&beat, at(self.now));
+            }
+            self.post(|_| OK);
+        }
+    }
+}
+
+#[test]
+fn a_system_that_loses_its_watcher_during_a_restart_is_missed() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.hear(10, &[(Some("one"), "s1"), (Some("two"), "s1")]);
+    assert_eq!(stage.forward.revision(), 2, "each new system is saved, and not each heartbeat");
+    stage.restart(&[ReceiverKind::Webhook], 5);
+    stage.hear(60, &[(Some("one"), "s1")]);
+    stage.hear(70, &[(Some("one"), "s1"), (Some("two"), "s1")]);
+    assert_eq!(stage.all_keys(), ["quiet.two.firing.1795380232000", "quiet.two.resolved.1795380232000"]);
+}
+
+#[test]
+fn two_forwarders_post_a_silence_under_the_same_key() {
+    let keys = [0, 3].map(|delay| {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        for sent in [1, 30] {
+            stage.hear(sent + delay, &[]);
+            stage.forward.heartbeat(&heartbeat(sent, "ok", &[]), at(stage.now));
+        }
+        stage.hear(60, &[]);
+        stage.all_keys()
+    });
+    assert_eq!(keys[0], keys[1]);
+    assert!(keys[0].len() == 3 && keys[0][0] != keys[0][2], "{keys:?}");
+}
+
+#[test]
+fn sidecars_that_are_replaced_one_by_one_are_not_missed_but_another_system_is() {
+    let (old, new, other) = ((None, "s1"), (Some("sys"), "s1"), (Some("sys"), "n7"));
+    for (first, second, missed) in [(old, new, 0), (new, old, 0), (old, other, 1)] {
+        for restarts in [false, true] {
+            let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+            stage.hear(10, &[first]);
+            stage.hear(100, &[first, second]);
+            if restarts {
+                stage.restart(&[ReceiverKind::Webhook], 1);
+            }
+            stage.hear(200, &[second]);
+            assert_eq!(stage.all_keys().len(), missed, "{first:?} {second:?} {restarts}");
+            stage.hear(300, &[]);
+            assert_eq!(stage.all_keys().len(), missed + 1, "{first:?} {second:?} {restarts}");
+        }
+    }
+}
