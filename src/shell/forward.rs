@@ -71,11 +71,13 @@ pub async fn forward(
     let clock = Clock::new();
     let names: Vec<_> = receivers.iter().map(|(kind, receiver)| (*kind, receiver.name.clone())).collect();
     let usual = || {
-        let names: Vec<&str> = names.iter().map(|(_, name)| name.as_str()).collect();
-        StateLocation::usual_of_forward(env, config, &options.prefix, &names)
+        saver::inherit(&names, |names| StateLocation::usual_of_forward(env, config, &options.prefix, names))
     };
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
     let mut forward = Forward::new(names, options.rules.clone(), clock.now());
+    for (number, (_, receiver)) in receivers.iter().enumerate() {
+        forward.identify(number, &receiver.fingerprint());
+    }
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
     }

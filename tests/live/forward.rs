@@ -31,15 +31,22 @@ pub(super) struct Forwarder {
 
 impl Forwarder {
     pub(super) fn start(cluster: &Cluster, more: &[&str]) -> Self {
+        Self::start_in(cluster, more, &[])
+    }
+
+    /// Starts it with these variables. They may name another login or server.
+    pub(super) fn start_in(cluster: &Cluster, more: &[&str], variables: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let log = std::fs::File::create(folder.path().join("log")).unwrap();
         let mut command = Command::new(BINARY);
         command
-            .args(["forward", "--user", "admin", "--password", "admin", "--server", &cluster.urls(), "-v"])
+            .args(["forward", "-v"])
             .args(more)
             .env_clear()
             .env("XDG_CONFIG_HOME", "/nowhere")
             .env("TOKEN", SECRET)
+            .envs([("NATS_USER", "admin"), ("NATS_PASSWORD", "admin"), ("NATS_URL", &cluster.urls())])
+            .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -363,7 +370,7 @@ impl Alertmanager {
 #[tokio::test]
 async fn a_crash_is_at_the_real_alertmanager_within_seconds_and_so_is_a_dead_watcher() {
     let Some(alertmanager) = Alertmanager::start().await else {
-        eprintln!("skipped: there is no {ALERTMANAGER} on this machine");
+        crate::support::skipped("a real Alertmanager, because there is none on this machine");
         return;
     };
     let mut cluster = three().await;

@@ -106,3 +106,24 @@ async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
     let log = forwarder.stop().await;
     assert!(!log.contains("stopped before"), "{log}");
 }
+
+#[tokio::test]
+async fn the_queue_in_the_default_file_survives_adding_and_removing_receivers() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let folder = tempfile::tempdir().unwrap();
+    let home = [("XDG_STATE_HOME", folder.path().to_str().unwrap())];
+    let address = format!("127.0.0.1:{}", metawatch::shell::demo::process::free_port().unwrap());
+    let [old, new] = ["old", "new"].map(|path| format!("http://{address}/{path}"));
+    let forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
+    forwarder.says("forwarding to webhook http").await;
+    publish(&cluster, &event(1, "firing")).await;
+    forwarder.says("it cannot be reached").await;
+    forwarder.stop().await;
+    let forwarder = Forwarder::start_in(&cluster, &["--webhook", &new, "--webhook", &old], &home);
+    forwarder.says("forwarding to webhook http").await;
+    forwarder.stop().await;
+    let mock = Mock::default();
+    mock.listen_on(&address).await;
+    let _forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
+    assert_eq!(mock.sent(1).await[0].1, event(1, "firing"));
+}

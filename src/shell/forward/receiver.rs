@@ -14,6 +14,7 @@ use futures_util::future::{Either, select};
 use hyper::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, Request, Uri};
 use hyper_util::rt::TokioIo;
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -21,7 +22,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::forward::ReceiverKind;
 use crate::forward::answer::Answer;
-use crate::name::printable;
+use crate::name::{base62, printable};
 use crate::shell::config::{Env, Secret, pointed_to, reason};
 use crate::shell::failure::{Failure, FailureKind};
 
@@ -120,6 +121,11 @@ impl Receiver {
         let uri = path.parse().map_err(|_| bad("is not a valid address", hint))?;
         let tls = secure.then(|| tls.clone());
         Ok(Self { name, uri, host, port, tls, headers, env: env.clone() })
+    }
+
+    /// Returns what tells it from other receivers on its host, without giving its address away.
+    pub(super) fn fingerprint(&self) -> String {
+        base62(&Sha256::digest(format!("{} {}", self.name, self.uri))).take(8).map(char::from).collect()
     }
 
     /// Sends one post.

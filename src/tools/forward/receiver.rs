@@ -21,6 +21,8 @@ pub(super) enum Backlog {
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
     pub(super) name: String,
+    /// A digest of its whole address; empty if unknown.
+    pub(super) fingerprint: String,
     pub(super) backlog: Backlog,
     pub(super) on_the_way: bool,
     pub(super) failures: u32,
@@ -35,6 +37,7 @@ impl Receiver {
     pub(super) fn new(kind: ReceiverKind, name: String) -> Self {
         Self {
             name,
+            fingerprint: String::new(),
             backlog: match kind {
                 ReceiverKind::Alertmanager => Backlog::States(PostedStates::default()),
                 ReceiverKind::Webhook => Backlog::Events(Queue::default()),

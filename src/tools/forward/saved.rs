@@ -1,8 +1,8 @@
 //! What is kept over a restart of `forward`: undelivered events, and open alerts.
 //!
 //! What an Alertmanager has received is not saved; it gets everything again. A webhook is identified by its
-//! name, which contains no path, and by its order among webhooks with the same name. So it is recognized even
-//! with a new secret in its address.
+//! fingerprint. Failing that, its name counts, which contains no path. So it is recognized even with a new
+//! secret in its address.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,12 @@ pub struct SavedForward {
     standing: Vec<SavedStanding>,
     /// The waiting events, by the name of their webhook.
     waiting: Vec<(String, Vec<Delivery>)>,
+    /// The fingerprints of these webhooks, in the same order.
+    #[serde(default)]
+    fingerprints: Vec<String>,
+    /// The names of all receivers.
+    #[serde(default)]
+    receivers: Vec<String>,
     /// The systems that nobody is watching, with the time of their last heartbeat in nanoseconds since 1970.
     quiet: Vec<(Option<String>, i64)>,
     /// The systems whose heartbeats were arriving.
@@ -44,7 +50,27 @@ struct SavedStanding {
     incidents: Vec<(String, Option<String>)>,
 }
 
+impl SavedForward {
+    /// Returns the lists of receivers that may have saved this. A file that lists only its webhooks may have
+    /// had any run of these Alertmanagers before them.
+    pub(crate) fn possible_receivers<'a>(&'a self, alertmanagers: &[&'a str]) -> Vec<Vec<&'a str>> {
+        if !self.receivers.is_empty() {
+            return vec![self.receivers.iter().map(String::as_str).collect()];
+        }
+        let webhooks: Vec<&str> = self.waiting.iter().map(|(name, _)| name.as_str()).collect();
+        let runs = (1..=alertmanagers.len()).flat_map(|length| alertmanagers.windows(length));
+        runs.map(|run| [run, &webhooks].concat()).chain([webhooks.clone()]).collect()
+    }
+}
+
 impl Forward {
+    /// Tells a receiver from others of the same name. Call this before [`Self::restore`].
+    pub(crate) fn identify(&mut self, receiver: usize, fingerprint: &str) {
+        if let Some(receiver) = self.receivers.get_mut(receiver) {
+            fingerprint.clone_into(&mut receiver.fingerprint);
+        }
+    }
+
     /// Returns the state to save.
     pub fn save(&self) -> SavedForward {
         let system =
@@ -62,12 +88,17 @@ impl Forward {
         });
         let waiting = self.receivers.iter().filter_map(|receiver| match &receiver.backlog {
             Backlog::States(_) => None,
-            Backlog::Events(queue) => Some((receiver.name.clone(), queue.saved())),
+            Backlog::Events(queue) => {
+                Some((receiver.fingerprint.clone(), (receiver.name.clone(), queue.saved())))
+            }
         });
+        let (fingerprints, waiting) = waiting.unzip();
         SavedForward {
             incidents: self.incidents.save(),
             standing: standing.collect(),
-            waiting: waiting.collect(),
+            waiting,
+            fingerprints,
+            receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
@@ -108,18 +139,37 @@ impl Forward {
         for (id, system) in expected {
             self.incidents.expect(id, system);
         }
-        self.restore_waiting(saved.waiting, now)
+        self.restore_waiting(saved.waiting, &saved.fingerprints, now)
     }
 
-    fn restore_waiting(&mut self, waiting: Vec<(String, Vec<Delivery>)>, now: Stamp) -> Vec<Line> {
+    fn restore_waiting(
+        &mut self,
+        waiting: Vec<(String, Vec<Delivery>)>,
+        fingerprints: &[String],
+        now: Stamp,
+    ) -> Vec<Line> {
+        let mut by_receiver: BTreeMap<usize, Vec<Delivery>> = BTreeMap::new();
         let mut by_name: BTreeMap<String, Vec<Vec<Delivery>>> = BTreeMap::new();
-        for (name, events) in waiting.into_iter().rev() {
-            by_name.entry(name).or_default().push(events);
+        for (place, (name, events)) in waiting.into_iter().enumerate() {
+            let fingerprint = fingerprints.get(place).filter(|fingerprint| !fingerprint.is_empty());
+            let mut free = (0..self.receivers.len()).filter(|number| !by_receiver.contains_key(number));
+            match free.find(|number| Some(&self.receivers[*number].fingerprint) == fingerprint) {
+                Some(number) => drop(by_receiver.insert(number, events)),
+                None => by_name.entry(name).or_default().push(events),
+            }
         }
+        by_name.retain(|name, queues| {
+            let free = (0..self.receivers.len()).filter(|number| !by_receiver.contains_key(number));
+            let heirs: Vec<usize> = free.filter(|number| self.receivers[*number].name == *name).collect();
+            // If their number has changed, the order does not tell whose queue is whose.
+            let shares =
+                if heirs.len() == queues.len() { queues.clone() } else { vec![union(queues); heirs.len()] };
+            by_receiver.extend(heirs.iter().copied().zip(shares));
+            heirs.is_empty()
+        });
         let mut taken_up = 0;
-        for receiver in &mut self.receivers {
-            let Backlog::Events(queue) = &mut receiver.backlog else { continue };
-            let events = by_name.get_mut(&receiver.name).and_then(Vec::pop).unwrap_or_default();
+        for (number, events) in by_receiver {
+            let Backlog::Events(queue) = &mut self.receivers[number].backlog else { continue };
             taken_up += events.len();
             events.into_iter().for_each(|event| queue.push(event, now));
         }
@@ -139,4 +189,13 @@ impl Forward {
         }
         lines
     }
+}
+
+/// Returns, for each incident, its events in the queue that is furthest behind.
+fn union(queues: &[Vec<Delivery>]) -> Vec<Delivery> {
+    let mut lanes: Vec<&[Delivery]> =
+        queues.iter().flat_map(|queue| queue.chunk_by(|one, next| one.lane == next.lane)).collect();
+    lanes.sort_by_key(|events| events.len());
+    let longest: BTreeMap<_, _> = lanes.into_iter().map(|events| (&events[0].lane, events)).collect();
+    longest.into_values().flatten().cloned().collect()
 }

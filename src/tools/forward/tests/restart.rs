@@ -114,25 +114,35 @@ fn that_nobody_watches_ends_after_a_restart_and_is_not_told_twice() {
 }
 
 #[test]
-fn webhooks_of_one_name_go_by_their_order_and_those_given_no_more_are_told() {
-    let hooks = [ReceiverKind::Webhook; 3];
-    let mut stage = Stage::new(&hooks);
-    for receiver in &mut stage.forward.receivers {
-        receiver.name = "webhook https://pager".to_owned();
+fn a_webhook_keeps_its_queue_whatever_happens_to_others_on_its_host() {
+    let stage_of = |paths: &[&str]| {
+        let mut stage = Stage::new(&vec![ReceiverKind::Webhook; paths.len()]);
+        for (number, path) in paths.iter().enumerate() {
+            stage.forward.receivers[number].name = "webhook https://pager".to_owned();
+            stage.forward.identify(number, path);
+        }
+        stage
+    };
+    for (before, after, owed) in [
+        (["up", "down"], ["down"].as_slice(), [0].as_slice()),
+        (["up", "down"], &["down", "new", "up"], &[0]),
+        (["up", "down"], &["renewed", "up"], &[0]),
+        (["up", "down"], &["up"], &[]),
+        (["", ""], &["up", "down"], &[1]),
+        (["", ""], &["down"], &[0]),
+    ] {
+        let mut stage = stage_of(&before);
+        stage.event("a", 1, State::Firing);
+        stage.post(|post| if post.receiver == 0 { OK } else { down() });
+        let mut next = stage_of(after);
+        let lines = next.forward.restore(stage.forward.save(), at(0));
+        next.post(|_| OK);
+        let to: Vec<usize> = next.posts.iter().map(|(_, post)| post.receiver).collect();
+        assert_eq!(to, owed, "{before:?} {after:?}");
+        let dropped =
+            lines.iter().any(|line| line.text.contains("1 waiting events for webhook https://pager"));
+        assert_eq!(dropped, owed.is_empty());
     }
-    stage.event("a", 1, State::Firing);
-    stage.post(|post| if post.receiver == 1 { OK } else { down() });
-    let saved = stage.forward.save();
-    let names = vec![(ReceiverKind::Webhook, "webhook https://pager".to_owned()); 2];
-    stage.forward = Forward::new(names, stage.forward.rules.clone(), at(100));
-    let lines = stage.forward.restore(saved, at(100));
-    stage.tell(lines);
-    stage.now = 100;
-    stage.posts.clear();
-    stage.post(|_| OK);
-    let to: Vec<usize> = stage.posts.iter().map(|(_, post)| post.receiver).filter(|to| *to < 2).collect();
-    assert_eq!(to, [0]);
-    assert!(stage.lines.iter().any(|line| line.contains("1 waiting events for webhook https://pager")));
 }
 
 #[test]
