@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::event::{AlertEvent, Heartbeat};
-use crate::forward::answer::Answer;
+use crate::forward::answer::{Answer, Meaning};
 use crate::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::name::printable;
 use crate::shell::clock::Clock;
@@ -25,7 +25,7 @@ use crate::shell::daemon::log;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::listen::{overdue, read, refused, subscribe};
 use crate::shell::state_file::StateLocation;
-use receiver::{Header, Receiver, trust};
+use receiver::{Header, Outcome, Receiver, trust};
 use saver::Saver;
 
 /// How long it may take to post what is left after the command was stopped.
@@ -122,6 +122,14 @@ pub async fn forward(
 ///
 /// Fails if there is no receiver or an invalid one.
 pub async fn test_receivers(options: &ForwardOptions, env: &Env) -> Result<Vec<(String, Answer)>, Failure> {
+    Ok(test_with(options, env).await?.into_iter().map(|(name, answer, _)| (name, answer)).collect())
+}
+
+/// The same, with what each receiver that does not accept the test says about it.
+pub(crate) async fn test_with(
+    options: &ForwardOptions,
+    env: &Env,
+) -> Result<Vec<(String, Answer, String)>, Failure> {
     let receivers = receivers(options, env)?;
     let now = Clock::new().now();
     let names = receivers.iter().map(|(kind, receiver)| (*kind, receiver.name.clone())).collect();
@@ -130,8 +138,14 @@ pub async fn test_receivers(options: &ForwardOptions, env: &Env) -> Result<Vec<(
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
         let Some((_, receiver)) = receivers.get(post.receiver) else { continue };
-        let answer = receiver.post(post.key.as_deref(), post.body).await;
-        answers.push((receiver.name.clone(), answer));
+        let outcome = receiver.post(post.key.as_deref(), &post.body, now).await;
+        let answer = outcome.answer.clone();
+        let says = if answer.meaning() == Meaning::Taken {
+            String::new()
+        } else {
+            receiver.explanation(outcome).await
+        };
+        answers.push((receiver.name.clone(), answer, says));
     }
     Ok(answers)
 }
@@ -169,7 +183,7 @@ struct Driver {
     receivers: Vec<Arc<Receiver>>,
     clock: Clock,
     saver: Saver,
-    posts: JoinSet<(usize, Answer)>,
+    posts: JoinSet<(usize, Outcome)>,
 }
 
 /// A type without values, for a function that never returns.
@@ -227,8 +241,7 @@ impl Driver {
         while let Some(post) = self.forward.next(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
             self.posts.spawn(async move {
-                let answer = receiver.post(post.key.as_deref(), post.body).await;
-                (post.receiver, answer)
+                (post.receiver, receiver.post(post.key.as_deref(), &post.body, now).await)
             });
         }
         self.saver.save(&self.forward, &self.clock);
@@ -238,8 +251,12 @@ impl Driver {
         tokio::select! {
             biased;
             Some(done) = self.posts.join_next() => {
-                if let Ok((receiver, answer)) = done {
-                    self.forward.done(receiver, &answer, self.clock.now()).iter().for_each(log);
+                if let Ok((receiver, Outcome { answer, clock_ns, .. })) = done {
+                    let now = self.clock.now();
+                    self.forward.done(receiver, &answer, now).iter().for_each(log);
+                    if let Some(clock_ns) = clock_ns {
+                        self.forward.set_clock(receiver, clock_ns, now);
+                    }
                 }
                 None
             }

@@ -338,6 +338,13 @@ impl Forward {
         lines
     }
 
+    /// Records what time it is for a receiver, in nanoseconds since 1970.
+    pub(crate) fn set_clock(&mut self, receiver: usize, clock_ns: i64, now: Stamp) {
+        if let Some(Receiver { backlog: Backlog::States(posted), .. }) = self.receivers.get_mut(receiver) {
+            posted.set_skew(clock_ns.saturating_sub(now.wall_ns()));
+        }
+    }
+
     /// Grows with every change that is worth saving.
     pub fn revision(&self) -> u64 {
         self.revision

@@ -1,36 +1,33 @@
 //! A receiver: its address, its headers, and how to post to it.
 
+use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
-use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use async_nats::rustls::pki_types::CertificateDer;
 use async_nats::rustls::pki_types::pem::PemObject;
-use async_nats::rustls::pki_types::{CertificateDer, ServerName};
-use async_nats::rustls::{ClientConfig, RootCertStore};
-use futures_util::future::{Either, select};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
-use hyper::{Method, Request, Uri};
-use hyper_util::rt::TokioIo;
+use async_nats::rustls::{self, ClientConfig, RootCertStore};
+use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::{Client, Response, redirect};
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use url::{Host, Url};
 
 use crate::forward::ReceiverKind;
 use crate::forward::answer::Answer;
-use crate::name::{base62, printable};
+use crate::name::{base62, printable, shortened};
 use crate::shell::config::{Env, Secret, pointed_to, reason};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::stamp::Stamp;
 
 /// How long a receiver may take to answer. After that, the post counts as not delivered.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How many bytes of an answer are read. Its head needs far fewer; this stops a receiver that never ends
-/// (`100 Continue`).
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// How long it may take to connect. The addresses of a host share this time.
+const CONNECT_MAX: Duration = Duration::from_secs(9);
+/// How many bytes of a refusal are read ...
+const REFUSAL_READ_MAX: usize = 8 << 10;
+/// ... and shown.
+const REFUSAL_SHOWN_MAX: usize = 300;
 /// The path of an Alertmanager's API. Source: prometheus/alertmanager 0.16 and later, `api/v2/openapi.yaml`.
 const ALERTS_PATH: &str = "/api/v2/alerts";
 
@@ -39,12 +36,18 @@ const ALERTS_PATH: &str = "/api/v2/alerts";
 pub(super) struct Receiver {
     /// The name for messages. It contains neither the path nor a login, because both may be secrets.
     pub(super) name: String,
-    uri: Uri,
-    host: String,
-    port: u16,
-    tls: Option<Arc<ClientConfig>>,
+    url: Url,
+    client: Client,
     headers: Vec<Header>,
     env: Env,
+}
+
+/// The result of a post.
+pub(super) struct Outcome {
+    pub(super) answer: Answer,
+    /// The clock of the receiver (`Date`), in nanoseconds since 1970.
+    pub(super) clock_ns: Option<i64>,
+    response: Option<Response>,
 }
 
 /// A header. Its value is read again for every post, because it may have been renewed.
@@ -92,7 +95,7 @@ impl Receiver {
         kind: ReceiverKind,
         given: &Secret,
         headers: Vec<Header>,
-        tls: &Arc<ClientConfig>,
+        tls: &ClientConfig,
         env: &Env,
     ) -> Result<Self, Failure> {
         let (flag, word) = match kind {
@@ -102,113 +105,155 @@ impl Receiver {
         let bad = |what: &str, hint: &str| Failure::new(FailureKind::Config, format!("{flag} {what}"), hint);
         let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
         let text = pointed_to(flag, given.expose(), env)?;
-        let uri: Uri = text.expose().parse().map_err(|_| bad("is not a valid address", hint))?;
-        let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
+        let text = text.expose().trim();
+        let mut url =
+            Url::parse(text).map_err(|error| bad(&format!("is not a valid address: {error}"), hint))?;
+        let authority = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#', '\\']).next());
+        let authority = authority.filter(|authority| !authority.is_empty());
+        let (scheme @ ("http" | "https"), Some(authority)) = (url.scheme(), authority) else {
             return Err(bad("is not an http or https address", hint));
         };
-        if authority.as_str().contains('@') {
+        if let Some(place) = text.chars().position(char::is_whitespace) {
+            return Err(bad(&format!("is not a valid address: character {} is a blank", place + 1), hint));
+        }
+        if authority.contains('@') {
             let hint = "give the login as a header: --webhook-header or --alertmanager-header 'Authorization: env://NAME'";
             return Err(bad("has a login in its address", hint));
         }
-        let secure = scheme == "https";
-        let port = authority.port_u16().unwrap_or(if secure { 443 } else { 80 });
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
-        let path = match kind {
-            ReceiverKind::Alertmanager => format!("{}{ALERTS_PATH}", uri.path().trim_end_matches('/')),
-            ReceiverKind::Webhook => uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string),
-        };
-        let name = format!("{word} {scheme}://{}", printable(authority.as_str()));
-        let uri = path.parse().map_err(|_| bad("is not a valid address", hint))?;
-        let tls = secure.then(|| tls.clone());
-        Ok(Self { name, uri, host, port, tls, headers, env: env.clone() })
+        // As it was written: saved queues and the default state file go by this name.
+        let name = format!("{word} {scheme}://{}", printable(authority));
+        if kind == ReceiverKind::Alertmanager {
+            let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
+            url.set_path(&format!("{base}{ALERTS_PATH}"));
+        }
+        let client =
+            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
+        Ok(Self { name, url, client, headers, env: env.clone() })
     }
 
     /// Returns what tells it from other receivers on its host, without giving its address away.
     pub(super) fn fingerprint(&self) -> String {
-        base62(&Sha256::digest(format!("{} {}", self.name, self.uri))).take(8).map(char::from).collect()
+        base62(&Sha256::digest(format!("{} {}", self.name, self.url))).take(8).map(char::from).collect()
     }
 
     /// Sends one post.
-    pub(super) async fn post(&self, key: Option<&str>, body: Arc<str>) -> Answer {
-        match timeout(ANSWER_MAX, self.exchange(key, body)).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(why)) => Answer::None(why),
-            Err(_) => Answer::None(format!("no answer within {} s", ANSWER_MAX.as_secs())),
-        }
+    pub(super) async fn post(&self, key: Option<&str>, body: &str, now: Stamp) -> Outcome {
+        let response = match self.send(key, body).await {
+            Ok(response) => response,
+            Err(why) => return Outcome { answer: Answer::None(why), clock_ns: None, response: None },
+        };
+        let header = |name: HeaderName| Some(response.headers().get(name)?.to_str().ok()?.trim());
+        let clock_ns = header(DATE).and_then(date_ns);
+        let until = |date: &str| {
+            let wait_ns = date_ns(date)?.checked_sub(clock_ns.unwrap_or(now.wall_ns()))?;
+            Some(u64::try_from(wait_ns).ok()?.div_ceil(1_000_000_000))
+        };
+        let retry_after = header(RETRY_AFTER).and_then(|value| value.parse().ok().or_else(|| until(value)));
+        let answer = Answer::Status { code: response.status().as_u16(), retry_after };
+        Outcome { answer, clock_ns, response: Some(response) }
     }
 
-    async fn exchange(&self, key: Option<&str>, body: Arc<str>) -> Result<Answer, String> {
-        let request = self.request(key, body).map_err(|failure| failure.to_string())?;
-        let found = lookup_host((self.host.as_str(), self.port)).await;
-        let addresses: Vec<_> = found.map_err(|_| "its host name cannot be resolved".to_owned())?.collect();
-        let stream = connect_to_any(&addresses).await;
-        let stream = stream.map_err(|error| format!("it cannot be reached: {}", reason(&error)))?;
-        let Some(tls) = &self.tls else { return send(stream, request).await };
-        let name = ServerName::try_from(self.host.clone())
-            .map_err(|_| "its host name is not valid for TLS".to_owned())?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        send(stream.map_err(|error| format!("TLS: {}", printable(&error.to_string())))?, request).await
-    }
-
-    fn request(&self, key: Option<&str>, body: Arc<str>) -> Result<Request<String>, Failure> {
-        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
-        let mut builder = Request::builder()
-            .method(Method::POST)
-            .uri(self.uri.clone())
-            .header(HOST, format!("{host}:{}", self.port))
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, concat!("metawatch/", env!("CARGO_PKG_VERSION")));
-        if let Some(key) = key {
-            builder = builder.header("Idempotency-Key", printable(key).as_ref());
-        }
+    async fn send(&self, key: Option<&str>, body: &str) -> Result<Response, String> {
+        let mut headers = HeaderMap::new();
         for header in &self.headers {
-            builder = builder.header(header.name.clone(), header.read(&self.env)?);
+            headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
         }
-        builder.body(body.to_string()).map_err(|_| {
-            Failure::new(FailureKind::Config, "the request cannot be written", "check the headers")
-        })
+        headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
+            headers.entry("idempotency-key").or_insert(key);
+        }
+        let request = self.client.post(self.url.clone()).headers(headers);
+        request.body(body.to_owned()).send().await.map_err(in_words)
+    }
+
+    /// Returns the beginning of what the receiver wrote in its answer, without any secret that it repeats.
+    pub(super) async fn explanation(&self, outcome: Outcome) -> String {
+        let Some(mut response) = outcome.response else { return String::new() };
+        let mut body = Vec::new();
+        while body.len() < REFUSAL_READ_MAX
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            body.extend_from_slice(&chunk);
+        }
+        let mut secrets = vec![self.url.path().trim_end_matches(ALERTS_PATH).to_owned()];
+        secrets.extend(
+            self.url
+                .query_pairs()
+                .map(|(name, value)| if value.is_empty() { name } else { value }.into_owned()),
+        );
+        let values = self.headers.iter().filter_map(|header| header.read(&self.env).ok());
+        secrets.extend(values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()));
+        let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
+        shortened(&printable(&redacted(&text, &secrets)), REFUSAL_SHOWN_MAX)
     }
 }
 
-/// Connects to the first address that accepts. Each gets a share of the time, so that one that drops packets,
-/// like IPv6 on many hosts, leaves some for the next.
-async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let share = ANSWER_MAX / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in addresses {
-        match timeout(share, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failure = error,
-            Err(_) => failure = io::ErrorKind::TimedOut.into(),
-        }
-    }
-    Err(failure)
-}
-
-/// Sends the request. Only the head of the answer is read, because its body may repeat what was sent.
-async fn send<S>(stream: S, request: Request<String>) -> Result<Answer, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let ended = |error: hyper::Error| format!("it closed the connection: {}", printable(&error.to_string()));
-    let (reader, writer) = tokio::io::split(stream);
-    let stream = tokio::io::join(reader.take(ANSWER_BYTES_MAX), writer);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(ended)?;
-    // This is no separate task, so that a post that has timed out cannot go on in the background.
-    let (sending, connection) = (pin!(sender.send_request(request)), pin!(connection));
-    let answer = match select(sending, connection).await {
-        Either::Left((answer, _)) => answer,
-        Either::Right((_, sending)) => sending.await,
+/// Hides every word of a secret. Going by words also finds a secret that was quoted or percent-encoded.
+fn redacted(text: &str, secrets: &[String]) -> String {
+    let is_gap = |character: char| !character.is_alphanumeric();
+    let parts: Vec<&str> =
+        secrets.iter().flat_map(|secret| secret.split(is_gap)).filter(|part| !part.is_empty()).collect();
+    let hide = |piece: &str| {
+        let word = piece.trim_end_matches(is_gap);
+        let is_secret = parts.iter().any(|part| word == *part || (part.len() > 4 && word.contains(part)));
+        if is_secret { piece.replacen(word, "***", 1) } else { piece.to_owned() }
     };
-    let answer = answer.map_err(ended)?;
-    let retry_after = answer.headers().get(RETRY_AFTER);
-    let retry_after = retry_after.and_then(|value| value.to_str().ok()?.trim().parse().ok());
-    Ok(Answer::Status { code: answer.status().as_u16(), retry_after })
+    text.split_inclusive(is_gap).map(hide).collect()
+}
+
+fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls.clone())
+        .user_agent(concat!("metawatch/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        // A page must not wait for a connection that a firewall has forgotten.
+        .pool_max_idle_per_host(0)
+        .connect_timeout(CONNECT_MAX)
+        .timeout(ANSWER_MAX);
+    let is_local = url.host().is_some_and(|host| match host {
+        Host::Domain(name) => name == "localhost",
+        Host::Ipv4(address) => address.is_loopback(),
+        Host::Ipv6(address) => address.is_loopback(),
+    });
+    // The proxy of a company cannot reach the Alertmanager on this host, and must not read its login.
+    if is_local && url.scheme() == "http" { builder.no_proxy().build() } else { builder.build() }
+}
+
+fn date_ns(text: &str) -> Option<i64> {
+    httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
+}
+
+/// Returns why a post failed, without its address.
+fn in_words(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let mut cause: &(dyn Error + 'static) = &error;
+    let mut way = "it";
+    loop {
+        if cause.to_string().starts_with("tunnel error") {
+            way = "through the proxy, it";
+        }
+        // The source of an I/O error skips the error that it wraps.
+        let wrapped = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        match (wrapped, cause.source()) {
+            (Some(inner), _) => cause = inner,
+            (None, Some(source)) => cause = source,
+            (None, None) => break,
+        }
+    }
+    let why = printable(&cause.to_string()).into_owned();
+    if cause.is::<rustls::Error>() {
+        format!("TLS: {why}")
+    } else if error.is_connect() {
+        format!("{way} cannot be reached: {why}")
+    } else if error.is_timeout() {
+        format!("no answer within {} s", ANSWER_MAX.as_secs())
+    } else {
+        format!("it closed the connection: {why}")
+    }
 }
 
 /// Returns the TLS configuration. It trusts the authorities in this file, or else those of the system.
-pub(super) fn trust(ca: Option<&Path>) -> Result<Arc<ClientConfig>, Failure> {
+pub(super) fn trust(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
     match ca {
         Some(path) => {
@@ -232,12 +277,12 @@ pub(super) fn trust(ca: Option<&Path>) -> Result<Arc<ClientConfig>, Failure> {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
     }
-    Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
+    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -249,6 +294,7 @@ mod tests {
         let address = format!("http://{}/secret", listener.local_addr().expect("its address"));
         tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a connection");
+            stream.read_u8().await.expect("a request");
             let mut written = stream.write_all(first.as_bytes()).await;
             while written.is_ok() && !rest.is_empty() {
                 written = stream.write_all(rest.repeat(1_000).as_bytes()).await;
@@ -260,7 +306,23 @@ mod tests {
         let (tls, env) = (trust(None).expect("authorities"), Env::default());
         let receiver =
             Receiver::parse(ReceiverKind::Webhook, &Secret::from(address.as_str()), Vec::new(), &tls, &env);
-        receiver.expect("a receiver").post(None, "{}".into()).await
+        receiver.expect("a receiver").post(None, "{}", Stamp::new(0, 0)).await.answer
+    }
+
+    #[tokio::test]
+    async fn a_date_to_retry_at_counts_by_the_clock_of_the_receiver() {
+        for (head, retry_after) in [
+            ("HTTP/1.1 429 X\r\nRetry-After: 7\r\n\r\n", Some(7)),
+            ("HTTP/1.1 429 X\r\nRetry-After: Thu, 01 Jan 1970 00:00:30 GMT\r\n\r\n", Some(30)),
+            (
+                "HTTP/1.1 429 X\r\nRetry-After: Thu, 01 Jan 1970 00:00:30 GMT\r\n\
+                 Date: Thu, 01 Jan 1970 00:00:10 GMT\r\n\r\n",
+                Some(20),
+            ),
+            ("HTTP/1.1 429 X\r\nRetry-After: soon\r\n\r\n", None),
+        ] {
+            assert_eq!(answer_to(head, "").await, Answer::Status { code: 429, retry_after });
+        }
     }
 
     #[tokio::test]

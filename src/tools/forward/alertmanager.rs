@@ -6,7 +6,7 @@
 //! of them is.
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
+use std::cmp::{Reverse, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ pub const AGAIN: Duration = Duration::from_secs(60);
 pub const AHEAD: Duration = Duration::from_secs(300);
 /// How long an end is repeated, because an Alertmanager that has just started may have missed it.
 pub const ENDS_TOLD: Duration = Duration::from_secs(300);
+/// When an end is first repeated. An Alertmanager ignores one that lies ahead of its own clock.
+const END_AGAIN: Duration = Duration::from_secs(1);
 /// The largest number of alerts in one post.
 const POST_MAX: usize = 64;
 
@@ -51,9 +53,21 @@ pub(super) struct PostedStates {
     alone: BTreeSet<Labels>,
     /// The alerts whose own refusal was logged.
     logged: BTreeSet<Labels>,
+    /// How far its clock is ahead of ours, at least; `None` before its first answer.
+    skew_ns: Option<i64>,
 }
 
 impl PostedStates {
+    pub(super) fn set_skew(&mut self, skew_ns: i64) {
+        // With a clock so far ahead, it may have taken open alerts for ended ones.
+        if self.skew_ns.replace(skew_ns).is_none()
+            && skew_ns > 0
+            && Duration::from_nanos(skew_ns.unsigned_abs()) > AGAIN
+        {
+            self.taken.clear();
+        }
+    }
+
     /// Whether the current state of an alert must be posted now.
     fn is_due(&self, standing: &Standing, now: Stamp) -> bool {
         self.due_at(standing, now).is_some_and(|at| now.has_reached(at))
@@ -67,8 +81,9 @@ impl PostedStates {
             return Some(now);
         };
         debug_assert_eq!(*state, standing.state);
-        let over = standing.ended.is_some_and(|ended| at.since(ended) >= ENDS_TOLD);
-        (!over).then(|| at.plus(AGAIN))
+        let Some(ended) = standing.ended else { return Some(at.plus(AGAIN)) };
+        let told = at.since(ended);
+        (told < ENDS_TOLD).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
     }
 
     /// Returns the next post, if any alert is due, and counts it as being sent.
@@ -85,10 +100,17 @@ impl PostedStates {
             return None;
         }
         self.on_the_way = posted.iter().map(|standing| (standing.labels.clone(), standing.state)).collect();
+        // An end must be past on both clocks, and that of an open alert ahead on both.
+        let skew_ns = self.skew_ns.unwrap_or(0);
+        let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
+        let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
         let alert = |standing: &&'_ Standing| {
-            let end = standing.ended.unwrap_or_else(|| now.plus(AHEAD));
+            let end = match standing.ended {
+                Some(ended) if now.has_reached(ended) => min_by_key(ended, earlier, |at| at.wall_ns()),
+                Some(_) | None => later.plus(AHEAD),
+            };
             // An Alertmanager refuses an alert that starts after its end, which can happen if clocks differ.
-            let latest = standing.ended.unwrap_or(now);
+            let latest = min_by_key(end, earlier, |at| at.wall_ns());
             let start = if standing.since.wall_ns() > latest.wall_ns() { latest } else { standing.since };
             (start.to_string(), end.to_string())
         };

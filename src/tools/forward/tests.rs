@@ -171,8 +171,27 @@ fn an_open_alert_is_told_every_minute_with_an_end_ahead_and_its_end_for_a_while(
     stage.run(1_000, &[], |_| OK);
     let ends = stage.alerts();
     assert!(ends.iter().all(|(_, _, end)| *end == wall(130)), "{ends:?}");
-    assert_eq!(ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(), [131, 191, 251, 311, 371, 431]);
+    assert_eq!(
+        ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(),
+        [131, 132, 134, 138, 146, 162, 194, 254, 314, 374, 434]
+    );
     assert!(stage.lines.is_empty(), "{:?}", stage.lines);
+}
+
+#[test]
+fn an_alertmanager_with_another_clock_sees_an_alert_open_and_ended_at_once() {
+    for (clock, open_until, ended) in [(999, 1_300, 999), (400, 1_300, 400), (1_600, 1_900, 1_000)] {
+        let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+        stage.now = 1_000;
+        stage.event("a", 1, State::Firing);
+        stage.post(|_| OK);
+        stage.forward.set_clock(0, at(clock).wall_ns(), at(1_000));
+        stage.post(|_| OK);
+        assert_eq!(stage.alerts().last().unwrap().2, wall(open_until));
+        stage.event("a", 2, State::Resolved);
+        stage.post(|_| OK);
+        assert_eq!(stage.alerts().last().unwrap().2, wall(ended));
+    }
 }
 
 #[test]
