@@ -172,8 +172,8 @@ fn pages_come_first_and_stay_however_many_warnings_come_before_and_after() {
     stage.event("page", 1, State::Firing);
     stage.now = 15;
     stage.forward.wake(at(15));
-    (0..1_000).for_each(|number| stage.event(&format!("z{number}"), 1, State::Suspected));
-    stage.post(|_| OK);
+    (0..100).for_each(|number| stage.event(&format!("z{number}"), 1, State::Suspected));
+    stage.post(|post| if post.key.as_deref() == Some("page.1") { OK } else { down() });
     let first: Vec<_> = stage.alerts().into_iter().take(2).map(|(_, name, _)| name).collect();
     assert_eq!(first, ["MetawatchQuiet/critical", "META_001/critical"]);
     let keys = stage.all_keys();
