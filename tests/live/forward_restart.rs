@@ -29,7 +29,7 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
     publish(&cluster, &event(2, "firing")).await;
     publish(&cluster, &event(1, "suspected")).await;
     publish(&cluster, &event(3, "resolved")).await;
-    forwarder.says("it cannot be reached").await;
+    wait_until(|| std::fs::read_to_string(&state).is_ok_and(|text| text.contains("resolved"))).await;
     let log = forwarder.stop().await;
     assert!(log.contains("stopped before all alerts were delivered"), "{log}");
 
