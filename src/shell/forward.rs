@@ -20,7 +20,7 @@ use crate::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::name::printable;
 use crate::shell::clock::Clock;
 use crate::shell::config::{ConnectConfig, Env, Secret};
-use crate::shell::connect::{Link, Retry, connect};
+use crate::shell::connect::{Link, Retry, connect_subscriber};
 use crate::shell::daemon::log;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::listen::{overdue, read, refused, subscribe};
@@ -90,7 +90,7 @@ pub async fn forward(
             driver.leave().await;
             return Ok(());
         }
-        link = connect(config, Retry::Forever) => link?,
+        link = connect_subscriber(config, Retry::Forever, &options.prefix) => link?,
         never = driver.forever() => match never {},
     };
     let Link { client, mut events, .. } = link;
