@@ -9,6 +9,17 @@ use crate::check::{CauseKind, Finding, Grounds, Severity, Verdict, Witness};
 use crate::name::{PeerId, base62};
 use crate::stamp::Stamp;
 
+/// Why a fault is worth an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum News {
+    Confirmed,
+    Worse,
+    HappenedAgain,
+    Unexplained,
+    OtherCause,
+    NowReported,
+}
+
 impl Alert {
     pub(super) fn open(
         identity: Identity,
@@ -117,48 +128,40 @@ impl Alert {
     }
 
     fn fire(&mut self, finding: &Finding, now: Stamp) -> Option<Reason> {
-        let cause = finding.cause();
-        let announced_causes = (finding.problem.grounds, cause);
         let again = self.has_happened_again(finding);
-        if self.state == State::Firing {
-            let worse = finding.severity > self.worst;
-            self.worst = self.worst.max(finding.severity);
-            self.grounds = finding.problem.grounds;
-            if worse {
-                return Some(Reason::Updated);
-            }
-            let has_room = self.announced_causes.len() < UPDATES_MAX;
-            if again && has_room {
-                self.announced_causes.push(announced_causes);
-                return Some(Reason::Updated);
-            }
-            let new = !self.announced_causes.contains(&announced_causes) && has_room;
-            let unexplained = cause.is_none_or(|cause| cause == CauseKind::Unknown);
-            let new_cause = !self.announced_causes.iter().any(|(_, reported)| *reported == cause);
-            // It is no news that the servers' own report is missing this time, or that an election has begun
-            // and is still open.
-            if cause == Some(CauseKind::ElectionUnderWay) {
-                return None;
-            }
-            let matters = finding.problem.grounds == Some(Grounds::Reported) || unexplained || new_cause;
-            if !(new && matters) {
-                return None;
-            }
-            self.announced_causes.push(announced_causes);
-            return Some(Reason::Updated);
-        }
+        let news = self.news(finding, again);
         if !self.is_open() {
             self.reopen(finding, now);
         }
-        self.state = State::Firing;
-        self.fired = true;
-        self.worst = self.worst.max(finding.severity);
-        self.grounds = finding.problem.grounds;
-        self.announced_causes.push(announced_causes);
-        Some(match finding.problem.grounds {
-            Some(Grounds::Reported) | None => Reason::Reported,
-            Some(Grounds::Observed) => Reason::Observed,
+        (self.state, self.fired) = (State::Firing, true);
+        (self.worst, self.grounds) = (self.worst.max(finding.severity), finding.problem.grounds);
+        let news = news?;
+        if news != News::Worse {
+            self.announced_causes.push((self.grounds, finding.cause()));
+        }
+        Some(match (news, self.grounds) {
+            (News::Confirmed, Some(Grounds::Observed)) => Reason::Observed,
+            (News::Confirmed, _) => Reason::Reported,
+            (_, _) => Reason::Updated,
         })
+    }
+
+    /// Returns why a fault is worth an event. The first question that applies decides.
+    fn news(&self, finding: &Finding, again: bool) -> Option<News> {
+        let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
+        match cause {
+            _ if self.state != State::Firing => Some(News::Confirmed),
+            _ if finding.severity > self.worst => Some(News::Worse),
+            _ if told.len() >= UPDATES_MAX => None,
+            _ if again => Some(News::HappenedAgain),
+            _ if told.contains(&(grounds, cause)) => None,
+            // The outcome of the election is the news.
+            Some(CauseKind::ElectionUnderWay) => None,
+            None | Some(CauseKind::Unknown) => Some(News::Unexplained),
+            _ if told.iter().all(|(_, earlier)| *earlier != cause) => Some(News::OtherCause),
+            // It is no news that the servers' own report is missing this time.
+            _ => (grounds == Some(Grounds::Reported)).then_some(News::NowReported),
+        }
     }
 
     /// Whether a restart or a removal has followed the last one. Both have the same cause, so only the words
