@@ -22,6 +22,12 @@ impl<T: StaticDefault> Rare<T> {
         self.0.is_none()
     }
 
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut T)) {
+        let mut value = self.take();
+        change(&mut value);
+        *self = value.into();
+    }
+
     /// Takes the value out and leaves the default one.
     pub fn take(&mut self) -> T {
         self.0.take().map(|value| *value).unwrap_or_default()

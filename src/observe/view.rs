@@ -5,13 +5,14 @@
 //! reporters apart and does not judge them: [`crate::check`] gives the verdicts. **Invariant:** the view of a
 //! set of replies does not depend on their order.
 
+mod ages;
 mod changes;
-mod connections;
 mod contact;
 mod group;
 mod grouping;
 mod healthy;
 mod history;
+mod inconsistencies;
 mod leader;
 mod load;
 mod membership;
@@ -19,29 +20,31 @@ mod notes;
 mod opinions;
 mod peer;
 mod reply_index;
+mod sighting;
 mod streak;
+mod trackers;
 mod types;
 mod unchanged;
 
-use std::collections::BTreeMap;
-
 use crate::epoch::EpochData;
-use crate::name::{Name, join_some};
-use crate::rules::{Rules, SIZES_DIFFER_MIN};
+use crate::name::Name;
+use crate::rules::Rules;
 use crate::stamp::Stamp;
 use crate::wire::{Advisory, AdvisoryKind, Reply};
+use inconsistencies::{INCONSISTENT_MAX, Inconsistencies};
+use notes::NAMED_MAX;
 use unchanged::Unchanged;
 
-pub use changes::{LeaderChange, Removed, Shrunk};
+pub use ages::HistoryTimes;
 pub use contact::TermLength;
 pub use healthy::healthy_group;
-pub use history::{AlertedGroup, History, HistoryTimes, SavedHistory, read_leniently};
+pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub use load::{Growth, Load, Restart, Run};
 pub use streak::Streak;
 pub(crate) use types::label;
 pub use types::{
-    Answer, Authority, ClusterView, Contact, EpochFacts, GroupView, Opinion, Part, PeerView, Route,
-    ServerView, Symptoms, UnagreedRemoval,
+    Answer, Authority, ClusterView, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView,
+    Removed, Route, ServerView, Shrunk, Symptoms, UnagreedRemoval,
 };
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
@@ -125,63 +128,6 @@ fn note_flaws(gathered: &EpochData, changed: &[&Reply], inconsistent: &mut Incon
         flaws.iter().for_each(|flaw| inconsistent.note(format!("{name}: {flaw}")));
     }
 }
-
-/// At most this many contradictions are listed.
-const INCONSISTENT_MAX: usize = 32;
-
-/// The contradictions between the replies of an epoch, in words.
-#[derive(Default)]
-struct Inconsistencies {
-    all: Vec<String>,
-    /// The contradictions that a person should look at.
-    warnings: Vec<String>,
-    /// How many contradictions there were, including those that are not listed.
-    reported: usize,
-}
-
-impl Inconsistencies {
-    /// Adds a contradiction from which nothing is concluded.
-    fn note(&mut self, says: String) {
-        self.reported += 1;
-        if self.all.len() < INCONSISTENT_MAX {
-            self.all.push(says);
-        }
-    }
-
-    /// Adds a contradiction that shows a fault of the system itself.
-    fn warn(&mut self, says: String) {
-        self.reported += 1;
-        if self.warnings.len() < INCONSISTENT_MAX {
-            self.warnings.push(says.clone());
-            self.all.insert(self.warnings.len() - 1, says);
-            self.all.truncate(INCONSISTENT_MAX);
-        }
-    }
-
-    /// Members that report different sizes do not agree on who is in the group. A change that is under way
-    /// ends within a few epochs.
-    fn sizes_of(&mut self, group: &GroupView) {
-        let Some((streak, reported)) = &group.sizes else { return };
-        let mut by_size: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for (name, size) in reported {
-            by_size.entry(*size).or_default().push(name.to_string());
-        }
-        let reported = by_size.into_iter().map(|(size, names)| format!("{size} by {}", join_some(names)));
-        let says = format!(
-            "the members of meta group {} report different sizes: {}",
-            group.key,
-            join_some(reported)
-        );
-        if streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN {
-            self.warn(says);
-        } else {
-            self.note(says);
-        }
-    }
-}
-
-/// At most this many missing servers, bad replies and notes are listed.
-const NAMED_MAX: usize = 32;
 
 /// Returns the facts and numbers of an epoch.
 pub(crate) fn facts(gathered: &EpochData, history: &History) -> EpochFacts {

@@ -1,10 +1,9 @@
 //! Recent changes in a group: its leader, its size, and the requests that wait at the leader.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::history::PeerHistory;
-use super::{Authority, GroupView, PeerView, Streak, label};
+use super::{Authority, GroupView, LeaderChange, PeerView, Removed, Shrunk, Streak};
 use crate::epoch::EpochData;
 use crate::name::{Name, PeerId};
 use crate::rules::{CHANGE_SHOWN, Rules};
@@ -23,44 +22,6 @@ const REPORTED_ELECTIONS_MAX: usize = 16;
 const REMOVED_MAX: usize = 16;
 /// At most this many of the peers that joined last are remembered.
 const JOINED_MAX: usize = 16;
-
-/// A change of the leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaderChange {
-    /// When we saw the change.
-    pub at: Stamp,
-    /// The previous leader.
-    pub from: (PeerId, Name),
-    /// The new leader.
-    pub to: Name,
-    /// Whether the previous leader had announced its stop, so that another one had to take over.
-    pub announced: bool,
-    /// Whether no list showed the new leader: it reported its election and was replaced before the next
-    /// epoch.
-    pub reported: bool,
-}
-
-/// A decrease in the number of peers that the members agreed on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shrunk {
-    /// When the last peer was removed, as we saw it.
-    pub at: Stamp,
-    /// How many peers it had before.
-    pub from: u64,
-    /// The removed peers by name, and their state. Only the first ones are listed.
-    pub removed: BTreeMap<String, Removed>,
-}
-
-/// The state of a peer when it was removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removed {
-    /// It answered as a member until then.
-    Running,
-    /// It reported its own removal.
-    Reported,
-    /// It did not answer.
-    Down,
-}
 
 /// The remembered changes of a group.
 #[derive(Clone, Debug, Default)]
@@ -96,29 +57,14 @@ impl Changes {
     /// Remembers the peers that a complete list lacks after an agreed removal.
     pub(super) fn record_removed(
         &mut self,
-        lacks: &BTreeSet<PeerId>,
-        peers: &BTreeMap<PeerId, PeerHistory>,
+        removed: impl Iterator<Item = (String, Removed)>,
         from: u64,
         now: Stamp,
     ) {
         let lately = self.shrunk.take().filter(|shrunk| now.since(shrunk.at) <= CHANGE_SHOWN);
         let first = Shrunk { at: now, from, removed: BTreeMap::new() };
         let mut shrunk = Shrunk { at: now, ..lately.unwrap_or(first) };
-        for id in lacks {
-            let peer = peers.get(id);
-            let symptoms = peer.map(|peer| &peer.symptoms);
-            let down = symptoms.is_none_or(|shown| shown.flag_epochs > 0 || shown.silence.is_some());
-            let name = label(peer.and_then(|peer| peer.name.as_ref()), *id);
-            let reported = symptoms.is_some_and(|shown| shown.said_removed);
-            let how = match (reported, down) {
-                (true, _) => Removed::Reported,
-                (false, true) => Removed::Down,
-                (false, false) => Removed::Running,
-            };
-            if shrunk.removed.len() < REMOVED_MAX {
-                shrunk.removed.insert(name, how);
-            }
-        }
+        shrunk.removed.extend(removed.take(REMOVED_MAX.saturating_sub(shrunk.removed.len())));
         self.shrunk = Some(shrunk);
     }
 

@@ -7,11 +7,9 @@
 
 use std::time::Duration;
 
-use super::history::SymptomHistory;
-use super::{Contact, GroupView};
+use super::Streak;
 use crate::epoch::EpochData;
 use crate::name::PeerId;
-use crate::rules::{HEARD_LATELY, Rules};
 use crate::stamp::Stamp;
 use crate::wire::Row;
 
@@ -50,60 +48,18 @@ impl Tenure {
     }
 }
 
-impl SymptomHistory {
-    /// Remembers what a row, or its absence, shows about contact, and returns it. `led_for` is `None` if the
-    /// leader already led when we began to watch.
-    pub(super) fn contact(
-        &mut self,
-        row: Option<&Row>,
-        gathered: &EpochData,
-        led_for: Option<TermLength>,
-        rules: &Rules,
-    ) -> Contact {
-        let Some(row) = row else {
-            self.no_contact_since = None;
-            return Contact::Unknown;
-        };
-        if row.active_ns < 0 && !row.current {
-            // The leader's clock jumped, so the row shows nothing about contact.
-            return Contact::Unknown;
-        }
-        let active = contact_in_term(row, led_for);
-        if row.current || active.is_some_and(|active| active <= rules.lost_contact) {
-            (self.no_contact_since, self.contact_lost) = (None, false);
-            return Contact::Fresh;
-        }
-        // A long age counts against the peer only if it certainly belongs to this term.
-        let seen = |active: &Duration| led_for.is_none_or(|led| *active <= led.at_least);
-        let away = match active.filter(seen) {
-            Some(active) => {
-                self.no_contact_since = None;
-                active
-            }
-            None => {
-                // The time in which an earlier leader still heard it does not count.
-                let missed_since = self.silence.map_or(gathered.opened, |silence| silence.since);
-                let missed_since =
-                    self.leader_heard_until.map_or(missed_since, |until| until.max(missed_since));
-                let since = *self.no_contact_since.get_or_insert(gathered.opened.min(missed_since));
-                gathered.closed.since(since)
-            }
-        };
-        self.contact_lost = away > rules.lost_contact;
-        Contact::Away(away)
-    }
-}
-
 /// Returns how long ago the leader last heard a peer, if that was in the present term.
 pub(super) fn contact_in_term(row: &Row, led_for: Option<TermLength>) -> Option<Duration> {
     row.last_contact().filter(|ago| led_for.is_none_or(|led| *ago <= led.at_most))
 }
 
-impl GroupView {
-    /// Returns how many peers the authoritative leader has heard recently, including itself; 0 without one.
-    pub(super) fn count_heard_by_leader(&self) -> u64 {
-        let Some(_) = self.authority else { return 0 };
-        let lately = |ago: Duration| ago <= HEARD_LATELY;
-        1 + self.peers.iter().filter(|peer| peer.leader_heard.is_some_and(lately)).count() as u64
-    }
+/// The leader must have heard the peer more than this long after the start of the first epoch that the peer
+/// missed. The peer may have died while that epoch waited for it.
+pub(super) const HEARD_LATER_MIN: Duration = Duration::from_secs(1);
+
+/// Whether the leader has heard the peer since it stopped answering us, by comparing the ages of both. A
+/// leader that lost the peer at the same moment has an older contact.
+pub(super) fn leader_still_hears(row: &Row, silence: Option<Streak>, gathered: &EpochData) -> bool {
+    let Some(silence) = silence else { return false };
+    row.last_contact().is_some_and(|ago| ago + HEARD_LATER_MIN < gathered.opened.since(silence.since))
 }

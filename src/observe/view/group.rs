@@ -6,14 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::grouping::{GroupReplies, are_two};
-use super::history::{GroupHistory, History, SymptomHistory};
-use super::leader::{authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader};
+use super::history::{GroupHistory, History};
+use super::leader::{
+    Members, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
+};
 use super::membership::{
     MembershipEvidence, forget_absent, forget_surplus, learn_names, outsiders, peer_ids,
 };
 use super::opinions::Opinions;
-use super::peer::{self, PeerEvidence};
+use super::peer::PeerEvidence;
 use super::reply_index::ReplyIndex;
+use super::sighting::Sighting;
 use super::unchanged::{is_calm, is_settled};
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
 use crate::epoch::{EpochData, ServerKey};
@@ -149,9 +152,6 @@ struct Merge<'a> {
     moved: BTreeSet<PeerId>,
 }
 
-/// The replies of the members of one group, one per peer.
-pub(super) type Members<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
-
 impl Merge<'_> {
     fn group(
         &self,
@@ -276,41 +276,23 @@ impl Merge<'_> {
             domain: group.domain.clone(),
             clusters: group.clusters.clone(),
             outsiders: outsiders(group, members, authority.is_some()),
-            claimants: Vec::new(),
             named_leaders: named_leaders(members),
             size: group.size,
             quorum: group.quorum,
             rescue: group.rescue,
             answering: members.keys().filter(|peer| group.members.contains(peer)).count() as u64,
-            online: None,
             last_online: last.map(|(online, _)| online.clone()),
-            leaderless: None,
-            claimed: None,
-            claim_followed: false,
-            enough: None,
-            without_list: BTreeSet::new(),
-            led: false,
             led_for: group.tenure.and_then(|tenure| tenure.led_for(self.gathered.closed)),
-            heard_by_leader: 0,
             silent_leader: silent_leader(members),
             followed: group.follows_hidden_leader(members) && !group.leader_unseen,
             unreadable_leader: self.unreadable_leader(group, members),
             unagreed_removal: group.unagreed_removal.clone(),
-            heard: false,
             first_heard: group.first_heard,
             unheard: group.unheard,
             neighbours_answer: group.unheard.is_some() && self.neighbours_answer(group),
-            sizes: None,
-            short: None,
-            disagreement: None,
             had_list: group.has_list,
-            leader_changes: Vec::new(),
-            shrunk: None,
-            joined: Vec::new(),
-            pending: None,
-            pending_over: None,
-            peers: Vec::new(),
             authority,
+            ..GroupView::default()
         }
     }
 
@@ -374,38 +356,23 @@ impl Merge<'_> {
         for id in ids {
             let (row, reply) = heard(id);
             let server = servers(id);
-            let history = group.peers.entry(id).or_default();
-            if server.is_none() && history.symptoms.cluster_by_routes.is_none() {
-                let cluster_by_routes = self.reply_index.cluster_with_a_route_to(id, &group.domain).cloned();
-                history.symptoms = SymptomHistory { cluster_by_routes, ..history.symptoms.take() }.into();
-            }
-            let cluster_by_routes = history.symptoms.cluster_by_routes.clone();
-            let evidence = PeerEvidence {
-                cluster_by_routes: cluster_by_routes.as_ref(),
+            let seen = Sighting {
+                id,
+                answer: if reply.is_some() { Answer::Member } else { self.answer_of(group, id) },
                 gathered: self.gathered,
-                reply_index: self.reply_index,
-                history: self.history,
                 rules: self.rules,
-                authority: view.authority.as_ref(),
-                led_for: view.led_for,
-                unagreed_removal: view.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&id)),
-                watched_since_heard: server
-                    .is_some_and(|server| self.history.watched_since(server.last_heard)),
-                outsider: reply.is_some_and(|(reply, _)| view.outsiders.contains(&reply.server.name)),
-                has_gateways: server.is_some_and(|server| self.history.has_gateways_to(&server.cluster)),
+                group: view,
                 row,
                 reply,
-                server,
-                others_answer: others_answer.iter().any(|peer| *peer != id),
-                moved: self.moved.contains(&id),
-                quorum_answers,
+                run: server.map(|server| &server.id),
                 member: group.members.contains(&id),
-                clusters: &group.clusters,
-                domain: &group.domain,
-                opinions: opinions.of(id),
-                lists: opinions.lists_besides(id),
+                moved: self.moved.contains(&id),
+                others_answer: others_answer.iter().any(|peer| *peer != id),
+                quorum_answers,
             };
-            peers.push(peer::merge(id, &evidence, history));
+            let evidence =
+                PeerEvidence { seen, reply_index: self.reply_index, history: self.history, server };
+            peers.push(evidence.merge(opinions, group.peers.entry(id).or_default()));
         }
         peers
     }

@@ -6,21 +6,20 @@ mod saved;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::changes::Changes;
-use super::connections::Received;
 use super::contact::Tenure;
 use super::load::{RunHistory, StorageHistory};
+use super::trackers::Trackers;
 use super::{Streak, UnagreedRemoval};
 use crate::epoch::{Ended, EpochData, Respondent, ServerKey};
 use crate::name::{Name, PeerId};
-use crate::rare::{Rare, StaticDefault};
+use crate::rare::Rare;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
-use crate::wire::AnnouncementKind;
-pub use saved::{AlertedGroup, HistoryTimes, SavedHistory, read_leniently};
+pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 
 /// A server outside every group is expected for this long after its last answer.
 const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
@@ -152,70 +151,7 @@ pub(super) struct PeerHistory {
     pub(super) storage: StorageHistory,
     /// The position of its reply among those of the last epoch.
     pub(super) reply_place: usize,
-    pub(super) symptoms: Rare<SymptomHistory>,
-}
-
-/// What shows that a peer is not well, and since when. For a healthy peer, all of this is the default.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct SymptomHistory {
-    pub(super) flag_epochs: u32,
-    pub(super) flag_announced: bool,
-    /// Since when a leader's row has shown no contact in the leader's term.
-    pub(super) no_contact_since: Option<Stamp>,
-    /// Whether it last answered that its JetStream is off.
-    pub(super) off: bool,
-    /// In how many epochs it has answered so while a leader still listed it.
-    pub(super) off_while_listed: u32,
-    pub(super) contact_lost: bool,
-    /// The last epoch of this silence in which a leader still heard the peer.
-    pub(super) leader_heard_until: Option<Stamp>,
-    /// The last epoch of this silence in which it answered `STATSZ`.
-    pub(super) statsz_until: Option<Stamp>,
-    pub(super) silence: Option<Streak>,
-    /// The first epoch since its last answer in which we were connected to it and no server answered.
-    pub(super) stalled_since: Option<Stamp>,
-    pub(super) disconnected_epochs: u32,
-    /// Since when no server has held a connection to it.
-    pub(super) disconnected_since: Option<Stamp>,
-    /// For how many epochs of this silence no answering server held a connection to it, even if few answered.
-    pub(super) closed_epochs: u32,
-    pub(super) routes_held: bool,
-    /// Whether no server held a route to it for some time during this silence.
-    pub(super) routes_closed: bool,
-    /// What other servers have received from it since it fell silent.
-    pub(super) received: Received,
-    /// When it reported that its storage is full, and the stream that filled it.
-    pub(super) out_of_storage: Option<OutOfStorage>,
-    /// Whether it reported its own removal.
-    pub(super) said_removed: bool,
-    pub(super) announced: Option<(Stamp, AnnouncementKind)>,
-    /// When another server with its name recently announced a stop.
-    pub(super) namesake_stopped: Option<Stamp>,
-    pub(super) unlisted: Option<Streak>,
-    pub(super) absent_epochs: u32,
-    pub(super) down_since: Option<Stamp>,
-    pub(super) off_since_start: bool,
-    /// The cluster of the servers that held a route to it, if it had not answered by then.
-    pub(super) cluster_by_routes: Option<Name>,
-    /// Since when it has answered without being current, with its lag in the first such epoch.
-    pub(super) behind: Option<(Streak, u64)>,
-}
-
-impl StaticDefault for SymptomHistory {
-    fn static_default() -> &'static Self {
-        static NONE: LazyLock<SymptomHistory> = LazyLock::new(SymptomHistory::default);
-        &NONE
-    }
-}
-
-/// The report of a server that its storage is full.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct OutOfStorage {
-    pub(super) at: Stamp,
-    /// The id of the run that reported it.
-    pub(super) run: Name,
-    /// The stream that could not be stored; empty if the report names none.
-    pub(super) stream: Name,
+    pub(super) trackers: Rare<Trackers>,
 }
 
 impl GroupHistory {
@@ -230,21 +166,8 @@ impl GroupHistory {
             held.streak.since = held.streak.until;
         }
         self.without_list.clear();
-        for peer in self.peers.values_mut().filter(|peer| !peer.symptoms.is_default()) {
-            let symptoms = SymptomHistory {
-                silence: None,
-                no_contact_since: None,
-                unlisted: None,
-                disconnected_epochs: 0,
-                disconnected_since: None,
-                closed_epochs: 0,
-                routes_closed: false,
-                received: Received::default(),
-                down_since: None,
-                behind: None,
-                ..peer.symptoms.take()
-            };
-            peer.symptoms = symptoms.into();
+        for peer in self.peers.values_mut().filter(|peer| !peer.trackers.is_default()) {
+            peer.trackers.change(Trackers::after_gap);
         }
     }
 }

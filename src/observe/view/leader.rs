@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::contact::{Tenure, TermStart};
-use super::group::Members;
 use super::history::GroupHistory;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
 use crate::epoch::EpochData;
@@ -14,6 +13,9 @@ use crate::wire::{Meta, Reply, Row};
 
 /// At most this many leaders without a list are remembered.
 const WITHOUT_LIST_MAX: usize = 16;
+
+/// The replies of the members of one group, one per peer.
+pub(super) type Members<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
 
 /// Whether a reply names its own server as the leader.
 pub(super) fn claims(reply: &Reply, meta: &Meta) -> bool {

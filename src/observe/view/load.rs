@@ -4,13 +4,9 @@ use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::GroupView;
-use super::history::History;
-use super::unchanged::is_calm;
-use crate::epoch::{EpochData, ServerKey};
 use crate::name::Name;
 use crate::rare::{Rare, StaticDefault};
-use crate::rules::{CHANGE_SHOWN, GROWTH_MAX, GROWTH_MIN, Rules};
+use crate::rules::{CHANGE_SHOWN, GROWTH_MAX, GROWTH_MIN};
 use crate::stamp::Stamp;
 use crate::wire::{Reading, Server, Usage};
 
@@ -139,45 +135,6 @@ impl RunHistory {
             None => Run::First,
         }
     }
-}
-
-/// Updates the loads and the recent changes of a group in which only times and loads have changed. Returns
-/// whether the checks must look at it again.
-pub(super) fn renew(
-    view: &mut GroupView,
-    history: &mut History,
-    gathered: &EpochData,
-    rules: &Rules,
-) -> bool {
-    for peer in &mut view.peers {
-        if let Some(load) = peer.load.as_mut().filter(|load| load.run != Run::Same) {
-            let server = history.server(&ServerKey { peer: peer.id, domain: view.domain.clone() });
-            load.run = server.map_or(Run::First, |server| server.runs.view(gathered.closed));
-        }
-    }
-    let Some(group) = history.group_mut(&view.key) else { return false };
-    let mut changed = !group.calm;
-    for peer in &mut view.peers {
-        let key = ServerKey { peer: peer.id, domain: view.domain.clone() };
-        let Some(history) = group.peers.get_mut(&peer.id) else { continue };
-        let reply = gathered.reply(&key, &mut history.reply_place);
-        let usage = reply.and_then(|reply| reply.jetstream.usage());
-        let (Some(usage), Some(load)) = (usage, &mut peer.load) else { continue };
-        if load.usage == *usage && history.storage.is_idle() {
-            continue;
-        }
-        changed = true;
-        load.usage = *usage;
-        load.growth = history.storage.take(usage, gathered.closed);
-        if peer.leader {
-            view.pending = usage.pending.get();
-        }
-    }
-    if changed {
-        group.changes.finish(view, view.pending, gathered, rules);
-        group.calm = is_calm(view, group);
-    }
-    changed
 }
 
 /// How often the stored amount is sampled.

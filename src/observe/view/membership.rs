@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::group::Members;
-use super::history::{GroupHistory, History};
+use super::contact::{HEARD_LATER_MIN, leader_still_hears};
+use super::history::{GroupHistory, History, PeerHistory};
+use super::leader::Members;
 use super::opinions::Opinions;
-use super::peer::{HEARD_LATER_MIN, leader_still_hears};
 use super::reply_index::ReplyIndex;
-use super::{Answer, Authority, PeerView, Streak, UnagreedRemoval};
+use super::{Answer, Authority, PeerView, Removed, Streak, UnagreedRemoval, label};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
@@ -108,7 +108,8 @@ impl MembershipEvidence<'_> {
         }
         if is_smaller {
             let from = group.size.unwrap_or(group.members.len() as u64);
-            group.changes.record_removed(&lacks, &group.peers, from, self.gathered.closed);
+            let removed = lacks.iter().map(|id| as_removed(*id, group.peers.get(id)));
+            group.changes.record_removed(removed, from, self.gathered.closed);
         }
         // After a restart, only the members with open alerts are known. The others are not new.
         if group.knows_all {
@@ -154,7 +155,7 @@ impl MembershipEvidence<'_> {
             _ => group.quorum.unwrap_or(old / 2 + 1),
         };
         let agrees = |id: &&PeerId| {
-            let silent = group.peers.get(id).and_then(|peer| peer.symptoms.silence);
+            let silent = group.peers.get(id).and_then(|peer| peer.trackers.silence.streak());
             let heard = |row: &&Row| {
                 !row.offline && !row.offline_unreadable && leader_still_hears(row, silent, self.gathered)
             };
@@ -197,9 +198,7 @@ impl MembershipEvidence<'_> {
     fn has_left(&self, group: &GroupHistory, id: PeerId) -> bool {
         let server = ServerKey { peer: id, domain: group.domain.clone() };
         let answer = self.reply_index.of(&server, self.history, &group.clusters);
-        let was_off = group.peers.get(&id).map(|peer| &peer.symptoms).is_some_and(|symptoms| {
-            symptoms.off_while_listed >= STANDING_EPOCHS_MIN || symptoms.out_of_storage.is_some()
-        });
+        let was_off = group.peers.get(&id).is_some_and(|peer| peer.trackers.off.has_own_reason());
         let is_full = self.reply_index.advisories_of(id).iter().any(|(_, advisory)| {
             advisory.domain == group.domain && matches!(advisory.kind, AdvisoryKind::OutOfStorage { .. })
         });
@@ -276,6 +275,16 @@ impl MembershipEvidence<'_> {
         let lasting = group.leaderless.is_some_and(|leaderless| leaderless.epochs > STANDING_EPOCHS_MIN);
         enough && lasting && !group.without_list.is_empty()
     }
+}
+
+/// Returns the name of a removed peer, and its state at the time.
+fn as_removed(id: PeerId, peer: Option<&PeerHistory>) -> (String, Removed) {
+    let state = match peer.map(|peer| &peer.trackers) {
+        Some(trackers) if trackers.listing.said_removed() => Removed::Reported,
+        Some(trackers) if !trackers.flag.is_set() && trackers.silence.streak().is_none() => Removed::Running,
+        Some(_) | None => Removed::Down,
+    };
+    (label(peer.and_then(|peer| peer.name.as_ref()), id), state)
 }
 
 /// Returns how many peers must agree: what a server reports, if that is possible, otherwise more than half.

@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
-use super::{GroupView, NAMED_MAX, PeerView};
+use super::{GroupView, PeerView};
 use crate::epoch::EpochData;
 use crate::name::{bytes, printable};
 use crate::rules::{Rules, STORAGE_BELIEVED_MAX};
 use crate::stamp::human_duration;
 use crate::wire::{Advisory, AdvisoryKind};
+
+/// At most this many missing servers, bad replies and notes are listed.
+pub(super) const NAMED_MAX: usize = 32;
 
 /// Returns the notes about an epoch. `unchanged` tells for each group whether it is the same as in the last
 /// epoch.

@@ -1,6 +1,6 @@
 //! What each reporter says of each peer.
 
-use super::group::Members;
+use super::leader::Members;
 use super::{Authority, Opinion};
 use crate::name::{Name, PeerId};
 use crate::wire::Row;

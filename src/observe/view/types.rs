@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::{LeaderChange, Load, Shrunk, Streak, TermLength};
+use super::{Load, Streak, TermLength};
 use crate::epoch::{Counts, Ended};
 use crate::name::{Name, PeerId, printable};
 use crate::rare::{Rare, StaticDefault};
-use crate::rules::TOGETHER_MAX;
+use crate::rules::{HEARD_LATELY, TOGETHER_MAX};
 use crate::stamp::Stamp;
 use crate::wire::{AnnouncementKind, JetStream, RejectReason, Row};
 
@@ -233,6 +233,13 @@ impl GroupView {
         self.peer(id).map_or_else(|| label(None, id), PeerView::label)
     }
 
+    /// Returns how many peers the authoritative leader has heard recently, including itself; 0 without one.
+    pub(super) fn count_heard_by_leader(&self) -> u64 {
+        let Some(_) = self.authority else { return 0 };
+        let lately = |ago: Duration| ago <= HEARD_LATELY;
+        1 + self.peers.iter().filter(|peer| peer.leader_heard.is_some_and(lately)).count() as u64
+    }
+
     /// Whether a majority backs what the leader reports about contact: enough members for a quorum answer or
     /// are only hidden from us, and the leader itself has recently heard that many. A leader that is cut off
     /// hears nobody, and a monitor that sees the system through that leader hears nobody either.
@@ -274,6 +281,44 @@ pub struct UnagreedRemoval {
     pub reported: u64,
     /// The peers that its list lacks.
     pub lacks: BTreeSet<PeerId>,
+}
+
+/// A change of the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaderChange {
+    /// When we saw the change.
+    pub at: Stamp,
+    /// The previous leader.
+    pub from: (PeerId, Name),
+    /// The new leader.
+    pub to: Name,
+    /// Whether the previous leader had announced its stop, so that another one had to take over.
+    pub announced: bool,
+    /// Whether no list showed the new leader: it reported its election and was replaced before the next
+    /// epoch.
+    pub reported: bool,
+}
+
+/// A decrease in the number of peers that the members agreed on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shrunk {
+    /// When the last peer was removed, as we saw it.
+    pub at: Stamp,
+    /// How many peers it had before.
+    pub from: u64,
+    /// The removed peers by name, and their state. Only the first ones are listed.
+    pub removed: BTreeMap<String, Removed>,
+}
+
+/// The state of a peer when it was removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removed {
+    /// It answered as a member until then.
+    Running,
+    /// It reported its own removal.
+    Reported,
+    /// It did not answer.
+    Down,
 }
 
 /// The server that names itself as leader and whose list counts.

@@ -100,7 +100,7 @@ impl Unchanged {
             renew(&mut view, group, gathered, &mut ages);
             let was_calm = group.calm;
             let has_changed =
-                (gathered.new_loads || !was_calm) && super::load::renew(&mut view, history, gathered, rules);
+                (gathered.new_loads || !was_calm) && renew_loads(&mut view, history, gathered, rules);
             if !has_changed {
                 same.push(view.key.clone());
             }
@@ -147,6 +147,40 @@ fn renew(
     }
     group.enough = (!view.quorum_gone()).then(|| Streak::again(group.enough, gathered));
     view.enough = group.enough;
+}
+
+/// Updates the loads and the recent changes of a group in which only times and loads have changed. Returns
+/// whether the checks must look at it again.
+fn renew_loads(view: &mut GroupView, history: &mut History, gathered: &EpochData, rules: &Rules) -> bool {
+    for peer in &mut view.peers {
+        if let Some(load) = peer.load.as_mut().filter(|load| load.run != Run::Same) {
+            let server = history.server(&ServerKey { peer: peer.id, domain: view.domain.clone() });
+            load.run = server.map_or(Run::First, |server| server.runs.view(gathered.closed));
+        }
+    }
+    let Some(group) = history.group_mut(&view.key) else { return false };
+    let mut changed = !group.calm;
+    for peer in &mut view.peers {
+        let key = ServerKey { peer: peer.id, domain: view.domain.clone() };
+        let Some(history) = group.peers.get_mut(&peer.id) else { continue };
+        let reply = gathered.reply(&key, &mut history.reply_place);
+        let usage = reply.and_then(|reply| reply.jetstream.usage());
+        let (Some(usage), Some(load)) = (usage, &mut peer.load) else { continue };
+        if load.usage == *usage && history.storage.is_idle() {
+            continue;
+        }
+        changed = true;
+        load.usage = *usage;
+        load.growth = history.storage.take(usage, gathered.closed);
+        if peer.leader {
+            view.pending = usage.pending.get();
+        }
+    }
+    if changed {
+        group.changes.finish(view, view.pending, gathered, rules);
+        group.calm = is_calm(view, group);
+    }
+    changed
 }
 
 /// Whether the same replies would lead to the same view of a group again, apart from times. The group must

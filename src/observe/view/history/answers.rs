@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use super::{History, LATENESS_MAX, ServerHistory, SymptomHistory};
+use super::{History, LATENESS_MAX, ServerHistory};
 use crate::epoch::{EpochData, REPLIES_MAX, Respondent, ServerKey};
 use crate::name::Name;
 use crate::stamp::Stamp;
-use crate::view::Streak;
 use crate::view::load::RunHistory;
 use crate::wire::{JetStream, Server};
 
@@ -164,10 +163,10 @@ impl History {
         let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };
         let Some(group) = self.groups.get_mut(group) else { return };
         group.unheard = None;
-        if let Some(symptoms) = group.peers.get_mut(&server.peer).map(|peer| &mut peer.symptoms) {
-            let silence = symptoms.silence.map(|silence| Streak { since: silence.since.max(at), ..silence });
-            let announced = symptoms.announced.filter(|(announced, _)| *announced > at);
-            *symptoms = SymptomHistory { silence, announced, stalled_since: None, ..symptoms.take() }.into();
-        }
+        let Some(peer) = group.peers.get_mut(&server.peer) else { return };
+        peer.trackers.change(|trackers| {
+            trackers.silence.on_late_answer(at);
+            trackers.announcement.on_answer(at);
+        });
     }
 }

@@ -42,8 +42,9 @@ impl History {
     /// Returns the domains in which a member of a group has missed the last epoch.
     fn domains_with_silent_members(&self) -> BTreeSet<&Name> {
         let has_one = |group: &GroupHistory| {
-            let silent =
-                |peer: &PeerId| group.peers.get(peer).is_some_and(|peer| peer.symptoms.silence.is_some());
+            let silent = |peer: &PeerId| {
+                group.peers.get(peer).is_some_and(|peer| peer.trackers.silence.streak().is_some())
+            };
             !group.settled && group.members.iter().any(silent)
         };
         self.groups.values().filter(|group| has_one(group)).map(|group| &group.domain).collect()

@@ -11,17 +11,14 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    ANSWERED_MIN, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, PeerHistory, ServerHistory,
-    SymptomHistory, Tenure,
+    ANSWERED_MIN, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, PeerHistory, ServerHistory, Tenure,
 };
 use crate::epoch::{REPLIES_MAX, ServerKey};
 use crate::name::{Name, PeerId};
-use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, millis};
-use crate::view::Streak;
+use crate::view::ages::{HistoryTimes, Saved};
 use crate::view::contact::TermStart;
 use crate::view::load::RunHistory;
-use crate::wire::AnnouncementKind;
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
 const SAVED_VERSION: u32 = 1;
@@ -44,17 +41,6 @@ pub struct SavedHistory {
     /// The clusters to which servers have reported gateway connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     gateways: Vec<Name>,
-}
-
-/// Places the document of another watcher on the clock of this one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryTimes {
-    /// When the document was received. Ages are counted back from here.
-    pub received: Stamp,
-    /// When the other watcher last confirmed that the document is still valid.
-    pub confirmed: Stamp,
-    /// When this watcher begins to watch.
-    pub now: Stamp,
 }
 
 /// What a saved alert shows of a group before any epoch does: the affected peer, and the size of the group.
@@ -111,29 +97,8 @@ struct SavedPeer {
     /// Absent if it has never answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server: Option<SavedServer>,
-    /// How long it has been silent, and for how many epochs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    silent_ms: Option<(u64, u32)>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    shutdown_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    lameduck_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    down_ms: Option<u64>,
-    /// How long a leader's row has shown no contact in the leader's term.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    no_contact_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_zero")]
-    flag_epochs: u32,
-    #[serde(default, skip_serializing_if = "is_false")]
-    flag_announced: bool,
-    #[serde(default, skip_serializing_if = "is_false")]
-    off_since_start: bool,
-    /// Whether its JetStream was off while a leader still listed it.
-    #[serde(default, skip_serializing_if = "is_false")]
-    off_while_listed: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    cluster_by_routes: Option<Name>,
+    #[serde(flatten)]
+    trackers: Saved,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,16 +128,6 @@ fn is_possible((size, quorum): &(u64, u64)) -> bool {
 
 fn is_false(flag: &bool) -> bool {
     !*flag
-}
-
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
-
-/// Returns the stamp that is `age_ms` before another one.
-fn before(stamp: Stamp, age_ms: u64) -> Stamp {
-    let age = i64::try_from(age_ms).unwrap_or(i64::MAX).saturating_mul(1_000_000);
-    Stamp::at_wall(stamp.wall_ns().saturating_sub(age), stamp)
 }
 
 /// Reads a document. Returns `None` if it has another version or cannot be read.
@@ -220,10 +175,8 @@ impl SavedGroup {
     fn of(key: &Name, group: &GroupHistory, history: &History, now: Stamp) -> Self {
         let age = |at: Stamp| millis(now.since(at));
         let is_old = |at: &Stamp| history.last_informative.is_some_and(|last| !at.has_reached(last));
-        let shown = group.peers.iter().filter(|(id, peer)| {
-            let symptoms = &peer.symptoms;
-            group.members.contains(*id) || symptoms.silence.is_some() || symptoms.announced.is_some()
-        });
+        let shown =
+            group.peers.iter().filter(|(id, peer)| group.members.contains(*id) || peer.trackers.is_away());
         Self {
             key: key.clone(),
             domain: group.domain.clone(),
@@ -259,7 +212,7 @@ impl SavedGroup {
         if !known.is_none_or(is_news) {
             return;
         }
-        let heard = self.unheard_ms.map_or(at.confirmed, |age| before(at.received, age));
+        let heard = self.unheard_ms.map_or(at.confirmed, |age| at.ago(age));
         let mut group = GroupHistory {
             domain: self.domain,
             clusters: self.clusters.into_iter().collect(),
@@ -270,10 +223,9 @@ impl SavedGroup {
             rescue: self.rescue,
             tenure: self.leader.map(|leader| Tenure {
                 leader: Some(leader),
-                began: self.led_ms.map(|(after, seen)| TermStart {
-                    after: before(at.received, after),
-                    seen: before(at.received, seen.min(after)),
-                }),
+                began: self
+                    .led_ms
+                    .map(|(after, seen)| TermStart { after: at.ago(after), seen: at.ago(seen.min(after)) }),
             }),
             first_heard: Some(heard),
             last_heard: Some(heard),
@@ -298,77 +250,30 @@ impl SavedGroup {
 
 impl SavedPeer {
     fn of(id: PeerId, peer: &PeerHistory, group: &GroupHistory, history: &History, now: Stamp) -> Self {
-        let age = |at: Stamp| millis(now.since(at));
         let key = ServerKey { peer: id, domain: group.domain.clone() };
         let server = history.server(&key);
         let name = peer.name.clone().or_else(|| server.map(|server| server.name.clone()));
         let is_of_name = name.as_ref().is_some_and(|name| PeerId::of_server(name.as_str()) == id);
-        let symptoms = &peer.symptoms;
-        let announced =
-            |kind| symptoms.announced.filter(|(_, reported)| *reported == kind).map(|(at, _)| age(at));
         Self {
             id: (!is_of_name).then_some(id),
             name,
             outside: !group.members.contains(&id),
             unmet: !peer.known_to_leader,
             server: server.map(|server| SavedServer::of(server, history, now)),
-            silent_ms: symptoms.silence.map(|silence| (age(silence.since), silence.epochs)),
-            shutdown_ms: announced(AnnouncementKind::Shutdown),
-            lameduck_ms: announced(AnnouncementKind::Lameduck),
-            down_ms: symptoms.down_since.map(age),
-            no_contact_ms: symptoms.no_contact_since.map(age),
-            flag_epochs: symptoms.flag_epochs,
-            flag_announced: symptoms.flag_announced,
-            off_since_start: symptoms.off_since_start,
-            off_while_listed: symptoms.off_while_listed >= STANDING_EPOCHS_MIN,
-            cluster_by_routes: symptoms.cluster_by_routes.clone(),
+            trackers: if peer.trackers.is_default() { Saved::default() } else { peer.trackers.save(now) },
         }
     }
 
     fn tells_the_same(&self, other: &Self) -> bool {
-        let of = |peer: &Self| {
-            let stands = [
-                peer.silent_ms.is_some(),
-                peer.shutdown_ms.is_some(),
-                peer.lameduck_ms.is_some(),
-                peer.down_ms.is_some(),
-                peer.flag_epochs > 0,
-                peer.off_while_listed,
-            ];
-            (peer.id, peer.outside, peer.unmet, peer.flag_announced, peer.off_since_start, stands)
-        };
-        of(self) == of(other)
-            && (&self.name, &self.cluster_by_routes) == (&other.name, &other.cluster_by_routes)
+        (self.id, &self.name, self.outside, self.unmet) == (other.id, &other.name, other.outside, other.unmet)
+            && self.trackers.tells_the_same(&other.trackers)
             && self.server.as_ref().map(SavedServer::facts) == other.server.as_ref().map(SavedServer::facts)
     }
 
     fn restore(self, at: HistoryTimes) -> PeerHistory {
-        let ago = |age: u64| before(at.received, age);
-        let shutdown = self.shutdown_ms.map(|age| (ago(age), AnnouncementKind::Shutdown));
-        let lameduck = self.lameduck_ms.map(|age| (ago(age), AnnouncementKind::Lameduck));
-        let symptoms = SymptomHistory {
-            flag_epochs: self.flag_epochs,
-            flag_announced: self.flag_announced,
-            no_contact_since: self.no_contact_ms.map(ago),
-            silence: self.silent_ms.map(|(age, epochs)| Streak {
-                since: ago(age),
-                until: at.confirmed,
-                epochs,
-            }),
-            announced: shutdown.or(lameduck),
-            down_since: self.down_ms.map(ago),
-            off_since_start: self.off_since_start,
-            off: self.off_while_listed,
-            off_while_listed: if self.off_while_listed { STANDING_EPOCHS_MIN } else { 0 },
-            cluster_by_routes: self.cluster_by_routes,
-            ..SymptomHistory::default()
-        };
-        PeerHistory {
-            name: self.name,
-            known_to_leader: !self.unmet,
-            symptoms: symptoms.into(),
-            ..PeerHistory::default()
-        }
+        let mut peer = PeerHistory { name: self.name, known_to_leader: !self.unmet, ..Default::default() };
+        peer.trackers.change(|trackers| trackers.restore(&self.trackers, at));
+        peer
     }
 }
 
@@ -396,7 +301,7 @@ impl SavedServer {
             id: self.run.clone(),
             cluster: self.cluster.clone(),
             first_heard: None,
-            last_heard: self.heard_ms.map_or(at.confirmed, |age| before(at.received, age)),
+            last_heard: self.heard_ms.map_or(at.confirmed, |age| at.ago(age)),
             missed: u32::from(self.heard_ms.is_some()),
             alone: false,
             answered: if self.heard_ms.is_some() { 0 } else { ANSWERED_MIN },

@@ -1,0 +1,246 @@
+//! The most likely cause of what happened to a peer. The first row that matches gives it, with its reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::facts::{Case, Fact, Fact::*, Facts};
+use crate::check::{Cause, CauseKind as Kind};
+use crate::name::{Name, join_some, printable};
+use crate::rules::STANDING_EPOCHS_MIN;
+use crate::stamp::human_duration;
+use crate::view::{Answer, Contact, PeerView, Route};
+
+/// Words one reason for a cause, if it applies.
+type Reason = fn(&Case<'_>) -> Option<String>;
+type Row = (Kind, &'static [Fact], &'static [Fact], &'static [Reason]);
+
+#[rustfmt::skip]
+const CAUSES: &[Row] = &[
+    // cause                     needs all of                   unless one of  reasons
+    (Kind::DamagedId,            &[BadId],                      &[],           &[bad_id]),
+    (Kind::Unlisted,             &[Unlisted],                   &[],           &[follows, not_in_list]),
+    (Kind::FlagContradicted,     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
+    (Kind::JetstreamDisabled,    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
+    (Kind::Ghost,                &[LongGone],                   &[Answers],    &[long_gone]),
+    (Kind::Replaced,             &[HasSuccessor],               LIVES,         &[silence, successors]),
+    (Kind::Stopping,             &[StopKnown],                  &[],           &[stop]),
+    (Kind::DownBeforeTerm,       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
+    (Kind::MonitoringStuck,      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
+    (Kind::HiddenFromUs,         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
+    (Kind::PartlyCutOff,         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
+    (Kind::FrozenOrPartitioned,  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
+    (Kind::Crashed,              &[RoutesClosed, ClosedAtOnce], &[Answers],    &[silence, crashed]),
+    (Kind::CrashedOrUnreachable, &[RoutesClosed],               &[Answers],    &[silence, closed]),
+    (Kind::CrashedOrUnreachable, &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
+    (Kind::Unknown,              &[ComingBack],                 &[],           &[coming_back]),
+    (Kind::FrozenOrPartitioned,  &[ContactLost],                &[],           &[answers_only_us]),
+];
+const OTHERWISE: Row = (Kind::Unknown, &[], &[], &[|_| say("the cause is not known")]);
+const LIVES: &[Fact] = &[Answers, OtherSignOfLife];
+
+pub(super) fn first_match(facts: Facts) -> Row {
+    let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
+    *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE)
+}
+
+/// Returns the most likely cause for a peer that there is evidence against.
+pub(super) fn most_likely(case: &Case<'_>) -> Cause {
+    let (peer, shown, mut facts) = (case.peer, &*case.peer.symptoms, case.facts);
+    facts.set(Answers, peer.answer != Answer::None);
+    facts.set(AnswersOff, peer.answer == Answer::Disabled);
+    facts.set(AnswersStatsz, shown.answers_statsz);
+    facts.set(OthersReceive, !shown.still_receive.is_empty());
+    facts.set(BadId, !peer.id.is_valid());
+    facts.set(DefiesFlag, peer.contradicts_its_flag());
+    facts.set(LongGone, long_gone(case).is_some());
+    facts.set(HasSuccessor, successors(case).is_some());
+    facts.set(StopKnown, shown.announced.is_some() || (shown.flag_announced && !facts.has(Answers)));
+    facts.set(NeverHeard, peer.row.is_some() && peer.last_heard.is_none() && peer.leader_heard.is_none());
+    facts.set(RoutesHeld, shown.routes_held);
+    facts.set(RoutesClosed, shown.routes_closed);
+    // If we missed its last moments, we go by the leader, which flags every peer that announces a stop.
+    let unannounced = peer.watched_since_heard || peer.row.as_ref().is_some_and(|row| !row.offline);
+    facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer));
+    facts.set(ComingBack, peer.is_coming_back(case.context.now));
+    let (kind, _, _, reasons) = first_match(facts);
+    let because = reasons.iter().filter_map(|reason| reason(case)).chain(removed_in_vain(case)).collect();
+    Cause { kind, because }
+}
+
+fn has_reopened(peer: &PeerView) -> bool {
+    peer.symptoms.disconnected_epochs < STANDING_EPOCHS_MIN
+}
+
+fn say(words: &str) -> Option<String> {
+    Some(words.to_owned())
+}
+
+fn names<'a>(names: impl Iterator<Item = &'a Name>) -> Option<String> {
+    Some(join_some(names.map(Name::to_string))).filter(|names| !names.is_empty())
+}
+
+fn removed_in_vain(case: &Case<'_>) -> Option<String> {
+    case.group.unagreed_removal.as_ref()?.lacks.get(&case.peer.id)?;
+    say("it is no longer in the leader's list, but too few members could agree on its removal")
+}
+
+fn bad_id(_: &Case<'_>) -> Option<String> {
+    say("no server can have this id: it is not made of eight letters and digits")
+}
+
+fn follows(case: &Case<'_>) -> Option<String> {
+    Some(format!("it answers and follows {}", case.group.authority.as_ref()?.name))
+}
+
+fn not_in_list(case: &Case<'_>) -> Option<String> {
+    let leader = case.group.authority.as_ref().map(|leader| leader.name.to_string());
+    Some(format!("it is missing in the complete list of {}", leader.as_deref().unwrap_or("the last leader")))
+}
+
+fn flagged_in_contact(case: &Case<'_>) -> Option<String> {
+    Some(format!("{} flags it as offline, but is in contact with it", case.group.authority.as_ref()?.name))
+}
+
+fn answers(case: &Case<'_>) -> Option<String> {
+    say(if case.facts.has(AnswersAsMember) { "it answers as a member" } else { "it answers STATSZ" })
+}
+
+fn off(_: &Case<'_>) -> Option<String> {
+    say("the server answers that its JetStream is off")
+}
+
+fn full(case: &Case<'_>) -> Option<String> {
+    let stream = printable(case.peer.symptoms.out_of_storage.as_ref()?.as_str());
+    let which = if stream.is_empty() { "" } else { ": it could not store stream " };
+    Some(format!("it reported that its storage is full{which}{stream}"))
+}
+
+fn started_off(case: &Case<'_>) -> Option<String> {
+    say("it was restarted, and its JetStream has been off since")
+        .filter(|_| case.peer.symptoms.off_since_start)
+}
+
+fn long_gone(case: &Case<'_>) -> Option<String> {
+    let (peer, now, limit) = (case.peer, case.context.now, case.context.rules.ghost_after);
+    // Our own last answer takes precedence over the leader's clock, which may have jumped.
+    if peer.leader_heard > Some(limit) && peer.last_heard.is_none_or(|heard| now.since(heard) > limit) {
+        return last_contact(case);
+    }
+    // While no member of the group is heard, nothing shows how long the peer stays down.
+    let down = now.since(peer.symptoms.down_since.filter(|_| case.group.heard)?);
+    (down > limit).then(|| format!("it has been offline for {}", human_duration(down)))
+}
+
+fn successors(case: &Case<'_>) -> Option<String> {
+    // Renaming a server, or replacing it with a new one, leaves the old name in the group.
+    let since = case.peer.symptoms.down_since?;
+    let joined = case.group.joined.iter().filter(|(at, _)| at.has_reached(since));
+    let joined = joined.filter_map(|(_, id)| case.group.peer(*id).filter(|peer| peer.online));
+    let joined = join_some(joined.map(PeerView::label).collect::<BTreeSet<_>>());
+    (!joined.is_empty()).then(|| format!("{joined} joined the group after that"))
+}
+
+fn stop(case: &Case<'_>) -> Option<String> {
+    let heard =
+        case.peer.symptoms.announced.map(|(at, kind)| format!("it announced its stop ({kind}) at {at}"));
+    heard.or(say(
+        "it was flagged within 2 min of its last sign of life: without an announced stop that takes longer",
+    ))
+}
+
+fn before_term(case: &Case<'_>) -> Option<String> {
+    say(if case.peer.known_to_leader {
+        "the leader knows it, but has not heard from it in this term: it was stopped or went down before"
+    } else {
+        "the leader has not heard from it in this term, and knows no name for its id"
+    })
+}
+
+fn silence(case: &Case<'_>) -> Option<String> {
+    let Some(heard) = case.peer.last_heard else { return say("it has not answered since metawatch started") };
+    Some(match case.peer.symptoms.silence {
+        Some(silence) => format!("it has not answered for {}", human_duration(silence.duration())),
+        None => format!("its last answer was {} ago", human_duration(case.context.now.since(heard))),
+    })
+}
+
+fn last_contact(case: &Case<'_>) -> Option<String> {
+    Some(format!("the leader last heard from it {} ago", human_duration(case.peer.leader_heard?)))
+}
+
+fn lost(case: &Case<'_>) -> Option<String> {
+    let is_away = matches!(case.peer.contact, Contact::Away(_));
+    let never = say("the leader has not heard from it in this term").filter(|_| is_away);
+    last_contact(case).or(never).filter(|_| case.facts.has(ContactLost))
+}
+
+fn away(case: &Case<'_>) -> Option<String> {
+    last_contact(case)
+        .filter(|_| case.facts.has(ContactLost) || matches!(case.peer.contact, Contact::Away(_)))
+}
+
+fn heard(case: &Case<'_>) -> Option<String> {
+    let ago = case.peer.leader_heard.filter(|_| case.peer.symptoms.leader_still_hears)?;
+    Some(format!("the leader heard from it {} ago", human_duration(ago)))
+}
+
+fn only_statsz(_: &Case<'_>) -> Option<String> {
+    say("it answers STATSZ, but not JSZ")
+}
+
+fn has_routes(case: &Case<'_>) -> Option<String> {
+    say("servers of its cluster have routes to it").filter(|_| case.peer.symptoms.routes_held)
+}
+
+fn received(case: &Case<'_>) -> Option<String> {
+    Some(format!("{} still received messages from it", names(case.peer.symptoms.still_receive.iter())?))
+}
+
+fn held(case: &Case<'_>) -> Option<String> {
+    let holders = |all: &BTreeMap<Name, Route>| names(all.keys().filter(|name| all[*name] == Route::Held));
+    Some(match (holders(&case.peer.symptoms.routes), holders(&case.peer.symptoms.gateways)) {
+        (None, Some(holders)) => format!("{holders} still had a gateway connection to its cluster"),
+        (holders, _) => format!("{} still had a route to it", holders.as_deref().unwrap_or("other servers")),
+    })
+}
+
+fn standstill(case: &Case<'_>) -> Option<String> {
+    let nothing = &case.peer.symptoms.receive_nothing;
+    let least = human_duration(*nothing.values().min().filter(|_| case.facts.has(Standstill))?);
+    Some(format!(
+        "{} have received nothing from it, not even a heartbeat, for {least}",
+        names(nothing.keys())?
+    ))
+}
+
+fn crashed(case: &Case<'_>) -> Option<String> {
+    say(if case.peer.watched_since_heard {
+        "every route to it closed at once, without an announcement"
+    } else {
+        "no server of its cluster has a route to it, and the leader was not told of a stop"
+    })
+}
+
+fn closed(case: &Case<'_>) -> Option<String> {
+    say(match (has_reopened(case.peer), case.peer.symptoms.gateways.is_empty()) {
+        (true, _) => "all connections to it had closed, and some are open again",
+        (false, true) => "no server of its cluster has a route to it",
+        (false, false) => "no other cluster has a gateway connection to its cluster",
+    })
+}
+
+fn no_stop(case: &Case<'_>) -> Option<String> {
+    say("it did not announce a stop").filter(|_| case.peer.watched_since_heard && !case.facts.has(Flagged))
+}
+
+fn hearsay(case: &Case<'_>) -> Option<String> {
+    let (offline, lists) = case.peer.hearsay;
+    (offline > 0).then(|| format!("{offline} of {lists} other members list it as offline"))
+}
+
+fn coming_back(_: &Case<'_>) -> Option<String> {
+    say("it answers again, but the leader has not heard from it yet")
+}
+
+fn answers_only_us(_: &Case<'_>) -> Option<String> {
+    say("it answers metawatch, but the leader has no contact with it")
+}

@@ -1,0 +1,191 @@
+//! The facts about a peer: what its view shows once the thresholds are applied.
+
+use std::time::Duration;
+
+use self::Fact::*;
+use crate::check::{Context, Witness};
+use crate::rules::{
+    LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN,
+    STANDSTILL_MIN, UNLISTED_MIN,
+};
+use crate::stamp::Stamp;
+use crate::view::{Answer, Contact, GroupView, PeerView, Streak};
+use crate::wire::Row;
+
+/// Each fact is defined by the line that sets it, and described in `docs/how-it-decides.md`.
+#[rustfmt::skip]
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fact {
+    // Witnesses.
+    Flagged, ContactLost, Silent, Disconnected, Disabled, Announced, Hearsay, Unlisted, Standstill, OutOfStorage,
+    // Circumstances.
+    AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief,
+    Unled, QuorumGone, ContactLostEarlier,
+    // Combinations of these.
+    Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused,
+    // What only tells causes apart.
+    Answers, AnswersOff, AnswersStatsz, OthersReceive, BadId, DefiesFlag, LongGone, HasSuccessor, StopKnown,
+    NeverHeard, RoutesHeld, RoutesClosed, ClosedAtOnce, ComingBack,
+}
+
+const WITNESSES: [(Fact, Witness); 10] = [
+    (Flagged, Witness::Flag),
+    (ContactLost, Witness::Contact),
+    (Silent, Witness::Silence),
+    (Disconnected, Witness::Disconnected),
+    (Disabled, Witness::Disabled),
+    (Announced, Witness::Announced),
+    (Hearsay, Witness::Hearsay),
+    (Unlisted, Witness::Unlisted),
+    (Standstill, Witness::Standstill),
+    (OutOfStorage, Witness::OutOfStorage),
+];
+
+/// A set of facts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Facts(u64);
+
+impl Facts {
+    pub(super) const fn of(facts: &[Fact]) -> Self {
+        let [first, rest @ ..] = facts else { return Self(0) };
+        Self(1 << *first as u32 | Self::of(rest).0)
+    }
+
+    pub(super) fn set(&mut self, fact: Fact, holds: bool) {
+        self.0 |= u64::from(holds) << fact as u32;
+    }
+
+    pub(super) fn has(self, fact: Fact) -> bool {
+        self.0 & 1 << fact as u32 != 0
+    }
+
+    pub(super) fn matches(self, needs: Self, unless: Self) -> bool {
+        self.0 & needs.0 == needs.0 && self.0 & unless.0 == 0
+    }
+
+    /// Adds the facts that follow from the others.
+    pub(super) fn combined(mut self) -> Self {
+        self.set(Missing, self.has(Silent) && !self.has(OtherSignOfLife));
+        // A missing quorum is weak evidence against one peer, too weak beside what may be a slow answer.
+        self.set(BrieflyMissing, self.has(Missing) && self.has(SilenceIsBrief));
+        self.set(Out, self.has(Missing) || self.has(Disabled));
+        self.set(FlagDoubted, self.has(AnswersAsMember) && self.has(FlagIsNew));
+        self.set(Corroborated, self.has(Hearsay) || self.has(Announced) || self.has(ContactLostEarlier));
+        self.set(Accused, WITNESSES.iter().any(|(fact, _)| self.has(*fact) && !matches!(fact, Flagged)));
+        self
+    }
+
+    pub(super) fn witnesses(self) -> Vec<Witness> {
+        WITNESSES.into_iter().filter(|(fact, _)| self.has(*fact)).map(|(_, witness)| witness).collect()
+    }
+}
+
+/// A peer with the facts about it.
+pub(super) struct Case<'a> {
+    pub(super) group: &'a GroupView,
+    pub(super) peer: &'a PeerView,
+    pub(super) context: &'a Context<'a>,
+    pub(super) facts: Facts,
+}
+
+impl<'a> Case<'a> {
+    /// `backed`: a majority backs what the leader reports about contact.
+    pub(super) fn new(
+        group: &'a GroupView,
+        peer: &'a PeerView,
+        backed: bool,
+        context: &'a Context<'a>,
+    ) -> Self {
+        let (shown, rules, mut facts) = (&*peer.symptoms, context.rules, Facts::default());
+        let lasts = |streak: Option<Streak>, least| streak.is_some_and(|streak| streak.duration() >= least);
+        let belongs = peer.row.is_some() || peer.member;
+        let missed = shown.silence.filter(|silence| silence.epochs >= SILENT_EPOCHS_MIN);
+        let silent = peer.member && lasts(missed, SILENCE_MIN);
+        let away = if let Contact::Away(away) = peer.contact { Some(away) } else { None };
+        let (offline, lists) = peer.hearsay;
+        let is_mute = peer.answer == Answer::None;
+        facts.set(Flagged, shown.flagged);
+        facts.set(Silent, silent);
+        facts.set(Disconnected, silent && shown.disconnected_epochs >= STANDING_EPOCHS_MIN);
+        facts.set(Disabled, peer.answer == Answer::Disabled && belongs);
+        facts.set(Announced, shown.announced.is_some() && belongs);
+        facts.set(Hearsay, group.authority.is_none() && is_mute && offline > 0 && offline * 2 >= lists);
+        facts.set(Unlisted, lasts(shown.unlisted, UNLISTED_MIN));
+        facts.set(Standstill, silent && !group.quorum_gone() && stands_still(group, peer, context));
+        facts.set(OutOfStorage, facts.has(Disabled) && shown.out_of_storage.is_some());
+        facts.set(OtherSignOfLife, peer.has_other_sign_of_life());
+        let missed_by_both = facts.combined().has(Out) && backed && is_missed_by_both(group, peer, context);
+        facts.set(ContactLost, away > Some(rules.lost_contact) || missed_by_both);
+
+        facts.set(AnswersAsMember, peer.answer == Answer::Member);
+        let listed_well = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
+        facts.set(InContact, peer.leader || (listed_well && peer.contact == Contact::Fresh));
+        facts.set(FlagIsNew, shown.flag_epochs < STANDING_EPOCHS_MIN);
+        facts.set(Absent, shown.absent_epochs >= STANDING_EPOCHS_MIN);
+        // It may have been started again while we did not watch.
+        facts.set(MayBeBack, shown.leader_still_hears && !peer.watched_since_heard);
+        // A server may pause for `--lost-contact-silent`, even if that is longer than `--lost-contact`.
+        let pause = rules.lost_contact_silent;
+        facts.set(MayPause, pause > rules.lost_contact && away.is_some_and(|away| away <= pause));
+        let unanswered =
+            |all: Streak| all.until.since(all.since.max(shown.statsz_until.unwrap_or(all.since)));
+        facts.set(SilenceIsBrief, shown.silence.is_some_and(|silence| unanswered(silence) <= pause));
+        // Members give up a leader that is gone. If they still follow one, they hear it, and it has a majority.
+        facts.set(Unled, lasts(group.leaderless, LEADERLESS_MIN) && !group.followed);
+        facts.set(QuorumGone, group.quorum_gone());
+        facts.set(ContactLostEarlier, shown.contact_lost_earlier);
+        Self { group, peer, context, facts: facts.combined() }
+    }
+}
+
+/// Whether a leader that does not answer us sends nothing to its followers either. So many followers must
+/// receive nothing that the others, together with the leader, are not a majority. No list reports a lost
+/// leader before the next one is elected.
+///
+/// Measured on 2.10.25 and 2.15.1 with 3 and 5 servers: while a leader is frozen or cut off, the number of
+/// messages that its followers have received from it over their routes does not grow. In a healthy system,
+/// under load and over slow routes, it never stands still for more than a few heartbeats. Between two
+/// followers it can stand still for any length of time.
+fn stands_still(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    let (Some(size), Some(quorum)) = (group.size, group.quorum) else { return false };
+    let silent =
+        peer.symptoms.silence.is_some_and(|silence| silence.duration() > context.rules.lost_contact_silent);
+    let hear_nothing =
+        peer.symptoms.receive_nothing.values().filter(|duration| **duration >= STANDSTILL_MIN).count();
+    group.silent_leader == Some(peer.id) && silent && hear_nothing as u64 > size.saturating_sub(quorum)
+}
+
+/// Whether the authoritative leader has had no contact to the peer for so long that this confirms a silence.
+/// The time counts only as far as we have seen the leader lead, because a 2.10 leader that also led before
+/// starts with ages from that earlier time. It also counts only if a majority backs the leader, which the
+/// caller checks.
+///
+/// Measured on 216 recordings of 2.10.25, 2.12.8 and 2.15.1 with pauses, starved CPUs, load, slow networks
+/// and stalled disks: such a contact never counted against a live peer, nor against one that paused for less
+/// than 3.5 s.
+fn is_missed_by_both(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    let limit = context.rules.lost_contact_silent;
+    let led_for = |least| group.led_for.is_none_or(|led| led.at_least > least);
+    // The last contact is up to a heartbeat older than the peer's absence. It is older still if the leader
+    // paused before, and asked nobody. So we must have missed the peer for the rest of the time ourselves.
+    let is_brief = missed_for(peer).is_some_and(|missed| missed + LEADER_HEARTBEAT < limit);
+    let is_old = |ago| ago > limit && led_for(limit) && !is_brief;
+    match (peer.leader_heard, peer.contact) {
+        (Some(ago), _) => is_old(ago),
+        // The leader has not heard the peer in this term at all. Then our own clock counts, once the leader
+        // has led for long enough to have heard every live peer.
+        (None, Contact::Away(away)) => away > limit && led_for(LED_MIN),
+        // The leader was hidden from us when its term began, and still calls an older contact current.
+        (None, Contact::Fresh) => peer.row.as_ref().and_then(Row::last_contact).is_some_and(is_old),
+        (None, Contact::Unknown) => false,
+    }
+}
+
+/// Returns for how long a silent peer has given us no answer as a member; `None` if it never answered.
+fn missed_for(peer: &PeerView) -> Option<Duration> {
+    let (silence, heard) = (peer.symptoms.silence?, peer.last_heard?);
+    // Its last answers do not count if it had JetStream off or was flagged by then.
+    let down_earlier = peer.symptoms.down_since.filter(|down| !down.has_reached(heard));
+    let since = down_earlier.into_iter().chain(peer.symptoms.stalled_since).fold(silence.since, Stamp::min);
+    Some(silence.until.since(since))
+}

@@ -1,0 +1,70 @@
+//! What is remembered of a peer that is not well. Each tracker has one concern and private state, and owns its
+//! update, its reset after a gap and its saved form. None of them judges.
+
+mod announcement;
+mod flag;
+mod jetstream_off;
+mod leader_contact;
+mod listing;
+mod routes;
+mod silence;
+
+use std::sync::LazyLock;
+
+use super::ages::{HistoryTimes, Saved};
+use crate::rare::StaticDefault;
+use crate::stamp::Stamp;
+
+/// The trackers of one peer. For a healthy peer, all of them have their default value.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Trackers {
+    pub(super) announcement: announcement::Announcement,
+    pub(super) silence: silence::Silence,
+    pub(super) off: jetstream_off::JetStreamOff,
+    pub(super) contact: leader_contact::LeaderContact,
+    pub(super) flag: flag::Flag,
+    pub(super) routes: routes::Routes,
+    pub(super) listing: listing::Listing,
+}
+
+impl StaticDefault for Trackers {
+    fn static_default() -> &'static Self {
+        static NONE: LazyLock<Trackers> = LazyLock::new(Trackers::default);
+        &NONE
+    }
+}
+
+impl Trackers {
+    /// Whether the peer is silent or has announced its stop.
+    pub(super) fn is_away(&self) -> bool {
+        self.silence.streak().is_some() || self.announcement.get().is_some()
+    }
+
+    /// Nothing counts as having lasted through a time in which we saw nothing.
+    pub(super) fn after_gap(&mut self) {
+        self.silence.after_gap();
+        self.contact.after_gap();
+        self.routes.after_gap();
+        self.listing.after_gap();
+    }
+
+    pub(super) fn save(&self, now: Stamp) -> Saved {
+        let mut saved = Saved::default();
+        self.announcement.save(&mut saved, now);
+        self.silence.save(&mut saved, now);
+        self.off.save(&mut saved);
+        self.contact.save(&mut saved, now);
+        self.flag.save(&mut saved);
+        self.routes.save(&mut saved);
+        saved
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+        self.announcement.restore(saved, at);
+        self.silence.restore(saved, at);
+        self.off.restore(saved);
+        self.contact.restore(saved, at);
+        self.flag.restore(saved);
+        self.routes.restore(saved);
+    }
+}

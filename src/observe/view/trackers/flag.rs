@@ -1,0 +1,100 @@
+//! The `offline` flag in the leader's list: how long it has stood, and whom it is meant for.
+
+use crate::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, STANDING_EPOCHS_MIN};
+use crate::stamp::Stamp;
+use crate::view::ages::Saved;
+use crate::view::contact::contact_in_term;
+use crate::view::sighting::Sighting;
+use crate::view::{Answer, Symptoms};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Flag {
+    state: State,
+    /// When another server with its name recently announced a stop.
+    namesake_stopped: Option<Stamp>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum State {
+    #[default]
+    Clear,
+    /// Set, but perhaps for a server of the same name that has stopped elsewhere. Such a flag does not age.
+    Doubtful,
+    /// `announced`: it came too soon for the server's periodic check, which needs 150 s of silence.
+    Set { epochs: u32, announced: bool },
+}
+
+impl Flag {
+    pub(crate) fn is_set(&self) -> bool {
+        self.state != State::Clear
+    }
+
+    /// Returns for how many epochs the flag has stood, and whether it shows an announced stop.
+    fn standing(&self) -> (u32, bool) {
+        match self.state {
+            State::Clear => (0, false),
+            State::Doubtful => (1, false),
+            State::Set { epochs, announced } => (epochs, announced),
+        }
+    }
+
+    /// A server of this name has announced its stop.
+    pub(crate) fn on_stop(&mut self, at: Stamp, is_own: bool) {
+        self.namesake_stopped = (!is_own).then_some(at);
+    }
+
+    /// A namesake is missing, and may have stopped before we began to listen.
+    pub(crate) fn on_missing_namesake(&mut self, now: Stamp) {
+        self.namesake_stopped = self.namesake_stopped.or((!self.is_set()).then_some(now));
+    }
+
+    /// Returns whether the peer counts as flagged. `stops`: it has announced its stop.
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>, last_heard: Option<Stamp>, stops: bool) -> bool {
+        let (now, is_mute) = (seen.gathered.closed, seen.answer == Answer::None);
+        self.namesake_stopped = self.namesake_stopped.filter(|at| now.since(*at) <= NAMESAKE_FLAG_MAX);
+        let (epochs, mut announced) = self.standing();
+        let may_be_well =
+            seen.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
+        match seen.row.filter(|row| row.offline) {
+            // A flag outlives its row while the list lacks the peer without an agreed removal.
+            _ if seen.is_removed_in_vain() && self.is_set() && is_mute => {}
+            None => {
+                if seen.group.authority.is_some() {
+                    self.state = State::Clear;
+                } else if let State::Set { announced, .. } = &mut self.state {
+                    // A peer that answers has been started again.
+                    *announced &= is_mute;
+                }
+                return false;
+            }
+            Some(_) if self.namesake_stopped.is_some() && may_be_well => {
+                // Until the flag counts, a peer that falls silent is judged by the other evidence alone.
+                self.state = State::Doubtful;
+                return !is_mute;
+            }
+            Some(row) if !self.is_set() => {
+                let ago = last_heard.map(|at| now.since(at)).or(contact_in_term(row, seen.group.led_for));
+                announced = row.name.is_some() && ago.is_some_and(|ago| ago <= ANNOUNCED_FLAG_MAX);
+            }
+            Some(_) => {}
+        }
+        self.state = State::Set { epochs: epochs.saturating_add(1), announced };
+        true
+    }
+
+    pub(crate) fn show(&self, symptoms: &mut Symptoms) {
+        (symptoms.flag_epochs, symptoms.flag_announced) = self.standing();
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved) {
+        let (epochs, announced) = self.standing();
+        saved.put("flag_epochs", epochs);
+        saved.put("flag_announced", announced);
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved) {
+        if let Some(epochs @ 1..) = saved.get::<Option<u32>>("flag_epochs") {
+            self.state = State::Set { epochs, announced: saved.get("flag_announced") };
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Whether a peer runs with its JetStream off, and what is known of the reason.
+
+use crate::name::Name;
+use crate::rules::{STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
+use crate::stamp::Stamp;
+use crate::view::ages::Saved;
+use crate::view::sighting::Sighting;
+use crate::view::{Answer, Symptoms};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct JetStreamOff {
+    /// In how many epochs it was off while a leader still listed it; `None` while it is on.
+    listed_epochs: Option<u32>,
+    since_start: bool,
+    /// When which run reported that its storage is full, and the stream that did not fit.
+    full: Option<(Stamp, Name, Name)>,
+}
+
+impl JetStreamOff {
+    fn was_listed(&self) -> bool {
+        self.listed_epochs >= Some(STANDING_EPOCHS_MIN)
+    }
+
+    /// Whether there is another reason than a removal for its JetStream to be off.
+    pub(crate) fn has_own_reason(&self) -> bool {
+        self.was_listed() || self.full.is_some()
+    }
+
+    pub(crate) fn on_full_storage(&mut self, at: Stamp, run: &Name, stream: &Name) {
+        self.full = Some((at, run.clone(), stream.clone()));
+    }
+
+    /// Returns whether its JetStream has just come back. `restarted`: this is not the run that was a member.
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>, restarted: impl Fn() -> bool) -> bool {
+        self.since_start = seen.answer == Answer::Disabled && (self.since_start || restarted());
+        self.full.take_if(|(at, run, _)| {
+            // Another run may have its JetStream off for another reason.
+            (seen.answer != Answer::None && seen.run.is_some_and(|now| now != run))
+                || (seen.answer == Answer::Member && seen.gathered.opened.since(*at) > STORAGE_SAID_MAX)
+        });
+        if matches!(seen.answer, Answer::Disabled | Answer::Standalone) {
+            let epochs = self.listed_epochs.get_or_insert(0);
+            *epochs = epochs.saturating_add(seen.row.is_some().into());
+        }
+        seen.answer == Answer::Member && self.listed_epochs.take().is_some()
+    }
+
+    pub(crate) fn show(&self, symptoms: &mut Symptoms) {
+        symptoms.off_since_start = self.since_start;
+        symptoms.out_of_storage = self.full.as_ref().map(|(.., stream)| stream.clone());
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved) {
+        saved.put("off_since_start", self.since_start);
+        saved.put("off_while_listed", self.was_listed());
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved) {
+        self.since_start = saved.get("off_since_start");
+        self.listed_epochs = saved.get::<bool>("off_while_listed").then_some(STANDING_EPOCHS_MIN);
+    }
+}

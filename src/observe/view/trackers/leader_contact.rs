@@ -1,0 +1,72 @@
+//! Since when the leader has had no contact to a peer, or has not called it current.
+
+use super::silence::Silence;
+use crate::stamp::Stamp;
+use crate::view::ages::{HistoryTimes, Saved};
+use crate::view::contact::contact_in_term;
+use crate::view::sighting::Sighting;
+use crate::view::{Answer, Contact, Streak, Symptoms};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct LeaderContact {
+    /// Since when a leader's row has shown no contact in the leader's term.
+    none_since: Option<Stamp>,
+    /// Whether the last row showed a lost contact, and the peer has shown no life since.
+    lost: bool,
+    /// Since when it has answered without being current, with its lag in the first such epoch.
+    behind: Option<(Streak, u64)>,
+}
+
+impl LeaderContact {
+    /// The leader could not hear the peer while its JetStream was off.
+    pub(crate) fn on_jetstream_back(&mut self) {
+        self.none_since = None;
+    }
+
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>, silence: &Silence) -> Contact {
+        let Sighting { gathered, rules, group, answer, .. } = *seen;
+        let Some(row) = seen.row else {
+            let behind = self.behind.filter(|_| answer == Answer::None);
+            *self = Self { none_since: None, lost: self.lost && answer != Answer::Member, behind };
+            return Contact::Unknown;
+        };
+        let (streak, first_lag) = self.behind.unzip();
+        let is_behind = !row.current && !row.offline && answer == Answer::Member;
+        self.behind = is_behind.then(|| (Streak::again(streak, gathered), first_lag.unwrap_or(row.lag)));
+        if row.active_ns < 0 && !row.current {
+            // The leader's clock jumped, so the row shows nothing about contact.
+            return Contact::Unknown;
+        }
+        let active = contact_in_term(row, group.led_for);
+        if row.current || active.is_some_and(|active| active <= rules.lost_contact) {
+            (self.none_since, self.lost) = (None, false);
+            return Contact::Fresh;
+        }
+        // A long age counts against the peer only if it certainly belongs to this term. Otherwise our own
+        // clock counts, without the time in which an earlier leader still heard it.
+        let active = active.filter(|active| group.led_for.is_none_or(|led| *active <= led.at_least));
+        let missed = silence.streak().map_or(gathered.opened, |streak| streak.since);
+        let missed = silence.leader_heard_until().map_or(missed, |until| until.max(missed));
+        let since = self.none_since.unwrap_or(gathered.opened.min(missed));
+        let away = active.unwrap_or(gathered.closed.since(since));
+        (self.none_since, self.lost) = (active.is_none().then_some(since), away > rules.lost_contact);
+        Contact::Away(away)
+    }
+
+    pub(crate) fn show(&self, seen: &Sighting<'_>, symptoms: &mut Symptoms) {
+        symptoms.behind = self.behind.zip(seen.row).map(|((streak, first), row)| (streak, first, row.lag));
+        symptoms.contact_lost_earlier = seen.group.authority.is_none() && self.lost;
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        (self.none_since, self.behind) = (None, None);
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+        saved.put_time("no_contact_ms", self.none_since, now);
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+        self.none_since = saved.time("no_contact_ms", at);
+    }
+}

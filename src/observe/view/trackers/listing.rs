@@ -1,0 +1,49 @@
+//! Whether the leader's complete list has a peer.
+
+use crate::view::sighting::Sighting;
+use crate::view::{Answer, Streak, Symptoms};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Listing {
+    absent_epochs: u32,
+    unlisted: Option<Streak>,
+    said_removed: bool,
+}
+
+impl Listing {
+    pub(crate) fn said_removed(&self) -> bool {
+        self.said_removed
+    }
+
+    /// The peer has reported its own removal.
+    pub(crate) fn on_removal(&mut self) {
+        self.said_removed = true;
+    }
+
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>) {
+        self.said_removed &= seen.answer != Answer::Member || seen.row.is_none();
+        // A server that was removed while it ran answers with JetStream off. A server whose answer cannot be
+        // read may be in any state.
+        let may_be_gone = seen.reply.is_none() && seen.answer != Answer::Unreadable;
+        let leader = seen.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
+        let lacks_it =
+            leader.is_some_and(|id| id != seen.id) && seen.row.is_none() && !seen.is_removed_in_vain();
+        let absent = seen.moved || (lacks_it && may_be_gone && seen.gathered.proves_absence());
+        self.absent_epochs = if absent { self.absent_epochs.saturating_add(1) } else { 0 };
+        if leader.is_some() {
+            let follows = seen.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
+            self.unlisted = (lacks_it && follows).then(|| Streak::again(self.unlisted, seen.gathered));
+        }
+    }
+
+    pub(crate) fn show(&self, symptoms: &mut Symptoms) {
+        (symptoms.unlisted, symptoms.said_removed) = (self.unlisted, self.said_removed);
+        // The peer's own report of its removal counts as much as a second list.
+        let confirms = self.said_removed && self.absent_epochs > 0;
+        symptoms.absent_epochs = self.absent_epochs.saturating_add(confirms.into());
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        self.unlisted = None;
+    }
+}

@@ -1,0 +1,155 @@
+//! What other servers report about their connections to a peer that does not answer us: whether they hold
+//! one, and whether they receive anything over it.
+//!
+//! Source: `STATSZ` of nats-server, measured on 2.10.25, 2.12.8 and 2.15.1. Within 0.5 s after `kill -9`, no
+//! server lists a route or a gateway connection to the killed server any more. While a server is frozen, both
+//! remain. Every follower receives a message from its leader each second. Between two followers, a route can
+//! be idle for 12.5 s in a healthy system.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::silence::Silence;
+use crate::epoch::EpochData;
+use crate::name::Name;
+use crate::rules::{DISCONNECTED_MIN, HEARD_LATELY, RECONNECT_MAX, SILENCE_MIN, STANDING_EPOCHS_MIN};
+use crate::stamp::Stamp;
+use crate::view::Symptoms;
+use crate::view::ages::Saved;
+use crate::view::sighting::Sighting;
+use crate::wire::Server;
+
+/// At most this many servers have their counters remembered for one peer.
+const COUNTED_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Routes {
+    state: State,
+    /// For how many epochs no answering server held a connection to it, even if few answered.
+    closed_epochs: u32,
+    were_held: bool,
+    were_lost: bool,
+    /// How many messages each run of a server has received from it.
+    received: BTreeMap<Name, Count>,
+    /// The cluster of the servers that held a route to it, if it had not answered by then.
+    cluster: Option<Name>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum State {
+    #[default]
+    Open,
+    /// Lost since then, for no longer than a route takes to recover by itself.
+    BrieflyLost(Stamp),
+    /// Lost since then, for this many epochs.
+    Lost(Stamp, u32),
+}
+
+/// The counter of one run of a server.
+#[derive(Clone, Debug, PartialEq)]
+struct Count {
+    server: Name,
+    messages: u64,
+    /// The end of the first epoch that showed this number.
+    since: Stamp,
+    /// The opening of the last epoch that showed it. Later, the server may have received more.
+    until: Stamp,
+    /// Whether the number was smaller before.
+    grew: bool,
+}
+
+impl Routes {
+    pub(crate) fn cluster(&self) -> Option<&Name> {
+        self.cluster.as_ref()
+    }
+
+    pub(crate) fn on_route_from(&mut self, cluster: &Name) {
+        self.cluster.get_or_insert_with(|| cluster.clone());
+    }
+
+    pub(crate) fn on_answer(&mut self) {
+        *self = Self { cluster: self.cluster.take(), ..Self::default() };
+    }
+
+    /// A server holds a connection to the peer, or the peer itself has answered `STATSZ` (`lives`).
+    pub(crate) fn on_held(&mut self, lives: bool) {
+        // If all connections to the peer had closed, it was not frozen: it is being started.
+        let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
+        (self.state, self.were_held) = (State::Open, lives || !reopened);
+        if !reopened {
+            self.closed_epochs = 0;
+        }
+    }
+
+    /// No server that answers holds a connection to the peer.
+    pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &Silence) {
+        let EpochData { opened, closed, .. } = *seen.gathered;
+        self.closed_epochs = self.closed_epochs.saturating_add(1);
+        // If less than a quorum answers, our side may be the one that is cut off.
+        if !seen.quorum_answers {
+            return;
+        }
+        let (since, epochs) = self.lost().unwrap_or((opened, 0));
+        // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
+        // other silence may have begun with a lost answer, for which an epoch waited for seconds.
+        let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
+        // A request that finds no route is lost at once. The peer may return while the epoch waits for others.
+        let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
+        let is_brief = closed.since(since) < least || asked_for < RECONNECT_MAX;
+        self.state =
+            if is_brief { State::BrieflyLost(since) } else { State::Lost(since, epochs.saturating_add(1)) };
+        if matches!(self.state, State::Lost(_, STANDING_EPOCHS_MIN..)) {
+            // Connections that were held earlier in this silence show nothing any more.
+            (self.were_held, self.were_lost) = (false, true);
+        }
+    }
+
+    /// Returns since when and for how many epochs they have been lost. A brief loss is one epoch.
+    fn lost(&self) -> Option<(Stamp, u32)> {
+        match self.state {
+            State::Open => None,
+            State::BrieflyLost(since) => Some((since, 1)),
+            State::Lost(since, epochs) => Some((since, epochs)),
+        }
+    }
+
+    /// A server has reported how many messages it has received from the peer.
+    pub(crate) fn on_count(&mut self, by: &Server, messages: u64, gathered: &EpochData) {
+        let (since, until) = (gathered.closed, gathered.opened);
+        if let Some(known) = self.received.get_mut(&by.id) {
+            known.until = until;
+            if known.messages != messages {
+                // If the number decreases, it belongs to new connections and shows nothing yet.
+                (known.grew, known.messages, known.since) = (known.messages < messages, messages, since);
+            }
+        } else if self.received.len() < COUNTED_MAX {
+            let count = Count { server: by.name.clone(), messages, since, until, grew: false };
+            self.received.insert(by.id.clone(), count);
+        }
+    }
+
+    pub(crate) fn show(&self, seen: &Sighting<'_>, symptoms: &mut Symptoms) {
+        symptoms.disconnected_epochs = self.lost().map_or(0, |(_, epochs)| epochs);
+        (symptoms.routes_held, symptoms.routes_closed) = (self.were_held, self.were_lost);
+        let lately = |at| seen.gathered.opened.since(at) <= HEARD_LATELY;
+        for Count { server, since, until, grew, .. } in self.received.values() {
+            if *grew && lately(*since) {
+                symptoms.still_receive.insert(server.clone());
+            } else if lately(*until) && until.since(*since) > HEARD_LATELY {
+                symptoms.receive_nothing.insert(server.clone(), until.since(*since));
+            }
+        }
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        *self = Self { were_held: self.were_held, cluster: self.cluster.take(), ..Self::default() };
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved) {
+        saved.put("cluster_by_routes", self.cluster());
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved) {
+        self.cluster = saved.get("cluster_by_routes");
+    }
+}

@@ -1,0 +1,93 @@
+//! Since when a peer has not answered, and until when it gave other signs of life.
+
+use crate::epoch::EpochData;
+use crate::rules::{HEARD_LATELY, SILENCE_MIN};
+use crate::stamp::{Stamp, millis};
+use crate::view::ages::{HistoryTimes, Saved};
+use crate::view::contact::leader_still_hears;
+use crate::view::sighting::Sighting;
+use crate::view::{Answer, Streak, Symptoms};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Silence {
+    streak: Option<Streak>,
+    statsz_until: Option<Stamp>,
+    leader_heard_until: Option<Stamp>,
+    stalled_since: Option<Stamp>,
+    down_since: Option<Stamp>,
+}
+
+impl Silence {
+    pub(crate) fn streak(&self) -> Option<Streak> {
+        self.streak
+    }
+
+    /// Returns the last epoch of this silence in which a leader still heard the peer.
+    pub(super) fn leader_heard_until(&self) -> Option<Stamp> {
+        self.leader_heard_until
+    }
+
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>, answers_statsz: bool, flagged: bool) {
+        let EpochData { connected_to, heard, opened, closed, .. } = *seen.gathered;
+        let answers = seen.answer != Answer::None;
+        if answers {
+            *self = Self { down_since: self.down_since, ..Self::default() };
+        } else if seen.is_missed() {
+            self.streak = Some(Streak::again(self.streak, seen.gathered));
+        }
+        self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
+        // An epoch in which nobody answered counts only against the server that we asked through, which may be
+        // any if a recording does not name it. After a longer gap than a move to another server takes, the
+        // peer may have been well in between.
+        let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
+        let is_ours = connected_to.is_none_or(|own| own == seen.id);
+        if gap.is_some_and(|gap| gap > seen.rules.interval * 3 + SILENCE_MIN) {
+            self.stalled_since = None;
+        } else if !answers && heard == 0 && seen.gathered.proves_absence() && is_ours {
+            self.stalled_since.get_or_insert(opened);
+        }
+        // A server whose answer cannot be read is not down.
+        if matches!(seen.answer, Answer::Member | Answer::Unreadable) && !flagged {
+            self.down_since = None;
+        } else if answers || flagged || self.streak.is_some() {
+            self.down_since.get_or_insert(opened);
+        }
+    }
+
+    /// The leader's contact to the peer is fresh. Returns whether it is later than the peer's last answer.
+    pub(crate) fn on_contact(&mut self, seen: &Sighting<'_>) -> bool {
+        // A peer that was only hidden from us at first may have failed since. Its silence cannot confirm when,
+        // so it gets a little more time than others.
+        let limit = seen.rules.lost_contact_silent + HEARD_LATELY;
+        let row = seen.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
+        let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, seen.gathered));
+        self.leader_heard_until = heard.then_some(seen.gathered.closed).or(self.leader_heard_until);
+        heard
+    }
+
+    /// The silence cannot have begun before a request that the peer has answered, however late.
+    pub(crate) fn on_late_answer(&mut self, asked: Stamp) {
+        self.streak = self.streak.map(|streak| Streak { since: streak.since.max(asked), ..streak });
+        self.stalled_since = None;
+    }
+
+    pub(crate) fn show(&self, symptoms: &mut Symptoms) {
+        (symptoms.silence, symptoms.statsz_until) = (self.streak, self.statsz_until);
+        (symptoms.stalled_since, symptoms.down_since) = (self.stalled_since, self.down_since);
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        (self.streak, self.down_since) = (None, None);
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+        saved.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
+        saved.put_time("down_ms", self.down_since, now);
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+        let streak: Option<(u64, u32)> = saved.get("silent_ms");
+        self.streak = streak.map(|(age, epochs)| Streak { since: at.ago(age), until: at.confirmed, epochs });
+        self.down_since = saved.time("down_ms", at);
+    }
+}
