@@ -1,5 +1,5 @@
-//! Advice on what to do next, with the command to run. Commands are for the `nats` CLI and a user of the
-//! system account. Names that come from outside are quoted for a shell.
+//! Advice on what to do next, with the command to run. Commands are for the `nats` CLI and an
+//! unrestricted user of the system account. Names that come from outside are quoted for a shell.
 //!
 //! Removing a peer is advised only if it cannot come back or was meant to go, always with the condition and
 //! the cost, and only while enough members answer to agree on the removal.
@@ -46,8 +46,18 @@ fn say(action: impl Into<String>) -> Advice {
     Advice { action: action.into(), command: None }
 }
 
+/// Names the login, because a watcher's own may run hardly any of these commands.
 fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
-    Advice { action: action.into(), command: Some(command.into()) }
+    let action = format!("{} (needs a system account admin's login)", action.into());
+    Advice { action, command: Some(command.into()) }
+}
+
+/// Advises to restart a server that still works.
+fn restart(condition: &str) -> Advice {
+    say(format!(
+        "{condition}, restart it at a quiet time, once all others have caught up; that empties its \
+         one-replica memory streams"
+    ))
 }
 
 fn list() -> Advice {
@@ -67,7 +77,7 @@ pub(crate) fn shell_quoted(text: &str) -> String {
     single_quoted(text)
 }
 
-fn single_quoted(text: &str) -> String {
+pub(crate) fn single_quoted(text: &str) -> String {
     // Hidden characters are made visible first, so that nobody pastes something unseen.
     format!("'{}'", printable(text).replace('\'', r"'\''"))
 }

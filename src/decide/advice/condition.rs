@@ -1,6 +1,6 @@
 //! Advice on a member or a group that works, but not well.
 
-use super::{Advice, raft, run, say};
+use super::{Advice, raft, restart, run, say};
 use crate::check::CauseKind;
 use crate::name::printable;
 
@@ -41,7 +41,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         CauseKind::Behind => vec![
             say(format!("do not stop another server until {shown} has caught up")),
             say(format!("check the disk, the load and the network of {shown}")),
-            say("if it falls further behind, restart it at a quiet time, while all others are healthy"),
+            restart("if it falls further behind"),
         ],
         CauseKind::VersionMismatch => vec![
             say(format!(
@@ -66,7 +66,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             say("delete data that is not needed, or let streams keep less (max_bytes, max_age)"),
             say(format!(
                 "or give {shown} more space: install a larger disk or set a higher max_file_store, and restart \
-                 the server"
+                 the server, which empties its one-replica memory streams"
             )),
         ],
         _ => return None,

@@ -73,7 +73,10 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
                 "if the servers were renamed, give all of them their old names back: JetStream then recovers \
                  by itself",
             ),
-            say("then rename them one after the other, and wait each time until all are current"),
+            say(
+                "then keep those names, or rename them one after the other: a renamed server is a new member \
+                 without its one-replica streams, and its old name goes on counting as an offline peer",
+            ),
             remove_nobody(),
         ],
         CauseKind::RemovalNotAgreed => {
@@ -134,7 +137,8 @@ fn for_a_lone_leader() -> Vec<Advice> {
 fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
     let first_start = say(
         "if this is the first start of the group, start all its servers: each must come up once; a server \
-         that should run alone needs no `cluster` in its configuration",
+         that should run alone needs no `cluster` in its configuration; if one has streams from running \
+         alone, back them up first: a new group deletes them",
     );
     if case.is_diagnosed(DiagnosisKind::Observer) {
         return vec![say(

@@ -1,7 +1,7 @@
 //! Advice on a peer that is or may be offline.
 
 use super::condition::for_condition;
-use super::{Advice, list, raft, run, say, shell_quoted, single_quoted};
+use super::{Advice, list, raft, restart, run, say, shell_quoted, single_quoted};
 use crate::check::CauseKind;
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::printable;
@@ -36,7 +36,8 @@ impl PeerCase<'_> {
     fn ask_health(&self) -> Option<Advice> {
         let name = shell_quoted(self.name?);
         let action = format!("ask {} what is wrong with its JetStream", self.shown());
-        Some(run(action, format!("nats server request jetstream-health --name={name}")))
+        // Before 2.11.5 the full check can reset the Raft node of a stream.
+        Some(run(action, format!("nats server request jetstream-health --js-enabled --name={name}")))
     }
 
     fn remove_if_on_purpose(&self) -> Advice {
@@ -90,7 +91,8 @@ impl PeerCase<'_> {
 
     /// Advises to remove the peer under a condition.
     fn remove(&self, condition: &str) -> Advice {
-        let cost = "a removed server that is started again cannot rejoin for 5 minutes";
+        let cost = "its one-replica streams lose their messages and come back empty, and a removed server that \
+                    is started again cannot rejoin for 5 minutes";
         if !self.can_agree {
             return say(format!(
                 "{condition}, its peer can be removed later: a removal needs a majority of the members, so \
@@ -220,7 +222,7 @@ fn while_it_may_run(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
                 "{shown} takes part in the group, but its monitoring does not answer: check its load and its \
                  log"
             )),
-            say("if this does not change, restart it at a quiet time, while all others are healthy"),
+            restart("if this does not change"),
         ],
         CauseKind::Unlisted => vec![
             say(format!(
