@@ -16,8 +16,8 @@ use crate::check::{CauseKind, Finding};
 use crate::name::{Name, PeerId, join_some};
 use crate::stamp::human_duration;
 use crate::view::{Answer, GroupView, PeerView, label};
-use crate::wire::Server;
 use crate::wire::health::{Health, Raft, Role, decode_healthz, decode_raftz};
+use crate::wire::{Server, version};
 
 /// At most this many questions are asked at once. The others follow after the next epoch.
 pub const QUESTIONS_MAX: usize = 4;
@@ -32,6 +32,10 @@ const UNSEEN_MIN: Duration = Duration::from_secs(10);
 /// Contacts more recent than this are not mentioned: the last contact to a healthy peer is at most one
 /// heartbeat (1 s) old.
 const SEEN_LATELY: Duration = Duration::from_secs(3);
+
+/// The `HEALTHZ` request that changes nothing in any version. Before 2.11.5 one without options can delete and
+/// reset the Raft node of a stream or consumer (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
+pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
 
 /// What a server answered to a request after the alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -134,9 +138,20 @@ impl Question {
     /// Returns the payload of the request.
     pub fn payload(&self) -> &'static str {
         match self {
-            Self::Health(_) => "",
+            Self::Health(_) => HEALTH_ENABLED,
             Self::Raft => r#"{"group":"_meta_"}"#,
         }
+    }
+
+    /// Returns the payload of a second request, whose answer replaces this reply to the first.
+    ///
+    /// The option that checks the meta layer and spares the streams depends on the version, which the first
+    /// reply gives: 2.10 ignores `js-meta-only`, and from 2.11 `js-server-only` skips JetStream altogether.
+    pub(crate) fn second_payload(&self, reply: &[u8]) -> Option<&'static str> {
+        let Self::Health(_) = self else { return None };
+        let health = decode_healthz(reply).ok().filter(|health| health.error.is_none())?;
+        let knows_meta_only = version(health.server.version.as_str())? >= (2, 11, 0, true);
+        Some(if knows_meta_only { r#"{"js-meta-only":true}"# } else { r#"{"js-server-only":true}"# })
     }
 }
 

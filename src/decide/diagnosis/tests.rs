@@ -186,7 +186,10 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
     let follow_up = watch.pipeline.follow_ups(&step).unwrap();
     let health = Question::Health(Name::new("Ns3"));
     assert_eq!(follow_up.questions, BTreeSet::from([health.clone()]));
-    assert_eq!((health.subject().as_str(), health.payload()), ("$SYS.REQ.SERVER.Ns3.HEALTHZ", ""));
+    assert_eq!(
+        (health.subject().as_str(), health.payload()),
+        ("$SYS.REQ.SERVER.Ns3.HEALTHZ", r#"{"js-enabled-only":true}"#)
+    );
     let says = |name, error: &str| {
         let data = format!(r#""data":{{"status":"unavailable","status_code":503,"error":"{error}"}}"#);
         (health.clone(), envelope(name, &data))
@@ -314,4 +317,23 @@ fn a_broken_log_settles_what_to_do_only_about_its_own_server() {
     };
     assert_eq!(kind(Some("s3")), None);
     assert_eq!([kind(Some("s2")), kind(None)], [Some(DiagnosisKind::LogFailed); 2]);
+}
+
+#[test]
+fn no_version_is_asked_for_the_health_of_its_streams() {
+    let health = Question::Health(Name::new("Ns3"));
+    let (old, new) = (Some(r#"{"js-server-only":true}"#), Some(r#"{"js-meta-only":true}"#));
+    for (version, second) in [
+        ("2.9.25", old),
+        ("2.10.29", old),
+        ("2.11.0-dev", old),
+        ("2.11.0", new),
+        ("2.15.1", new),
+        ("x", None),
+    ] {
+        let reply = envelope("s3", r#""data":{"status":"ok"}"#).replace("2.15.1", version);
+        assert_eq!(health.second_payload(reply.as_bytes()), second, "{version}");
+    }
+    let off = envelope("s3", r#""data":{"status":"unavailable","error":"JetStream not enabled"}"#);
+    assert_eq!(health.second_payload(off.as_bytes()), None);
 }

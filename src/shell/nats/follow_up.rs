@@ -86,19 +86,31 @@ async fn put(client: &Client, question: &Question, answering: usize) -> Answers 
         Question::Raft => answering.clamp(1, REPLIES_MAX),
     };
     let mut heard = Answers::default();
+    let asking = async {
+        exchange(client, question, question.payload(), wanted, &mut heard).await;
+        if let Some(payload) = heard.replies.first().and_then(|reply| question.second_payload(reply)) {
+            heard.replies.clear();
+            exchange(client, question, payload, wanted, &mut heard).await;
+        }
+    };
     // Replies that arrived in time count, even if others are missing.
-    if timeout(ANSWER_MAX, exchange(client, question, wanted, &mut heard)).await.is_err() {
+    if timeout(ANSWER_MAX, asking).await.is_err() {
         tracing::debug!(?question, replies = heard.replies.len(), "not everybody answered in time");
     }
     heard
 }
 
-async fn exchange(client: &Client, question: &Question, wanted: usize, heard: &mut Answers) {
+async fn exchange(
+    client: &Client,
+    question: &Question,
+    payload: &'static str,
+    wanted: usize,
+    heard: &mut Answers,
+) {
     let inbox = client.new_inbox();
     let asked = async {
         let subscriber = client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
-        let (subject, payload) = (question.subject(), question.payload().into());
-        let published = client.publish_with_reply(subject, inbox, payload).await;
+        let published = client.publish_with_reply(question.subject(), inbox, payload.into()).await;
         published.map(|()| subscriber).map_err(|error| error.to_string())
     };
     let mut subscriber = match asked.await {
