@@ -78,11 +78,11 @@ fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_ab
         let mut watcher = alone(&socket);
         manager.receive("STATUS=looking for a server");
         assert!(manager.has_heard("EXTEND_TIMEOUT_USEC=30000000"), "{:?}", manager.heard);
-        // It asks for more time again, and is not ready.
+        // It asks for more time again, and is not ready. The watchdog of the shipped unit runs already.
         manager.receive("EXTEND_TIMEOUT_USEC=");
         watcher.kill().unwrap();
         watcher.wait().unwrap();
-        assert!(!manager.has_heard("READY=1") && !manager.has_heard("WATCHDOG=1"), "{:?}", manager.heard);
+        assert!(!manager.has_heard("READY=1") && manager.has_heard("WATCHDOG=1"), "{:?}", manager.heard);
     }
 }
 

@@ -3,8 +3,8 @@
 //! A watcher is ready once it has seen the servers in a complete epoch, or stands by for another watcher. A
 //! restart helps only if the watcher itself is stuck: its loop does not run, or an epoch does not end. It
 //! does not help if servers are unreachable, because the watcher keeps looking for them itself. So the
-//! watchdog is fed as long as the loop runs and no epoch is overdue. Until the watcher is ready, it asks for
-//! more time to start instead, on the same condition.
+//! watchdog is fed as long as the loop runs and no epoch is overdue. Until the watcher is ready, it also asks
+//! for more time to start, which a unit of `Type=notify` needs.
 
 use std::time::Duration;
 
@@ -111,12 +111,11 @@ impl Supervision {
         }
         let due = self.due().is_none_or(|due| now.has_reached(due)) || reported.ready != self.reported.ready;
         if due {
-            match (progress.works, reported.ready) {
-                (true, false) => {
-                    message.push_str(&format!("EXTEND_TIMEOUT_USEC={}\n", START_EXTENDED_BY.as_micros()));
-                }
-                (true, true) if self.watchdog.is_some() => message.push_str("WATCHDOG=1\n"),
-                (true, true) | (false, _) => {}
+            if progress.works && !reported.ready {
+                message.push_str(&format!("EXTEND_TIMEOUT_USEC={}\n", START_EXTENDED_BY.as_micros()));
+            }
+            if progress.works && self.watchdog.is_some() {
+                message.push_str("WATCHDOG=1\n");
             }
             reported.checked_at = Some(now);
         }
@@ -130,7 +129,9 @@ impl Supervision {
 
     /// When to call [`Self::tell`] next if nothing else happens. `None`: no need to, or it is due now.
     pub fn due(&self) -> Option<Stamp> {
-        let every = if self.reported.ready { self.watchdog? / FED_TIMES } else { START_REPORTED_EVERY };
+        let feeding = self.watchdog.map(|timeout| timeout / FED_TIMES);
+        let every =
+            feeding.into_iter().chain((!self.reported.ready).then_some(START_REPORTED_EVERY)).min()?;
         self.reported.checked_at.map(|checked_at| checked_at.plus(every))
     }
 }
@@ -164,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn more_time_is_asked_for_until_it_is_ready_and_then_the_watchdog_is_fed() {
+    fn more_time_is_asked_for_until_it_is_ready_and_the_watchdog_is_fed_from_the_start() {
         let mut supervision = Supervision::new(Some(Duration::from_secs(30)));
         let starting = Progress { status: "a".into(), ..Progress::connecting() };
         assert_eq!(
             reported(&mut supervision, &starting, 0..12),
-            "0 STATUS=a EXTEND_TIMEOUT_USEC=30000000 5 EXTEND_TIMEOUT_USEC=30000000 10 \
-             EXTEND_TIMEOUT_USEC=30000000"
+            "0 STATUS=a EXTEND_TIMEOUT_USEC=30000000 WATCHDOG=1 5 EXTEND_TIMEOUT_USEC=30000000 WATCHDOG=1 10 \
+             EXTEND_TIMEOUT_USEC=30000000 WATCHDOG=1"
         );
         assert_eq!(
             reported(&mut supervision, &watching("a"), 12..40),
