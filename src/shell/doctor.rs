@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 
+use crate::diagnosis::{HEALTH_ENABLED, Question};
 use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::doctor::rights::{self, Right, Trial, Tried};
 use crate::doctor::user_info::{USER_INFO, UserInfo};
@@ -27,7 +28,6 @@ use others::Others;
 use probe::{Answers, Probe, Wanted};
 
 const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
-const RAFT_GROUP: &str = r#"{"group":"_meta_"}"#;
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
 const USER_INFO_TRIES: usize = 20;
@@ -43,6 +43,18 @@ pub async fn examine(
     options: &RunOptions,
     tell: &mut dyn FnMut(Item),
 ) -> Result<(), Failure> {
+    examine_users(config, options, tell).await.map(drop)
+}
+
+/// What the servers reported about the user of each connection.
+pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
+
+/// Does the same as [`examine`], and returns the permissions that the users have.
+pub(crate) async fn examine_users(
+    config: &ConnectConfig,
+    options: &RunOptions,
+    tell: &mut dyn FnMut(Item),
+) -> Result<UserInfos, Failure> {
     let clock = Clock::new();
     let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
     let mut examination = Examination { options, config, tell };
@@ -52,6 +64,7 @@ pub async fn examine(
     let mut watching = Probe::new(link, clock).await;
     let info = user_info(&mut watching).await;
     let seen = examination.watching(&mut watching, info.as_ref(), clock).await;
+    let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
     match &options.alerts {
         // Findings in another account would not matter.
         None if seen == Seen::WrongAccount => {}
@@ -67,17 +80,18 @@ pub async fn examine(
                 let mut probe = Probe::new(link, clock).await;
                 let info = user_info(&mut probe).await;
                 examination.alerts(Connection::Alerts, &mut probe, info.as_ref()).await;
+                users.extend(info.map(|info| (Connection::Alerts, info)));
             }
         },
     }
     (examination.tell)(state::item(&options.state).await);
     if seen == Seen::WrongAccount {
-        return Ok(());
+        return Ok(users);
     }
     let patience = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
     others.hear_until(clock.instant(Stamp::new(0, 0).plus(patience))).await;
     (examination.tell)(others.watchers.judge(seen == Seen::WithOthers, env!("CARGO_PKG_VERSION")));
-    Ok(())
+    Ok(users)
 }
 
 /// How long a heartbeat may take to arrive.
@@ -132,7 +146,11 @@ impl Examination<'_> {
         let rights = rights::of_watching(&self.config.inbox_prefix, prefix, &server_id);
         let mut asked: BTreeMap<&str, Answers> = BTreeMap::new();
         for right in rights.iter().filter(|right| right.trial == Trial::Request) {
-            let payload = if right.tried.ends_with("RAFTZ") { RAFT_GROUP } else { "" };
+            let payload = match right.tried.rsplit('.').next() {
+                Some("RAFTZ") => Question::Raft.payload(),
+                Some("HEALTHZ") => HEALTH_ENABLED,
+                _ => "",
+            };
             let wanted = if right.tried.contains(".PING.") { Wanted::All } else { Wanted::One };
             asked.insert(&right.tried, probe.ask(&right.tried, payload, wanted).await);
         }
@@ -161,7 +179,7 @@ impl Examination<'_> {
                 Trial::Request => asked.get(right.tried.as_str()).map_or(Tried::Silence, Answers::tried),
                 Trial::Undelivered => probe.publish_undelivered(&right.tried, prefix, info).await.0,
             };
-            (self.tell)(right.judge(&tried));
+            (self.tell)(probe.judge(right, &tried));
         }
         if facts.heard > 0 {
             let readings: Vec<ClockReading> = readings(jsz);
@@ -194,7 +212,7 @@ impl Examination<'_> {
                     tried
                 }
             };
-            (self.tell)(right.judge(&tried));
+            (self.tell)(probe.judge(right, &tried));
         }
         if let Some(item) = info.and_then(rights::replies) {
             (self.tell)(item);

@@ -6,6 +6,7 @@
 //! not good.
 
 pub mod judge;
+pub(crate) mod remedy;
 pub mod rights;
 pub mod text;
 pub mod user_info;

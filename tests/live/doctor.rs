@@ -18,8 +18,14 @@ use crate::cluster::{Cluster, Layout, Node, tested_version};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Subjects for which the permission is optional.
-const OPTIONAL: [&str; 5] =
-    ["$JS.EVENT.ADVISORY.DOMAIN", "$SRV", "metawatch.view", "metawatch.alerts", "metawatch.check"];
+const OPTIONAL: [&str; 6] = [
+    "$JS.EVENT.ADVISORY.DOMAIN",
+    "$SRV",
+    "metawatch.view",
+    "metawatch.alerts",
+    "metawatch.check",
+    "metawatch.history",
+];
 static OWN: [&str; 6] =
     ["--alert-user", "alerts", "--alert-password", "alerts", "--alert-inbox-prefix", "_METAWATCH"];
 
@@ -294,10 +300,7 @@ async fn the_permissions_that_are_told_work_as_they_are_pasted() {
         )
     };
     let cluster = with_accounts_of(&user("permissions { publish: [a], subscribe: [a] }")).await;
-    let mut command = Command::new(BINARY);
-    command.args(["doctor", "--server", &cluster.urls(), "--inbox-prefix", "_METAWATCH", "--state", "none"]);
-    let output = command.args(["--user", "bare", "--password", "bare"]).env_clear().output().await.unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
+    let said = printed(&cluster, "bare", &["--inbox-prefix", "_METAWATCH"]).await;
     let start = said.find("\npermissions {").unwrap_or_else(|| panic!("{said}"));
     let end = start + said[start..].find("\n}").expect("its end") + 2;
     drop(cluster);
@@ -344,4 +347,57 @@ async fn a_leaf_node_with_a_system_account_of_its_own_is_no_place_to_watch_from(
     let (code, report) = examine(&cluster, "s1", "admin", &[]).await;
     assert_eq!(code, Some(1));
     assert!(says(&report, "group", "failed", "no meta group"), "{report:#}");
+}
+
+/// Returns the text that `doctor` prints for a user whose password equals its name.
+async fn printed(cluster: &Cluster, user: &str, more: &[&str]) -> String {
+    let mut command = Command::new(BINARY);
+    command.args(["doctor", "--server", &cluster.urls(), "--interval", "1s", "--state", "none"]);
+    command.args(["--user", user, "--password", user]).args(more).env_clear();
+    String::from_utf8(command.output().await.unwrap().stdout).unwrap()
+}
+
+#[tokio::test]
+async fn a_forgotten_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
+    let cluster = with_accounts("user.conf").await;
+    let admin = cluster.admin().await.unwrap();
+    let mut health = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
+    let said = printed(&cluster, "metawatch", &[]).await;
+    assert!(said.contains("give --inbox-prefix _METAWATCH") && said.contains("3 of 3"), "{said}");
+    assert!(!said.contains("permissions {") && !said.contains("has subscribers"), "{said}");
+    assert!(!traces() || said.contains("nobody subscribes"), "{said}");
+    assert_eq!(health.next().await.unwrap().payload, r#"{"js-enabled-only":true}"#);
+
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let login = ["--user", "metawatch", "--password", "metawatch"];
+    let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
+    watch.expect_status(Status::Unknown).await;
+    let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
+    assert!(code == Some(1) && says(&report, "watchers", "failed", "one: blind"), "{report:#}");
+}
+
+#[tokio::test]
+async fn pasted_permissions_keep_what_the_user_could_do_and_what_it_could_not() {
+    use metawatch::doctor::Operation::{Publish, Subscribe};
+    use metawatch::doctor::user_info::{USER_INFO, UserInfo};
+    let server = async |permissions: &str| {
+        let users = format!("{{ user: admin, password: admin }}, {{ user: u, password: u\n{permissions} }}");
+        let accounts = Some(format!("accounts {{ $SYS {{ users: [ {users} ] }} }}\n"));
+        alone(Layout { accounts, ..Layout::cluster(1) }).await
+    };
+    for before in [
+        r#"permissions { publish { deny: [secret] }, subscribe: ["_INBOX.>", own] }"#,
+        r#"permissions { publish { allow: ["$SYS.REQ.USER.>", "*"], deny: [secret] }, allow_responses { max: 7 } }"#,
+    ] {
+        let said = printed(&server(before).await, "u", &[]).await;
+        let block = &said[said.find("\npermissions {").expect(&said)..said.rfind('}').expect(&said) + 1];
+        assert_eq!(block.contains("max: 7"), before.contains("max: 7"), "{block}");
+        let cluster = server(block).await;
+        let client = cluster.client("u").await.unwrap();
+        let reply = client.request(USER_INFO, "".into()).await.unwrap();
+        let info = UserInfo::decode(&reply.payload, &client.server_info().server_id).unwrap();
+        assert!(info.may(Publish, "own") && info.may(Subscribe, "own"), "{block}");
+        assert!(info.may(Publish, "metawatch.heartbeat") && info.may(Subscribe, "metawatch.view"), "{block}");
+        assert!(!info.may(Publish, "secret"), "{block}");
+    }
 }

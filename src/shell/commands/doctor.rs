@@ -3,6 +3,7 @@
 use super::place::Place;
 use super::run::run_options;
 use super::runtime::block_on;
+use crate::doctor::remedy::Remedy;
 use crate::doctor::text::{self, Users};
 use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 use crate::report::json;
@@ -27,7 +28,8 @@ pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> 
         items.push(item);
     };
     // Without a connection, that is the only finding.
-    if let Err(failure) = block_on(doctor::examine(&config, &options, &mut tell)) {
+    let examined = block_on(doctor::examine_users(&config, &options, &mut tell));
+    if let Err(failure) = &examined {
         tell(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
     }
     if let Some(failure) = broken {
@@ -35,7 +37,9 @@ pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> 
     }
     let report = DoctorReport::new(items);
     let end = match format {
-        DoctorFormat::Text => remedies(&report, &config, &options)? + &text::end(&report, style),
+        DoctorFormat::Text => {
+            remedies(&report, &config, &options, &examined.unwrap_or_default())? + &text::end(&report, style)
+        }
         DoctorFormat::Json => json::document(&report, out.is_terminal())?,
     };
     out.write(&end)?;
@@ -43,7 +47,12 @@ pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> 
 }
 
 /// Returns the permissions to paste for each user that lacks one.
-fn remedies(report: &DoctorReport, config: &ConnectConfig, options: &RunOptions) -> Result<String, Failure> {
+fn remedies(
+    report: &DoctorReport,
+    config: &ConnectConfig,
+    options: &RunOptions,
+    infos: &doctor::UserInfos,
+) -> Result<String, Failure> {
     let prefix = options.settings.prefix.as_str();
     let publishing = |connection, config: &ConnectConfig| {
         rights::of_alerts(connection, &config.inbox_prefix, prefix, options.mode == Mode::Core)
@@ -61,7 +70,11 @@ fn remedies(report: &DoctorReport, config: &ConnectConfig, options: &RunOptions)
         if report.items.iter().any(lacks) {
             let user = block_on(async { Ok(connect::jwt_user(&config.auth).await) })?;
             let users = user.map_or(Users::Configured, Users::Jwt);
-            text += &text::permissions(connection, &rights, &users);
+            let grants =
+                report.items.iter().filter(|item| item.is_about(connection)).flat_map(|item| &item.add);
+            let refused = grants.map(|grant| grant.operation).collect();
+            text +=
+                &Remedy { connection, needed: &rights, refused, info: infos.get(&connection) }.text(&users);
         }
     }
     Ok(text)

@@ -7,10 +7,10 @@ use async_nats::{Client, Message, StatusCode, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
-use crate::doctor::Operation;
 use crate::doctor::judge::{Reach, reached};
-use crate::doctor::rights::{Tried, knows_traces, trace_only};
+use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
 use crate::doctor::user_info::{USER_INFO, UserInfo};
+use crate::doctor::{Item, Operation};
 use crate::shell::clock::Clock;
 use crate::shell::connect::{Link, LinkEvent};
 use crate::shell::publish::header_map;
@@ -81,6 +81,8 @@ pub(super) struct Probe {
     reports: Vec<Vec<u8>>,
     /// Whether this user may not subscribe to replies.
     is_deaf: bool,
+    /// Whether replies arrive under the shipped inbox prefix, because the configured one was refused.
+    uses_shipped_inbox: bool,
 }
 
 impl Probe {
@@ -99,13 +101,25 @@ impl Probe {
             heard,
             reports: Vec::new(),
             is_deaf: false,
+            uses_shipped_inbox: false,
         };
         probe.barrier().await;
+        if probe.is_deaf {
+            probe.inbox = format!("{SHIPPED_INBOX}.{}", probe.inbox.rsplit('.').next().unwrap_or_default());
+            probe.answers = probe.link.client.subscribe(format!("{}.*", probe.inbox)).await.ok();
+            probe.is_deaf = false;
+            probe.uses_shipped_inbox = probe.barrier().await && !probe.is_deaf;
+        }
         probe
     }
 
     pub(super) fn client(&self) -> &Client {
         &self.link.client
+    }
+
+    /// Returns the result of a trial as an item.
+    pub(super) fn judge(&self, right: &Right, tried: &Tried) -> Item {
+        if self.uses_shipped_inbox && right.is_inbox() { right.forgotten_flag() } else { right.judge(tried) }
     }
 
     /// Sends a request and waits for the replies.
@@ -170,8 +184,9 @@ impl Probe {
             None => self.destinations(prefix, info),
         };
         for destination in candidates {
+            self.reports.clear();
             let number = self.send(subject, "", &trace_only(&destination)).await;
-            self.barrier().await;
+            let reacted = self.barrier().await;
             let refused = |subject: &str| (Operation::Publish, subject.to_owned());
             if self.refused.contains(&refused(&destination)) {
                 continue;
@@ -187,6 +202,10 @@ impl Probe {
             }
             if heard.nobody {
                 return (Tried::Granted, Reach::Nobody);
+            }
+            // A missing "no responders" proves a subscriber only if it could have arrived.
+            if self.is_deaf || !reacted {
+                return (Tried::Granted, Reach::Unknown("not known, because no reply arrives"));
             }
             return (Tried::Granted, self.reach(reports_to_us).await);
         }
@@ -248,7 +267,9 @@ impl Probe {
     /// The server logs each refusal, so the request is one that a user with all permissions may send. A user
     /// who may not send it, or who receives no replies, needs the refusals. They name only the subject, so
     /// each request then has its own, below the one that is refused.
-    async fn barrier(&mut self) {
+    ///
+    /// Returns whether the reaction arrived.
+    async fn barrier(&mut self) -> bool {
         let mut key = (Operation::Publish, USER_INFO.to_owned());
         let needs_refusal = self.is_deaf || self.refused.contains(&key);
         if needs_refusal {
@@ -266,7 +287,7 @@ impl Probe {
         }
         let until = self.until(AFTERWARDS);
         while self.receive(until).await {}
-        self.heard.remove(&number);
+        self.heard.remove(&number).as_ref().is_some_and(is_answered) || self.refused.contains(&key)
     }
 
     /// Handles what arrives next. Returns false if nothing arrives until `until`.

@@ -155,7 +155,8 @@ pub fn groups(step: &Step) -> Vec<Item> {
         let text =
             format!("no meta group: {}, but without clustered JetStream", answer(step.view.servers.len()));
         return vec![Item::new("group", Outcome::Failed, text).next(
-            "nothing to watch: check that this is the right system, and that JetStream is on in its cluster",
+            "nothing to watch: check that this is the right system; do not turn clustering on for a single \
+             server that has streams, because it then deletes them",
         )];
     }
     if groups.len() > GROUPS_NAMED_MAX {
@@ -292,6 +293,9 @@ pub fn reached(report: &[u8]) -> BTreeSet<String> {
         acc: String,
         #[serde(default)]
         stream: String,
+        /// Why it would not have been delivered there, such as a deny list of the subscriber.
+        #[serde(default)]
+        error: String,
     }
     /// The kind of a client connection in nats-server (`server/client.go`).
     const CLIENT: u8 = 0;
@@ -305,7 +309,7 @@ pub fn reached(report: &[u8]) -> BTreeSet<String> {
         "eg" if event.of == CLIENT => Some(printable(&event.name).into_owned()),
         _ => None,
     };
-    events.filter_map(who).collect()
+    events.filter(|event| event.error.is_empty()).filter_map(who).collect()
 }
 
 /// Reports whether alerts reach anybody.
@@ -357,8 +361,10 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
     } else {
         format!(", with {prefix}.alert.> as its subject")
     };
-    let add =
-        format!("nats stream add --config examples/deploy/stream-history.json, in this account{subjects}");
+    let add = format!(
+        "nats stream add --config FILE, as a user who may create streams in this account; metawatch example \
+         stream-history.json prints the file{subjects}"
+    );
     let names = answer.and_then(|answer| serde_json::from_slice::<Names>(answer).ok());
     let item = |outcome, text: String| Item::new("stream", outcome, text);
     match names {

@@ -4,6 +4,9 @@ use super::user_info::{USER_INFO, UserInfo};
 use super::{Connection, Grant, Item, Operation, Outcome};
 use crate::name::printable;
 
+/// The inbox prefix to which the shipped users may subscribe.
+pub(crate) const SHIPPED_INBOX: &str = "_METAWATCH";
+
 /// How important a permission is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
@@ -188,9 +191,13 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
         heartbeat,
         "standbys do not notice an active watcher that sends no heartbeats",
     ));
-    for subject in
-        ["$SRV.>".to_owned(), format!("{prefix}.view"), format!("{prefix}.alerts"), format!("{prefix}.check")]
-    {
+    for subject in [
+        "$SRV.>".to_owned(),
+        format!("{prefix}.view"),
+        format!("{prefix}.alerts"),
+        format!("{prefix}.check"),
+        format!("{prefix}.history"),
+    ] {
         let tried = subject.clone();
         rights.push(right(
             Need::Optional,
@@ -206,7 +213,12 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
 /// Reports if this user may not reply to requests. No subject that could be tested covers that permission.
 pub fn replies(info: &UserInfo) -> Option<Item> {
     let text = "may not reply to requests: the micro service gives no answers";
-    let next = "add allow_responses: true to the permissions of this user (nsc: --allow-pub-response)";
+    // Without an allow list, allow_responses would forbid the user to publish anything else.
+    let next = if info.allowed(Operation::Publish).is_empty() {
+        "narrow the deny list of this user, so that it may publish to _INBOX.>"
+    } else {
+        "add allow_responses: true to the permissions of this user (nsc: --allow-pub-response)"
+    };
     (!info.may_respond()).then(|| Item::new("right", Outcome::Note, text).next(next))
 }
 
@@ -229,6 +241,28 @@ impl Right {
             Trial::Request | Trial::Undelivered => Operation::Publish,
         };
         Self { grant: Grant { connection, operation, subject }, trial, tried, need, without }
+    }
+
+    /// Whether this is the permission to receive replies.
+    pub(crate) fn is_inbox(&self) -> bool {
+        self.trial == Trial::Subscribe && self.need == Need::Vital
+    }
+
+    fn inbox_flag(&self) -> &'static str {
+        match self.grant.connection {
+            Connection::Watching => "--inbox-prefix",
+            Connection::Alerts => "--alert-inbox-prefix",
+        }
+    }
+
+    /// Reports a refused inbox of a user who may subscribe to the shipped one: it lacks a flag, not a right.
+    #[cfg(feature = "shell")]
+    pub(crate) fn forgotten_flag(&self) -> Item {
+        let next = format!(
+            "give {} {SHIPPED_INBOX}: this user may subscribe there, and the other checks used it",
+            self.inbox_flag()
+        );
+        Item { add: None, ..self.judge(&Tried::Refused) }.next(next)
     }
 
     /// Returns the result of a test as an item.
@@ -255,7 +289,10 @@ impl Right {
                     Need::Optional => Outcome::Note,
                 };
                 let text = format!("may not {what}: {}", self.without);
-                Item::new("right", outcome, text).granting(self.grant.clone())
+                let flag =
+                    format!("or give {} with a prefix that this user may subscribe to", self.inbox_flag());
+                let item = Item::new("right", outcome, text).granting(self.grant.clone());
+                if self.is_inbox() { item.next(flag) } else { item }
             }
             Tried::NotTried(why) => Item::new("right", Outcome::Unknown, format!("{what}: {why}")).next(
                 format!("allow this user to publish {USER_INFO}, so that the server reports its permissions"),

@@ -138,8 +138,8 @@ fn a_right_that_is_missing_is_told_with_what_to_add_and_counts_by_what_depends_o
     assert_eq!(of("$SYS.REQ.SERVER.*.STATSZ").tried, "$SYS.REQ.SERVER.NABC.STATSZ");
     // A separate connection needs an inbox, and in core mode requests a confirmation of what has arrived.
     let count = |connection, asks| rights::of_alerts(connection, "_INBOX", "metawatch", asks).len();
-    assert_eq!(count(Connection::Watching, true), 8);
-    assert_eq!((count(Connection::Alerts, true), count(Connection::Alerts, false)), (10, 9));
+    assert_eq!(count(Connection::Watching, true), 9);
+    assert_eq!((count(Connection::Alerts, true), count(Connection::Alerts, false)), (11, 10));
 }
 
 #[test]
@@ -161,6 +161,7 @@ fn whom_an_alert_reaches_is_read_from_what_servers_report() {
         {"type":"in","kind":0,"name":"admin","acc":"SYS","subj":"a"},
         {"type":"se","acc":"APP","to":"a"},
         {"type":"eg","kind":0,"name":"pager","sub":"a"},
+        {"type":"eg","kind":0,"name":"denied","sub":">","error":"subscription denied"},
         {"type":"eg","kind":1,"name":"s2"},
         {"type":"js","stream":"METAWATCH"}]}"#;
     let who = judge::reached(report);
@@ -239,6 +240,17 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
             judge(&[], &[message("a", "active", v), message("b", "active", v)], true),
             Outcome::Warning,
             "a, b are active at the same time",
+        ),
+        (
+            judge(&[], &[message("a", "standby", v).replace("true", "false")], true),
+            Outcome::Failed,
+            "a: blind",
+        ),
+        (judge(&[], &[message("a", "joining", v).replace("true", "false")], true), Outcome::Note, "1 found"),
+        (
+            judge(&[beat("a", "0.1.0", 1).replace(r#""heard":3"#, r#""heard":0"#)], &[], false),
+            Outcome::Failed,
+            "a: blind",
         ),
         (judge(&[], &[message("a", "reserve", v)], true), Outcome::Note, "1 found"),
         (judge(&["nonsense".into()], &["nonsense".into()], true), Outcome::Note, "no other watcher found"),

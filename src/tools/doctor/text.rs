@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::remedy::Remedy;
 use super::rights::Right;
-use super::user_info::USER_INFO;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::report::style::{Style, Tone, wrapped};
 
@@ -52,45 +52,10 @@ pub struct JwtUser {
     pub account: String,
 }
 
-/// Returns all permissions that a watcher needs for this user, ready to be pasted. They must replace an
-/// incomplete list, because a server uses only the last of two lists.
+/// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.
 pub fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
-    let of = |operation| {
-        let ours = rights.iter().map(|right| &right.grant).filter(move |grant| grant.operation == operation);
-        ours.map(|grant| grant.subject.as_str()).collect::<BTreeSet<_>>()
-    };
-    let (mut publish, subscribe) = (of(Operation::Publish), of(Operation::Subscribe));
-    // Servers before 2.11 report the permissions of this user only if it may send this request.
-    publish.insert(USER_INFO);
-    let whose = match connection {
-        Connection::Watching => "the user that watches",
-        Connection::Alerts => "the user that publishes alerts",
-    };
-    match users {
-        Users::Configured => {
-            let list = |subjects: BTreeSet<&str>| {
-                subjects.iter().map(|subject| format!("    {subject:?}\n")).collect::<String>()
-            };
-            format!(
-                "\nPermissions for {whose}, for the server's configuration.\nReplace the user's permissions \
-                 with these, and add what else this user may do:\n\npermissions {{\n  publish: [\n{}  ]\n  \
-                 subscribe: [\n{}  ]\n  allow_responses: true\n}}\n",
-                list(publish),
-                list(subscribe)
-            )
-        }
-        Users::Jwt(JwtUser { name, account }) => {
-            let list = |subjects: BTreeSet<&str>| subjects.into_iter().collect::<Vec<_>>().join(",");
-            format!(
-                "\nPermissions for {whose}, with nsc.\nUse the new credentials file afterwards:\n\nnsc edit \
-                 user --account {account} --name {name} --allow-pub-response \\\n  --allow-pub '{}' \\\n  \
-                 --allow-sub '{}'\nnsc generate creds --account {account} --name {name} --output-file \
-                 {name}.creds\n",
-                list(publish),
-                list(subscribe)
-            )
-        }
-    }
+    let refused = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
+    Remedy { connection, needed: rights, refused, info: None }.text(users)
 }
 
 /// Formats a word and a text, whose further lines are aligned below its first one.

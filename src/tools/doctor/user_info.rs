@@ -45,7 +45,11 @@ struct Data {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-struct Responses {}
+#[serde(default)]
+struct Responses {
+    max: i64,
+    ttl: i64,
+}
 
 /// If there are no permissions, everything is allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -75,26 +79,41 @@ impl UserInfo {
 
     /// Whether the user may do this on this subject, which has no wildcards.
     pub fn may(&self, operation: Operation, subject: &str) -> bool {
-        let Some(permissions) = &self.permissions else { return true };
-        let subjects = match operation {
-            Operation::Publish => &permissions.publish,
-            Operation::Subscribe => &permissions.subscribe,
-        };
-        let Some(Subjects { allow, deny }) = subjects else { return true };
-        let names = |list: &Option<Vec<String>>| list.iter().flatten().any(|one| covers(one, subject));
-        let allowed = allow.as_ref().is_none_or(Vec::is_empty) || names(allow);
-        allowed && !names(deny)
+        let names = |list: &[String]| list.iter().any(|one| covers(one, subject));
+        let allowed = self.allowed(operation);
+        (allowed.is_empty() || names(allowed)) && !names(self.denied(operation))
+    }
+
+    /// Returns the allow list. An empty one allows everything.
+    pub(super) fn allowed(&self, operation: Operation) -> &[String] {
+        self.subjects(operation).and_then(|subjects| subjects.allow.as_deref()).unwrap_or_default()
+    }
+
+    pub(super) fn denied(&self, operation: Operation) -> &[String] {
+        self.subjects(operation).and_then(|subjects| subjects.deny.as_deref()).unwrap_or_default()
+    }
+
+    fn subjects(&self, operation: Operation) -> Option<&Subjects> {
+        let permissions = self.permissions.as_ref()?;
+        match operation {
+            Operation::Publish => permissions.publish.as_ref(),
+            Operation::Subscribe => permissions.subscribe.as_ref(),
+        }
+    }
+
+    /// Returns how many replies `allow_responses` permits, and for how many nanoseconds.
+    pub(super) fn responses(&self) -> Option<(i64, i64)> {
+        self.permissions.as_ref()?.responses.as_ref().map(|responses| (responses.max, responses.ttl))
     }
 
     /// Whether the user may answer requests: any, or at least those with the usual reply subjects.
     pub fn may_respond(&self) -> bool {
-        self.permissions.as_ref().is_some_and(|permissions| permissions.responses.is_some())
-            || self.may(Operation::Publish, "_INBOX.doctor.1")
+        self.responses().is_some() || self.may(Operation::Publish, "_INBOX.doctor.1")
     }
 }
 
 /// Whether a configured subject covers this one, which has no wildcards. A queue name after it is ignored.
-fn covers(pattern: &str, subject: &str) -> bool {
+pub(super) fn covers(pattern: &str, subject: &str) -> bool {
     let pattern = pattern.split_whitespace().next().unwrap_or_default();
     let (mut wanted, mut tokens) = (pattern.split('.'), subject.split('.'));
     loop {

@@ -19,10 +19,20 @@ const BYTES_MAX: usize = 1 << 20;
 pub struct Watchers {
     /// Their names and roles, by instance.
     speaking: BTreeMap<String, (String, Role)>,
+    /// What keeps a watcher from doing its work, by instance, with its name.
+    troubled: BTreeMap<String, (String, Trouble)>,
     /// The names of watchers whose messages have another version.
     foreign: BTreeSet<String>,
     /// The senders of heartbeats, by instance: name, version of metawatch, and how many watchers they count.
     beating: BTreeMap<String, (String, String, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trouble {
+    /// It sees no server, or has no connection for alerts.
+    Blind,
+    /// It may not publish alerts, or cannot save its state.
+    Unfit,
 }
 
 impl Watchers {
@@ -42,7 +52,13 @@ impl Watchers {
             Ok(message) if message.v == MESSAGE_VERSION => {
                 if message.leaving {
                     self.speaking.remove(&message.instance);
+                    self.troubled.remove(&message.instance);
                 } else if self.speaking.len() < HEARD_MAX {
+                    // One that is joining has not looked yet.
+                    if !message.sees_servers && message.role != Role::Joining {
+                        let trouble = if message.unfit { Trouble::Unfit } else { Trouble::Blind };
+                        self.troubled.insert(message.instance.clone(), (message.name.clone(), trouble));
+                    }
                     self.speaking.insert(message.instance, (message.name, message.role));
                 }
             }
@@ -60,7 +76,10 @@ impl Watchers {
         if payload.len() > BYTES_MAX || self.beating.len() >= HEARD_MAX {
             return;
         }
-        if let Ok(Heartbeat { monitor, watchers, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
+        if let Ok(Heartbeat { monitor, watchers, epoch, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
+            if epoch.heard == 0 {
+                self.troubled.insert(monitor.instance.clone(), (monitor.name.clone(), Trouble::Blind));
+            }
             self.beating.insert(monitor.instance, (monitor.name, monitor.version, watchers));
         }
     }
@@ -76,8 +95,26 @@ impl Watchers {
         speaking.map(|(name, _)| name.as_str()).collect()
     }
 
+    /// Reports the watchers that run but cannot do their work.
+    fn trouble(&self) -> Option<Item> {
+        let report = |wanted, outcome, words: &str, next: &str| {
+            let troubled = self.troubled.values().filter(|(_, trouble)| *trouble == wanted);
+            let names: Vec<_> = troubled.map(|(name, _)| printable(name).into_owned()).collect();
+            (!names.is_empty())
+                .then(|| Item::new("watchers", outcome, format!("{}: {words}", join_some(names))).next(next))
+        };
+        let blind = "blind: no server answers it, or its connection for alerts is down";
+        let next = "read its log: usually it lacks --inbox-prefix, or its user a permission";
+        let unfit = "may not publish alerts, or cannot save its state";
+        report(Trouble::Blind, Outcome::Failed, blind, next)
+            .or_else(|| report(Trouble::Unfit, Outcome::Warning, unfit, "read its log"))
+    }
+
     /// Reports what is known about them. `hears`: this user can receive messages of watchers at all.
     pub fn judge(&self, hears: bool, own_version: &str) -> Item {
+        if let Some(trouble) = self.trouble() {
+            return trouble;
+        }
         let item = |outcome, text: String| Item::new("watchers", outcome, text);
         let reported = self.beating.values().map(|(_, _, watchers)| *watchers).max().unwrap_or(0);
         let heard = self.speaking.len().max(self.beating.len()) as u64;

@@ -1,0 +1,152 @@
+//! The permissions to give a user who lacks some. **Invariant:** applying them takes no right away.
+//!
+//! In nats-server a user without an allow list may do everything that is not denied. The first entry of such
+//! a list forbids all the rest, and `allow_responses` creates the list for publishing (`server/auth.go`,
+//! `validateResponsePermissions`). So only lists that exist are extended.
+
+use std::collections::BTreeSet;
+
+use super::rights::{Right, SHIPPED_INBOX};
+use super::text::{JwtUser, Users};
+use super::user_info::{USER_INFO, UserInfo, covers};
+use super::{Connection, Operation};
+use crate::advice::{shell_quoted, single_quoted};
+use crate::name::printable;
+use crate::report::style::wrapped;
+
+/// What a user needs, and what is known of the permissions that it has.
+pub(crate) struct Remedy<'a> {
+    pub(crate) connection: Connection,
+    pub(crate) needed: &'a [Right],
+    /// The operations of which the server refused at least one.
+    pub(crate) refused: BTreeSet<Operation>,
+    /// What the server reported about the user, if it could be asked.
+    pub(crate) info: Option<&'a UserInfo>,
+}
+
+impl Remedy<'_> {
+    /// Returns the instruction, and what to paste or run.
+    pub(crate) fn text(&self, users: &Users) -> String {
+        let whose = match self.connection {
+            Connection::Watching => "the user that watches",
+            Connection::Alerts => "the user that publishes alerts",
+        };
+        let step = match (users, self.info) {
+            (Users::Configured, Some(_)) => {
+                "This block has all that the user may do today, and what it lacks. Put it in place of the \
+                 user's permissions, and run nats-server -t -c FILE before you reload."
+            }
+            (Users::Configured, None) => {
+                "The server does not say what the user may do today. Add these subjects to the allow lists \
+                 that it has, and keep every entry. Where it has only a deny list, narrow that instead. Run \
+                 nats-server -t -c FILE before you reload."
+            }
+            (Users::Jwt(_), Some(_)) => "These commands only add. Use the new credentials file afterwards.",
+            (Users::Jwt(_), None) => {
+                "Look at nsc describe user first: where the user has only a deny list, narrow that instead, \
+                 because a new allow list forbids all the rest. Use the new credentials file afterwards."
+            }
+        };
+        let words = format!("Permissions for {whose}. {step}{}", self.denials());
+        let change = match users {
+            Users::Configured => self.block(),
+            Users::Jwt(user) => self.commands(user),
+        };
+        format!("\n{}\n\n{change}", wrapped(&words, 80).join("\n"))
+    }
+
+    /// Returns the allow list after the change; an empty one if the user needs none.
+    fn allowed(&self, operation: Operation) -> BTreeSet<String> {
+        let mut list: BTreeSet<String> = match self.info {
+            Some(info) if !info.allowed(operation).is_empty() => {
+                info.allowed(operation).iter().cloned().collect()
+            }
+            None if self.refused.contains(&operation) => self.probably_used(operation),
+            Some(_) | None => return BTreeSet::new(),
+        };
+        let grants = self.needed.iter().map(|right| &right.grant);
+        list.extend(grants.filter(|grant| grant.operation == operation).map(|grant| grant.subject.clone()));
+        list.extend((operation == Operation::Publish).then(|| USER_INFO.to_owned()));
+        list
+    }
+
+    /// Returns what other watchers, `forward` and `history` may be using with the same login.
+    fn probably_used(&self, operation: Operation) -> BTreeSet<String> {
+        let mut subjects = self.needed.iter().map(|right| right.grant.subject.as_str());
+        let prefix = subjects.find_map(|subject| subject.strip_suffix(".watcher.*"));
+        match operation {
+            Operation::Publish => prefix.map(|prefix| format!("{prefix}.>")).into_iter().collect(),
+            Operation::Subscribe => {
+                let alerts = prefix.map(|prefix| format!("{prefix}.alert.>"));
+                alerts.into_iter().chain([format!("{SHIPPED_INBOX}.>")]).collect()
+            }
+        }
+    }
+
+    fn denied(&self, operation: Operation) -> &[String] {
+        self.info.map(|info| info.denied(operation)).unwrap_or_default()
+    }
+
+    /// Names the deny entries that stand in the way. Dropping one may allow far more than a watcher needs, so
+    /// that is left to the operator.
+    fn denials(&self) -> String {
+        let entries = self.needed.iter().flat_map(|right| {
+            let denied = self.denied(right.grant.operation).iter();
+            denied.filter(|entry| covers(entry, &right.tried)).map(|entry| quoted(entry))
+        });
+        let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>());
+        if entries.is_empty() {
+            return String::new();
+        }
+        format!(" Also narrow these deny entries, which win over any allow list: {}.", entries.join(", "))
+    }
+
+    fn block(&self) -> String {
+        let list = |subjects: &[String], indent: &str| {
+            let lines: String = subjects.iter().map(|one| format!("{indent}  {}\n", quoted(one))).collect();
+            format!("[\n{lines}{indent}]")
+        };
+        let mut block = "permissions {\n".to_owned();
+        for operation in [Operation::Publish, Operation::Subscribe] {
+            let (name, allowed) = (operation.as_str(), Vec::from_iter(self.allowed(operation)));
+            block += &match (allowed.as_slice(), self.denied(operation)) {
+                ([], []) => String::new(),
+                (allow, []) => format!("  {name}: {}\n", list(allow, "  ")),
+                ([], deny) => format!("  {name} {{\n    deny: {}\n  }}\n", list(deny, "    ")),
+                (allow, deny) => {
+                    let (allow, deny) = (list(allow, "    "), list(deny, "    "));
+                    format!("  {name} {{\n    allow: {allow}\n    deny: {deny}\n  }}\n")
+                }
+            };
+        }
+        if let Some((max, ns)) = self.info.and_then(UserInfo::responses) {
+            let ms = ns.div_euclid(1_000_000);
+            block += &format!("  allow_responses {{ max: {max}, expires: \"{ms}ms\" }}\n");
+        } else if self.adds_responses() {
+            block += "  allow_responses: true\n";
+        }
+        block + "}\n"
+    }
+
+    fn adds_responses(&self) -> bool {
+        self.info.and_then(UserInfo::responses).is_none() && !self.allowed(Operation::Publish).is_empty()
+    }
+
+    fn commands(&self, JwtUser { name, account }: &JwtUser) -> String {
+        let user = format!("--account {} --name {}", shell_quoted(account), shell_quoted(name));
+        let mut flags = if self.adds_responses() { " --allow-pub-response" } else { "" }.to_owned();
+        for (operation, flag) in [(Operation::Publish, "--allow-pub"), (Operation::Subscribe, "--allow-sub")]
+        {
+            let list = Vec::from_iter(self.allowed(operation)).join(",");
+            if !list.is_empty() {
+                flags += &format!(" \\\n  {flag} {}", single_quoted(&list));
+            }
+        }
+        let edit = if flags.is_empty() { flags } else { format!("nsc edit user {user}{flags}\n") };
+        format!("{edit}nsc generate creds {user} --output-file {}\n", shell_quoted(&format!("{name}.creds")))
+    }
+}
+
+fn quoted(subject: &str) -> String {
+    format!("{:?}", printable(subject))
+}
