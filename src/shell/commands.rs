@@ -8,6 +8,7 @@ mod check;
 mod demo;
 mod docs;
 mod doctor;
+mod example;
 mod forward;
 mod listen;
 mod look;
@@ -34,7 +35,7 @@ use place::{Added, Flags, Place};
 const FLAGS: &[(&[&str], Flags)] = &[(&["check"], check::DeadlineFlags::augment_args)];
 
 /// The commands that are no variants of [`Command`].
-const COMMANDS: &[Added] = &[];
+const COMMANDS: &[Added] = &[example::COMMAND];
 
 /// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command.
 #[doc(hidden)]

@@ -57,10 +57,10 @@ Where alerts go:
   By default into the system account, over the same connection.
   With any --alert-... flag, over a second connection with its own login, into
   the account of that login. While that connection is down, watching goes on and
-  alerts wait. It needs the permissions in examples/deploy/user.conf.
+  alerts wait. Its permissions: metawatch example user.conf
   --publish-mode core       an alert is delivered when a server has accepted it
   --publish-mode jetstream  ... when a stream has acknowledged it
-  To add a stream: nats stream add --config examples/deploy/stream-history.json
+  A file for nats stream add --config: metawatch example stream-history.json
 
 Published subjects:
   PREFIX.alert.CHECK.GROUP.PEER.STATE
@@ -74,7 +74,7 @@ With --listen:
   /             a status page that updates itself
   /status.json  the same as JSON
   /events       the same as server-sent events, after each epoch
-  /metrics      for Prometheus; alert rules and a dashboard: examples/deploy
+  /metrics      for Prometheus; alert rules and a dashboard: metawatch example
   /healthz      200 while the process works, even if no server answers
   /readyz       200 while it sees the servers or is a standby, else 503 and why
   There is no login. Only this host can reach it, unless you give an address.

@@ -1,0 +1,94 @@
+//! `metawatch example`: the shipped files, for those who have only the program.
+
+use clap::Args;
+
+use super::place::{Added, Place};
+use crate::name::printable;
+use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::report::Out;
+
+pub(super) const COMMAND: Added =
+    Added { name: "example", flags: ExampleFlags::augment_args, connects: false, failure: 1, run };
+
+/// List the files for deploying metawatch, or print one
+#[derive(Args, Default)]
+#[command(
+    after_help = "Examples:\n  metawatch example\n  metawatch example metawatch.service > metawatch.service"
+)]
+struct ExampleFlags {
+    /// The file to print, with or without its folder
+    name: Option<String>,
+}
+
+struct Example {
+    name: &'static str,
+    about: &'static str,
+    text: &'static str,
+}
+
+macro_rules! examples {
+    ($($folder:literal { $($name:literal: $about:literal,)* })*) => {
+        &[$($(Example {
+            name: $name,
+            about: $about,
+            text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/", $folder, "/", $name)),
+        },)*)*]
+    };
+}
+
+const EXAMPLES: &[Example] = examples! {
+    "deploy" {
+        "user.conf": "the permissions of a watcher, for nats-server",
+        "service-export.conf": "watching from outside the system account",
+        "metawatch.service": "the systemd unit of a watcher",
+        "metawatch-forward.service": "the systemd unit of metawatch forward",
+        "alertmanager.yml": "an Alertmanager route that pages in seconds",
+        "metawatch.rules.yml": "alert rules for Prometheus",
+        "metawatch.rules.test.yml": "their tests, for promtool",
+        "grafana-dashboard.json": "a dashboard for Grafana",
+        "stream-history.json": "a stream that keeps every alert event",
+        "stream-last.json": "a stream with the last state of each alert",
+        "Containerfile": "an image with only the program",
+        "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
+        "kubernetes/deployment.yaml": "two watchers on their own",
+        "kubernetes/forward.yaml": "metawatch forward",
+        "compose/compose.yaml": "servers, metawatch and Prometheus, to try out",
+        "compose/nats.conf": "its servers",
+        "compose/prometheus.yml": "its Prometheus",
+    }
+    "consumers" {
+        "alerts.py": "a subscriber in Python",
+        "alerts.mjs": "a subscriber in JavaScript",
+        "alerts.sh": "a subscriber for the shell",
+    }
+};
+
+fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    match place.flags::<ExampleFlags>()?.name {
+        Some(name) => out.write(find(&name)?.text)?,
+        None => out.write(&list())?,
+    }
+    Ok(0)
+}
+
+fn list() -> String {
+    let width = EXAMPLES.iter().map(|example| example.name.len()).max().unwrap_or(0);
+    EXAMPLES.iter().map(|Example { name, about, .. }| format!("{name:width$}  {about}\n")).collect()
+}
+
+fn find(name: &str) -> Result<&'static Example, Failure> {
+    let wanted = file_name(name);
+    EXAMPLES.iter().find(|example| file_name(example.name) == wanted).ok_or_else(|| {
+        let is_similar =
+            |known: &&str| known.contains(wanted) || strsim::levenshtein(file_name(known), wanted) <= 2;
+        let hint = match EXAMPLES.iter().map(|example| example.name).find(is_similar) {
+            Some(similar) => format!("did you mean {similar}? metawatch example lists all of them"),
+            None => "metawatch example lists all of them".to_owned(),
+        };
+        Failure::new(FailureKind::Config, format!("there is no example {}", printable(name)), hint)
+    })
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
