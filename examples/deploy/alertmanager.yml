@@ -6,7 +6,7 @@
 route:
   receiver: nobody
   routes:
-    - matchers: ['alertname=~"(META|SERVER)_[0-9]+|Metawatch.+"', 'severity="critical"']
+    - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"']
       receiver: pager
       group_by: [alertname, system, job, group]
       group_wait: 1s

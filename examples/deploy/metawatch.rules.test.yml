@@ -286,3 +286,22 @@ tests:
             exp_annotations:
               summary: The watcher at a cannot write its state file
               description: If it restarts now, it forgets the open incidents. Check its disk.
+
+  - name: a rolling restart costs a watcher a few messages, twice
+    interval: 15s
+    input_series:
+      - { series: 'metawatch_lost_total{job="metawatch",instance="a",kind="heartbeats"}', values: '0 0 2x8 5x60' }
+    promql_expr_test:
+      - { eval_time: 17m, expr: 'last_over_time(ALERTS{alertname="MetawatchLosing",alertstate="firing"}[1h])' }
+
+  - name: pages carry the system, also when the watcher is gone
+    interval: 15s
+    input_series:
+      - { series: 'metawatch_watcher_info{job="metawatch",instance="a",name="a",system="main"}', values: '1x4 stale' }
+      - { series: 'metawatch_meta_peers{job="metawatch",instance="a",group="default"}', values: '3x4 stale' }
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x4 stale' }
+      - { series: 'metawatch_meta_check{job="metawatch",instance="a",group="default",check="META_006"}', values: '1x4 stale' }
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (system, group) (ALERTS{job="metawatch",severity="critical"})
+        exp_samples: [{ labels: '{system="main",group="default"}', value: 2 }]

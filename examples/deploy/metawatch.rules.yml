@@ -18,15 +18,24 @@ groups:
           or
           (job:metawatch_meta_quorum_lost:held unless on (job) metawatch_meta_peers)
             and on (job) last_over_time(metawatch_meta_peers[1h])
+      # The label `system`, where it is known, lets an Alertmanager group these alerts with those of `metawatch forward`.
+      - record: job:metawatch_system:held
+        expr: |
+          topk by (job) (1, group by (job, system) (metawatch_watcher_info{system!=""}))
+          or on (job)
+          topk by (job) (1, group by (job, system) (last_over_time(metawatch_watcher_info{system!=""}[1h])))
+          or on (job)
+          group by (job) (job:metawatch_meta_peer_offline:held or job:metawatch_meta_quorum_lost:held)
 
       - alert: MetawatchPeerOffline
         # No `for`: metawatch has already made sure. A peer without a known name is called by its id.
         expr: |
           (job:metawatch_meta_peer_offline:held == 1)
+            * on (job) group_left (system) job:metawatch_system:held
             * on (job, domain, group, peer) group_left (name)
               topk by (job, domain, group, peer) (1, last_over_time(metawatch_meta_peer_info{name!=""}[1h]))
           or on (job, domain, group, peer)
-          (job:metawatch_meta_peer_offline:held == 1)
+          (job:metawatch_meta_peer_offline:held == 1) * on (job) group_left (system) job:metawatch_system:held
         labels:
           severity: critical
         annotations:
@@ -34,7 +43,7 @@ groups:
           description: "The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do."
 
       - alert: MetawatchQuorumLost
-        expr: job:metawatch_meta_quorum_lost:held == 1
+        expr: (job:metawatch_meta_quorum_lost:held == 1) * on (job) group_left (system) job:metawatch_system:held
         labels:
           severity: critical
         annotations:
@@ -134,7 +143,8 @@ groups:
           description: "Its heartbeats, its status page and metawatch_incidents still show every open incident."
 
       - alert: MetawatchLosing
-        expr: sum by (job, instance, kind) (increase(metawatch_lost_total[15m])) > 0
+        # Only losses that go on: a watcher loses a few messages whenever the server that it is connected to restarts.
+        expr: sum by (job, instance, kind) (increase(metawatch_lost_total[2m])) > 0
         for: 5m
         labels:
           severity: warning

@@ -82,7 +82,7 @@ fn the_rights_are_the_same_for_servers_charts_and_nsc() {
     let values = shipped("kubernetes/nats-values.yaml");
     assert_eq!(subjects(&values, "publish:\n", "subscribe:"), publish);
     assert_eq!(subjects(&values, "subscribe:\n", "allow_responses"), subscribe);
-    let nsc = shipped("../../docs/connecting.md");
+    let nsc = shipped("../../docs/permissions.md");
     assert_eq!(subjects(&nsc, "--allow-pub '", "'"), publish);
     assert_eq!(subjects(&nsc, "--allow-sub '", "'"), subscribe);
 }
@@ -101,7 +101,11 @@ fn the_units_are_hardened_and_run_what_the_install_command_puts_there() {
                 .contains(&format!("ExecStart=/usr/local/bin/metawatch {command}\n"))
         );
         assert!(
-            readme.contains(&format!("install -m 644 examples/deploy/{name}.service /etc/systemd/system/"))
+            readme.contains(&format!("example {name}.service | sudo tee /etc/systemd/system/{name}.service"))
+        );
+        assert!(
+            shipped(&format!("{name}.service")).contains("\nType=exec\n"),
+            "the boot waits for no server"
         );
         let mut security = Command::new("systemd-analyze");
         security.args(["security", "--offline=yes"]).arg(&unit);
@@ -144,7 +148,7 @@ fn the_files_beside_the_compose_file_are_understood_by_what_reads_them() {
     let mut prometheus = Command::new("promtool");
     prometheus.args(["check", "config", "--syntax-only"]).arg(compose.join("prometheus.yml"));
     let mut alertmanager = Command::new("amtool");
-    alertmanager.arg("check-config").arg(compose.join("alertmanager.yml"));
+    alertmanager.arg("check-config").arg(compose.join("../alertmanager.yml"));
     let files = [
         (&mut server, "nats.conf"),
         (&mut prometheus, "prometheus.yml"),
@@ -167,5 +171,68 @@ fn what_is_packaged_builds_elsewhere() {
     for file in ["Cargo.lock", "src/build.rs", "src/main.rs", "src/present/status/page/page.html", "LICENSE"]
     {
         assert!(listed.lines().any(|line| line == file), "{file} is not packaged:\n{listed}");
+    }
+}
+
+#[test]
+fn the_values_only_add_to_a_release_of_the_chart() {
+    let Some(chart) = std::env::var_os("METAWATCH_NATS_CHART") else {
+        return skipped("the NATS chart with the values, because METAWATCH_NATS_CHART names no chart");
+    };
+    let mut python = Command::new("python3");
+    python.arg(root().join("tests/cli/deploy/chart.py")).arg(chart);
+    python.arg(root().join("examples/deploy/kubernetes/nats-values.yaml"));
+    let output = python.arg(nats_server(tested_version().as_deref()).unwrap()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
+    let rules = shipped("metawatch.rules.yml");
+    let of_rules = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let checks = metawatch::check::CHECKS.iter();
+    let ours = of_rules.chain(checks.map(|check| check.code)).chain(["MetawatchQuiet"]);
+    let others = [("META_001", "warning", "nobody"), ("DiskFull", "critical", "nobody")];
+    for (name, severity, receiver) in ours.map(|name| (name, "critical", "pager")).chain(others) {
+        let mut amtool = Command::new("amtool");
+        amtool.args(["config", "routes", "test", "--config.file", "examples/deploy/alertmanager.yml"]);
+        amtool.args([format!("alertname={name}"), format!("severity={severity}")]).current_dir(root());
+        let Some(output) = output(&mut amtool, "the route of the Alertmanager") else { return };
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), receiver, "{name} {severity}");
+    }
+}
+
+#[test]
+fn the_program_holds_every_shipped_file() {
+    let list = metawatch(&["example"]);
+    for folder in ["examples/deploy", "examples/consumers"].map(|folder| root().join(folder)) {
+        for file in files(&folder) {
+            let name = file.strip_prefix(&folder).unwrap().to_str().unwrap();
+            assert!(list.contains(&format!("{name} ")), "add {name} to src/shell/commands/example.rs");
+            assert_eq!(metawatch(&["example", name]), fs::read_to_string(&file).unwrap());
+        }
+    }
+    let wrong = super::metawatch(&["example", "alertmanager.yaml"]).output().unwrap();
+    assert_eq!((wrong.status.code(), wrong.stdout.len()), (Some(1), 0));
+    assert!(String::from_utf8_lossy(&wrong.stderr).contains("did you mean alertmanager.yml?"));
+}
+
+#[test]
+fn nothing_that_the_program_prints_points_into_the_repository() {
+    let path = Regex::new(r"examples/\w|docs/[\w-]+\.md|README").unwrap();
+    let example = Regex::new(r"metawatch example ([\w/-]+\.[\w.]*\w)").unwrap();
+    let read = |file: &PathBuf| fs::read_to_string(file).unwrap_or_default();
+    let mut text = metawatch(&["man"]).replace("\\-", "-");
+    text.extend(files(&root().join("examples/deploy")).iter().map(read));
+    let sources = files(&root().join("src"));
+    let printing = sources.iter().filter(|file| !file.to_string_lossy().contains("test"));
+    for source in printing.map(read) {
+        let code = source.split("#[cfg(test)]").next().unwrap_or_default();
+        text.extend(code.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")));
+    }
+    let found: Vec<&str> = text.lines().filter(|line| path.is_match(line)).collect();
+    assert!(found.is_empty(), "{found:#?}");
+    for named in example.captures_iter(&text) {
+        metawatch(&["example", &named[1]]);
     }
 }

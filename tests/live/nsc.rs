@@ -14,7 +14,7 @@ use crate::support::skipped;
 
 /// Returns the commands of the recipe from the README.
 fn recipe() -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/connecting.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/permissions.md");
     let text = fs::read_to_string(file).unwrap();
     let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let recipe: Vec<&str> = blocks.filter(|block| block.starts_with("nsc ")).collect();

@@ -23,6 +23,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("nats service ls", "needs the nats CLI; the tests of the service speak its protocol"),
     ("nats req metawatch.alerts", "needs the nats CLI; the tests of the service ask the same"),
     ("nats context add", "needs the nats CLI; the context that it writes is written here"),
+    ("nats-server -t", "the tests of the recipes follow these steps on servers of their own"),
     ("curl ", "the tests of the page ask for the same"),
     ("ssh ", "needs another host"),
     ("sudo ", "changes the host; the tests of what is deployed look at the same files"),
@@ -130,6 +131,8 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
     let mut ran = 0;
     for file in files {
         for command in commands(&file) {
+            // What follows the pipe changes the host.
+            let command = command.split(" | sudo ").next().unwrap_or_default();
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {
                 continue;
             }

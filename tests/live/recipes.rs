@@ -1,5 +1,7 @@
 //! The shipped configuration files on real servers, without changes.
 
+mod logins;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

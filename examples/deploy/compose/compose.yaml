@@ -1,5 +1,5 @@
-# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first: docs/install.md,
-# "Container". Then, in this folder:
+# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first, from the
+# Containerfile. `metawatch example NAME` prints it, and every file that is mounted below. Then, in this folder:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
 # Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then stop a
 # server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
@@ -66,5 +66,5 @@ services:
     image: docker.io/prom/alertmanager:v0.28.1
     command: [--config.file=/etc/alertmanager/alertmanager.yml]
     restart: unless-stopped
-    volumes: [./alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro]
+    volumes: [../alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro]
     ports: ["127.0.0.1:9093:9093"]

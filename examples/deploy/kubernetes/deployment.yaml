@@ -1,6 +1,6 @@
 # Two watchers that do not run next to a server: one is active and one stands by. For NATS servers that do not come from a
 # chart, or that run outside this cluster.
-#   kubectl create secret generic metawatch --from-file=nats.creds
+#   kubectl create secret generic metawatch --from-file=password
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1
 kind: Deployment
@@ -32,15 +32,17 @@ spec:
             matchLabels: { app.kubernetes.io/name: metawatch }
       containers:
         - name: metawatch
-          image: metawatch:0.1.0
+          image: metawatch:0.2.0
           args: [run]
           env:
             - name: METAWATCH_CONNECTION_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
-            # Read again at every connect, so a new secret needs no new pod.
-            - { name: METAWATCH_CREDS, value: /etc/metawatch/nats.creds }
+            # The login is read again at every connect, so a new secret needs no new pod.
+            # For a credentials file or an NKey in the secret, replace these two by METAWATCH_CREDS or METAWATCH_NKEY.
+            - { name: METAWATCH_USER, value: metawatch }
+            - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
             # Keeps open incidents when the container restarts. When the whole pod is replaced, the other watcher has them.
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
             - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }

@@ -1,5 +1,5 @@
 # Posts alerts to an Alertmanager: `metawatch forward`. One is enough, next to deployment.yaml or to the chart. It uses the
-# login of deployment.yaml; any user that may subscribe to metawatch.alert.> and metawatch.heartbeat will do.
+# same secret; any user that may subscribe to metawatch.alert.> and metawatch.heartbeat will do.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -25,16 +25,20 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: forward
-          image: metawatch:0.1.0
-          args: [forward]
+          image: metawatch:0.2.0
+          args:
+            - forward
+            # One line for each pod of your Alertmanager: they do not pass alerts to each other, and a service reaches
+            # only one. These are the addresses that the Prometheus operator gives `main` in the namespace `monitoring`.
+            - --alertmanager=http://alertmanager-main-0.alertmanager-operated.monitoring:9093
+            - --alertmanager=http://alertmanager-main-1.alertmanager-operated.monitoring:9093
+            - --alertmanager=http://alertmanager-main-2.alertmanager-operated.monitoring:9093
           env:
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
-            - { name: METAWATCH_CREDS, value: /etc/metawatch/nats.creds }
-            # With the chart, whose secret holds a password, use these two instead:
-            # - { name: METAWATCH_USER, value: metawatch }
-            # - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
-            # The address that the Prometheus operator gives its Alertmanagers.
-            - { name: METAWATCH_ALERTMANAGER, value: "http://alertmanager-operated:9093" }
+            - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
+            # For a credentials file or an NKey in the secret, replace these two by METAWATCH_CREDS or METAWATCH_NKEY.
+            - { name: METAWATCH_USER, value: metawatch }
+            - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
             - { name: METAWATCH_FORWARD_STATE, value: /state/forward.json }
           resources:
             requests: { cpu: 10m, memory: 32Mi }

@@ -1,145 +1,172 @@
-# Values for the official NATS chart (nats/nats) that put a metawatch next to each server. docs/kubernetes.md, has the
-# commands. Tried with version 2.14.2 of the chart.
-config:
-  cluster:
-    enabled: true
-    replicas: 3
-  jetstream:
-    enabled: true
-  merge:
-    accounts:
-      # The system account of every server that names no other one. All clients stay where they are, with their streams. If
-      # you have accounts of your own, add the user `metawatch` to your system account instead. Do not rename the system
-      # account of a running cluster: a server that starts with the new name does not find the meta leader of the others.
-      $SYS:
-        users:
-          - user: metawatch
-            password: << $METAWATCH_PASSWORD >>
-            permissions:
-              publish:
-                - $SYS.REQ.SERVER.PING.JSZ
-                - $SYS.REQ.SERVER.PING.STATSZ
-                - $SYS.REQ.SERVER.*.STATSZ
-                - $SYS.REQ.SERVER.*.HEALTHZ
-                - $SYS.REQ.SERVER.PING.RAFTZ
-                - $SYS.REQ.USER.INFO
-                - metawatch.>
-              subscribe:
-                - _METAWATCH.>
-                - $SYS.SERVER.*.SHUTDOWN
-                - $SYS.SERVER.*.LAMEDUCK
-                - $JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED
-                - $JS.EVENT.ADVISORY.SERVER.*
-                - metawatch.watcher.*
-                - metawatch.heartbeat
-                - metawatch.alert.>
-                - $SRV.>
-                - metawatch.view
-                - metawatch.alerts
-                - metawatch.check
-              allow_responses: true
+# Values for the official NATS chart (nats/nats) that put a metawatch next to each server. Tried with version 2.14.2.
+#
+# They only add to your release: a container, and a user in the system account. Always give your own values with them
+# (--values yours.yaml, or --reuse-values), or Helm resets the release to the chart's defaults. The secret `metawatch`
+# must exist, with a `password` that begins with a letter.
+#
+# A pod is ready only when all its containers run: a sidecar that cannot start takes its server out of the service. On a
+# running release, upgrade with --set metawatch.addUser=false first, and with =true once all pods are ready.
+metawatch:
+  image: metawatch:0.2.0
+  # false leaves the servers' configuration as it is.
+  addUser: true
+  # The variables of the sidecar. All files of the secret are in /etc/metawatch.
+  env:
+    METAWATCH_INBOX_PREFIX: _METAWATCH
+    METAWATCH_STATE: /state/metawatch.json
+    METAWATCH_LISTEN: 0.0.0.0:7778
+  permissions:
+    publish:
+      - $SYS.REQ.SERVER.PING.JSZ
+      - $SYS.REQ.SERVER.PING.STATSZ
+      - $SYS.REQ.SERVER.*.STATSZ
+      - $SYS.REQ.SERVER.*.HEALTHZ
+      - $SYS.REQ.SERVER.PING.RAFTZ
+      - $SYS.REQ.USER.INFO
+      - metawatch.>
+    subscribe:
+      - _METAWATCH.>
+      - $SYS.SERVER.*.SHUTDOWN
+      - $SYS.SERVER.*.LAMEDUCK
+      - $JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED
+      - $JS.EVENT.ADVISORY.SERVER.*
+      - metawatch.watcher.*
+      - metawatch.heartbeat
+      - metawatch.alert.>
+      - $SRV.>
+      - metawatch.view
+      - metawatch.alerts
+      - metawatch.check
+      - metawatch.history
+    allow_responses: true
+  container:
+    name: metawatch
+    args: [run]
+    ports:
+      - { name: metawatch, containerPort: 7778 }
+    # No readiness probe: a server must not be taken out of service because its watcher sees nothing.
+    livenessProbe:
+      httpGet: { path: /healthz, port: metawatch }
+      periodSeconds: 10
+      timeoutSeconds: 3
+      failureThreshold: 3
+    resources:
+      requests: { cpu: 10m, memory: 32Mi }
+      limits: { memory: 128Mi }
+    securityContext:
+      runAsNonRoot: true
+      runAsUser: 65532
+      runAsGroup: 65532
+      readOnlyRootFilesystem: true
+      allowPrivilegeEscalation: false
+      capabilities: { drop: [ALL] }
+      seccompProfile: { type: RuntimeDefault }
+    volumeMounts:
+      - { name: metawatch-login, mountPath: /etc/metawatch, readOnly: true }
+      - { name: metawatch-state, mountPath: /state }
+  volumes:
+    - { name: metawatch-login, secret: { secretName: metawatch, defaultMode: 0444 } }
+    - { name: metawatch-state, emptyDir: { sizeLimit: 64Mi } }
+  # For the PodMonitor, which is made where the Prometheus operator is installed.
+  monitorLabels: {}
 
-# The server gets the password from the secret. It must begin with a letter, or the server takes it for a number. After you
-# change it: kubectl rollout restart statefulset nats.
+# Nothing below needs changing. Of two lists under one key Helm keeps only the last, so these templates append to yours.
+# The chart runs templates in the order of their keys, and `addMetawatch` comes before those in your lists.
+
 container:
   env:
     METAWATCH_PASSWORD:
       valueFrom:
-        secretKeyRef:
-          name: metawatch
-          key: password
+        secretKeyRef: { name: metawatch, key: password, optional: true }
+
+config:
+  addMetawatch:
+    $tplYamlSpread: |
+      {{- $own := .Values.metawatch }}
+      {{- $config := include "nats.loadMergePatch" (merge (dict "file" "config/config.yaml" "ctx" $) .Values.config) | fromYaml }}
+      {{- if and .Release.IsUpgrade (not $config.jetstream) }}
+        {{- fail "metawatch: these values have no JetStream. Give your own values too: --reuse-values, or --values FILE" }}
+      {{- end }}
+      {{- /* A lookup finds nothing without a cluster, as in `helm template`. */}}
+      {{- $namespace := include "nats.namespace" $ }}
+      {{- if lookup "apps/v1" "StatefulSet" $namespace .Values.statefulSet.name }}
+        {{- $secret := (lookup "v1" "Secret" $namespace "metawatch").data | default dict }}
+        {{- if not $secret }}
+          {{- fail "metawatch: create the secret metawatch first, or no pod can start" }}
+        {{- else if and $own.addUser (not (regexMatch "^[A-Za-z][A-Za-z0-9_-]*$" (get $secret "password" | b64dec))) }}
+          {{- fail "metawatch: the servers parse the secret's password: it must be a letter, then letters, digits, _ or -" }}
+        {{- end }}
+      {{- end }}
+      {{- if $own.addUser }}
+        {{- $auth := $config.authorization | default dict }}
+        {{- $accounts := $config.accounts | default dict }}
+        {{- $shape := toJson (list (keys $config) $auth $accounts $config.tls) }}
+        {{- if regexMatch `\$include"|"\$tplYaml|"auth_callout"|"verify_and_map":true` $shape | or $config.operator }}
+          {{- fail "metawatch: cannot add a user beside an operator, an include, a template, an auth callout or verify_and_map. Add it yourself, and set metawatch.addUser=false" }}
+        {{- else if $auth.token }}
+          {{- fail "metawatch: a server with a token can have no users. Move its clients to authorization.users first, or watch through an extra server" }}
+        {{- else if or $auth.user $auth.username }}
+          {{- fail "metawatch: a server with a single user can have no second. Write it as authorization.users: [{user: NAME, password: PASSWORD}]" }}
+        {{- else if and (or (hasKey $config "authorization") (omit $accounts ($config.system_account | default "$SYS"))) (not (contains `"users":[{` $shape)) }}
+          {{- fail "metawatch: beside authorization or accounts without a login, a first user locks all clients out. Add a no_auth_user for them" }}
+        {{- end }}
+        {{- $user := dict "user" "metawatch" "password" "<< $METAWATCH_PASSWORD >>" }}
+        {{- $name := $config.system_account | default $config.system | default "$SYS" }}
+        {{- $system := get $accounts $name | default dict }}
+        {{- $users := list }}
+        {{- range $system.users }}
+          {{- if ne (toString .user) "metawatch" }}{{ $users = append $users . }}{{ end }}
+        {{- end }}
+        {{- $_ := set $accounts $name (set $system "users" (append $users (set $user "permissions" $own.permissions))) }}
+      patch: {{ append (.Values.config.patch | default list) (dict "op" "add" "path" "/accounts" "value" $accounts) | toJson }}
+      {{- end }}
 
 podTemplate:
-  patch:
-    - op: add
-      path: /spec/volumes/-
-      value:
-        name: metawatch-login
-        secret:
-          secretName: metawatch
-          defaultMode: 0444
-    - op: add
-      path: /spec/volumes/-
-      value:
-        name: metawatch-state
-        emptyDir:
-          sizeLimit: 64Mi
-    - op: add
-      path: /spec/containers/-
-      value:
-        name: metawatch
-        image: metawatch:0.1.0
-        args: [run]
-        env:
-          - name: METAWATCH_CONNECTION_NAME
-            valueFrom:
-              fieldRef:
-                fieldPath: metadata.name
-          # The server in this pod first, then any other: the servers of the chart do not tell clients about each other.
-          - name: METAWATCH_SERVER
-            value:
-              $tplYaml: |
-                nats://127.0.0.1:4222,nats://{{ .Values.headlessService.name }}:4222
-          - name: METAWATCH_USER
-            value: metawatch
-          # Read again at every connect.
-          - name: METAWATCH_PASSWORD
-            value: file:///etc/metawatch/password
-          - name: METAWATCH_INBOX_PREFIX
-            value: _METAWATCH
-          - name: METAWATCH_STATE
-            value: /state/metawatch.json
-          - name: METAWATCH_LISTEN
-            value: 0.0.0.0:7778
-        ports:
-          - name: metawatch
-            containerPort: 7778
-        # No readiness probe: a pod is ready only when all its containers are, and a server must not be taken out of service
-        # because its watcher sees nothing.
-        livenessProbe:
-          httpGet:
-            path: /healthz
-            port: metawatch
-          periodSeconds: 10
-          timeoutSeconds: 3
-          failureThreshold: 3
-        resources:
-          requests:
-            cpu: 10m
-            memory: 32Mi
-          limits:
-            memory: 128Mi
-        securityContext: &restricted
-          runAsNonRoot: true
-          runAsUser: 65532
-          runAsGroup: 65532
-          readOnlyRootFilesystem: true
-          allowPrivilegeEscalation: false
-          capabilities:
-            drop: [ALL]
-          seccompProfile:
-            type: RuntimeDefault
-        volumeMounts:
-          - name: metawatch-login
-            mountPath: /etc/metawatch
-            readOnly: true
-          - name: metawatch-state
-            mountPath: /state
+  addMetawatch:
+    $tplYamlSpread: |
+      {{- $own := .Values.metawatch }}
+      {{- $patch := .Values.podTemplate.patch | default list }}
+      {{- if contains "metawatch-login" (toJson $patch) }}
+        {{- fail "metawatch: your podTemplate.patch has a metawatch already. Take it out, and its PodMonitor out of extraResources" }}
+      {{- end }}
+      {{- /* The chart's servers do not tell clients about each other. A certificate usually names only the service. */}}
+      {{- $port := int .Values.config.nats.port }}
+      {{- $env := dict "METAWATCH_SERVER" (printf "nats://127.0.0.1:%d,nats://%s:%d" $port .Values.headlessService.name $port) }}
+      {{- if .Values.config.nats.tls.enabled }}
+        {{- $env = dict "METAWATCH_SERVER" (printf "tls://%s:%d" .Values.service.name $port) }}
+        {{- if not $own.env.METAWATCH_TLSCA }}
+          {{- fail "metawatch: put the servers' CA into the secret, and set metawatch.env.METAWATCH_TLSCA=/etc/metawatch/ca.crt" }}
+        {{- end }}
+      {{- end }}
+      {{- if not (or $own.env.METAWATCH_CREDS $own.env.METAWATCH_NKEY) }}
+        {{- $_ := merge $env (dict "METAWATCH_USER" "metawatch" "METAWATCH_PASSWORD" "file:///etc/metawatch/password") }}
+      {{- end }}
+      {{- $variables := list (dict "name" "METAWATCH_CONNECTION_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) }}
+      {{- range $name, $value := mergeOverwrite $env $own.env }}
+        {{- $variables = append $variables (dict "name" $name "value" (toString $value)) }}
+      {{- end }}
+      {{- range $own.volumes }}
+        {{- $patch = append $patch (dict "op" "add" "path" "/spec/volumes/-" "value" .) }}
+      {{- end }}
+      {{- $container := merge (dict "image" $own.image "env" $variables) $own.container }}
+      patch: {{ append $patch (dict "op" "add" "path" "/spec/containers/-" "value" $container) | toJson }}
 
-# For the Prometheus operator. Delete this if you do not have it.
-extraResources:
-  - apiVersion: monitoring.coreos.com/v1
-    kind: PodMonitor
-    metadata:
-      name:
-        $tplYaml: |
-          {{ .Values.statefulSet.name }}-metawatch
-    spec:
-      selector:
-        matchLabels:
-          $tplYaml: |
-            {{ include "nats.selectorLabels" $ | nindent 4 }}
-      podMetricsEndpoints:
-        - port: metawatch
-          path: /metrics
-          interval: 15s
+addMetawatch:
+  $tplYamlSpread: |
+    {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1" }}
+    extraResources:
+      {{- range .Values.extraResources }}
+      - {{ toJson . }}
+      {{- end }}
+      - apiVersion: monitoring.coreos.com/v1
+        kind: PodMonitor
+        metadata:
+          name: {{ .Values.statefulSet.name }}-metawatch
+          namespace: {{ include "nats.namespace" $ }}
+          labels: {{ toJson .Values.metawatch.monitorLabels }}
+        spec:
+          selector:
+            matchLabels: {{ include "nats.selectorLabels" $ | fromYaml | toJson }}
+          podMetricsEndpoints:
+            - { port: metawatch, path: /metrics, interval: 15s }
+    {{- end }}

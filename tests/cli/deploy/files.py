@@ -1,7 +1,6 @@
 """Checks the compose file, and the files for Kubernetes against its schemas with kubeconform, as far as what is needed is there.
 
-The schemas are those in the PyPI package kubernetes-validate. The values for the NATS chart are rendered with helm
-where METAWATCH_NATS_CHART names the chart's folder; in any case the sidecar and its volumes are checked as a pod.
+The schemas are those in the PyPI package kubernetes-validate. The sidecar of the NATS chart is checked as a pod.
 METAWATCH_CRD_SCHEMAS may name a folder with the schemas of the Prometheus operator (servicemonitor-monitoring-v1.json).
 """
 
@@ -57,15 +56,8 @@ def kind_of(document):
 
 def sidecar(values):
     """What the values add to a pod of the chart, as a pod."""
-    added = {"containers": [], "volumes": []}
-    for patch in values["podTemplate"]["patch"]:
-        place = patch["path"].removeprefix("/spec/").removesuffix("/-")
-        added[place].append(json.loads(json.dumps(patch["value"], default=str)))
-    for container in added["containers"]:
-        for variable in container["env"]:
-            # A template, which becomes a text.
-            if isinstance(variable.get("value"), dict):
-                variable["value"] = variable["value"]["$tplYaml"].strip()
+    own = values["metawatch"]
+    added = {"containers": [{**own["container"], "image": own["image"]}], "volumes": own["volumes"]}
     names = {volume["name"] for volume in added["volumes"]}
     for container in added["containers"]:
         assert {mount["name"] for mount in container["volumeMounts"]} <= names, "a volume is missing"
@@ -77,6 +69,7 @@ def rule(deploy):
     """The alert rules, as the command in the README gives them to the Prometheus operator."""
     readme = (deploy / "../../docs/kubernetes.md").read_text()
     command = next(line for line in readme.split("\n") if "kind: PrometheusRule" in line)
+    command = command.replace("metawatch example ", "cat examples/deploy/")
     made = subprocess.run(["sh", "-c", command.split("| kubectl")[0]], capture_output=True, text=True, check=True, cwd=deploy.parent.parent)
     return yaml.safe_load(made.stdout)
 
@@ -98,22 +91,9 @@ def main(deploy):
     folder = deploy / "kubernetes"
     documents = [d for name in ("deployment", "forward") for d in yaml.safe_load_all((folder / f"{name}.yaml").read_text())]
     values = yaml.safe_load((folder / "nats-values.yaml").read_text())
-    # Any other account would hide the streams of clients without a login, or split a cluster while it restarts.
-    assert list(values["config"]["merge"]) == ["accounts"] and list(values["config"]["merge"]["accounts"]) == ["$SYS"]
+    assert list(values["config"]) == ["addMetawatch"], "the values set nothing of the topology"
     documents.append(sidecar(values))
     documents.append(rule(deploy))
-    helm, chart = program("helm"), os.environ.get("METAWATCH_NATS_CHART")
-    if helm and chart:
-        render = [helm, "template", "nats", chart, "--values", str(folder / "nats-values.yaml")]
-        rendered = subprocess.run(render, capture_output=True, text=True, check=True).stdout
-        documents += [document for document in yaml.safe_load_all(rendered) if document]
-        kinds = [document["kind"] for document in documents]
-        assert "StatefulSet" in kinds and "PodMonitor" in kinds, kinds
-        containers = next(d for d in documents if d["kind"] == "StatefulSet")["spec"]["template"]["spec"]["containers"]
-        assert [container["name"] for container in containers].count("metawatch") == 1, containers
-        print(f"checked: the chart in {chart} with the values")
-    else:
-        skip("the NATS chart with the values", "there is no helm" if not helm else "METAWATCH_NATS_CHART names no chart")
 
     kubeconform = program("kubeconform")
     found = importlib.util.find_spec("kubernetes_validate")

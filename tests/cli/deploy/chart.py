@@ -1,0 +1,85 @@
+"""Renders releases of the NATS chart with and without the shipped values, which may only add.
+
+Usage: chart.py CHART VALUES NATS_SERVER
+"""
+
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+
+import yaml
+
+CHART, VALUES, SERVER = sys.argv[1:]
+APP = {"user": "app", "password": "secret"}
+TEMPLATE = {"$tplYaml": "{{ .Release.Name }}-own"}
+
+
+def release(merge=None, **more):
+    config = {"jetstream": {"enabled": True}, "cluster": {"enabled": True, "replicas": 5}}
+    return {"config": {**config, "merge": merge or {}}, **more}
+
+
+ACCEPTED = {
+    "a single server": {"config": {"jetstream": {"enabled": True}}},
+    "lists of its own": release(
+        podTemplate={"patch": [{"op": "add", "path": "/spec/priorityClassName", "value": TEMPLATE}]},
+        extraResources=[{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": TEMPLATE}}],
+    ),
+    "a list of users": release({"authorization": {"users": [APP]}}),
+    "a user in $SYS": release({"accounts": {"$SYS": {"users": [APP]}}}),
+    "a system account": release({"accounts": {"A": {"users": [APP]}, "S": {}}, "system_account": "S"}),
+}
+REFUSED = {
+    "a token": release({"authorization": {"token": "secret"}}),
+    "a single user": release({"authorization": APP}),
+    "locks all clients out": release({"authorization": {"timeout": 3}}),
+    "an operator": release({"operator": "a.b.c"}),
+    "an include": release({"auth$include": "auth.conf"}),
+    "your own values": {},
+}
+
+
+def helm(own, *files):
+    command = ["helm", "template", "nats", CHART, "--is-upgrade", "--api-versions", "monitoring.coreos.com/v1"]
+    command += [f"--values={file}" for file in files]
+    return subprocess.run(command, input=json.dumps(own), capture_output=True, text=True, check=False)
+
+
+def objects(rendered):
+    assert rendered.returncode == 0, rendered.stderr
+    return {(o["kind"], o["metadata"]["name"]): o for o in yaml.safe_load_all(rendered.stdout) if o}
+
+
+def take_config(found):
+    """Takes the servers' configuration out of the objects, once a real server has accepted it."""
+    text = found.pop(("ConfigMap", "nats-config"))["data"]["nats.conf"]
+    with tempfile.TemporaryDirectory() as folder:
+        file = pathlib.Path(folder, "nats.conf")
+        file.write_text(text)
+        variables = {**os.environ, "SERVER_NAME": "nats-0", "METAWATCH_PASSWORD": "secret"}
+        subprocess.run([SERVER, "-t", "-c", file], env=variables, check=True)
+    return yaml.safe_load(re.sub(r": (\$\w+)", r': "\1"', text))
+
+
+for number, (name, own) in enumerate(ACCEPTED.items()):
+    before, after = objects(helm(own, "-")), objects(helm(own, VALUES, "-"))
+    assert number > 1 or objects(helm(own, "-", VALUES)) == after, f"{name}: the order of the files matters"
+    old, new = take_config(before), take_config(after)
+    system = old.get("system_account", "$SYS")
+    assert "metawatch.>" in new["accounts"][system]["users"].pop()["permissions"]["publish"], name
+    old.setdefault("accounts", {}).setdefault(system, {}).setdefault("users", [])
+    assert new == old, name
+    pod = after["StatefulSet", "nats"]["spec"]["template"]["spec"]
+    assert pod["containers"].pop()["name"] == "metawatch", name
+    assert pod["containers"][0]["env"].pop()["name"] == "METAWATCH_PASSWORD", name
+    del pod["volumes"][-2:], after["PodMonitor", "nats-metawatch"]
+    assert after == before, name
+
+for words, own in REFUSED.items():
+    rendered = helm(own, VALUES, "-")
+    # Some versions of Helm quote the whole template before the message.
+    assert rendered.returncode != 0 and words in rendered.stderr.rpartition("metawatch: ")[2], (words, rendered.stderr)

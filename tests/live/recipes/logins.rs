@@ -1,0 +1,121 @@
+//! The manual's steps for adding a user, on a running server that has a stream and a login.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use async_nats::ConnectOptions;
+use metawatch::shell::demo::binary::nats_server;
+use metawatch::shell::demo::process::{Process, Reaper, free_port};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Cluster, LONG, Layout, tested_version};
+
+/// Returns the first successful answer that a new connection with this login gets.
+async fn ask(url: &str, login: &dyn Fn() -> ConnectOptions, subject: &str, body: &str) -> Option<Value> {
+    let once = async || {
+        let client = login().request_timeout(Some(Duration::from_secs(3))).connect(url).await.ok()?;
+        let reply = client.request(subject.to_owned(), body.to_owned().into()).await.ok()?;
+        serde_json::from_slice::<Value>(&reply.payload).ok().filter(|reply| reply["error"].is_null())
+    };
+    let asking = async {
+        loop {
+            match once().await {
+                Some(reply) => return reply,
+                None => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    };
+    timeout(LONG, asking).await.ok()
+}
+
+fn password(user: &str, password: &str) -> ConnectOptions {
+    ConnectOptions::with_user_and_password(user.to_owned(), password.to_owned())
+}
+
+fn watcher() -> ConnectOptions {
+    password("metawatch", "change-me")
+}
+
+/// Returns the configurations that the manual shows.
+fn blocks() -> impl Iterator<Item = &'static str> {
+    include_str!("../../../docs/permissions.md").split("```").filter_map(|block| block.strip_prefix("text\n"))
+}
+
+async fn follow(before: &str, after: &str) {
+    let client = || if before.contains("secret") { password("app", "secret") } else { ConnectOptions::new() };
+    let folder = tempfile::tempdir().unwrap();
+    let (home, url) = (folder.path(), format!("127.0.0.1:{}", free_port().unwrap()));
+    let (file, log) = (home.join("nats.conf"), home.join("log"));
+    let binary = nats_server(tested_version().as_deref()).unwrap();
+    let configure = |logins: &str| {
+        fs::write(&file, format!("listen: {url:?}\njetstream {{ store_dir: {home:?} }}\n{logins}")).unwrap();
+        let tested = Command::new(&binary).args(["-t", "-c"]).arg(&file).output().unwrap();
+        assert!(tested.status.success(), "{logins}\n{tested:?}");
+    };
+    let check = async || {
+        let seen = ask(&url, &watcher, "$SYS.REQ.SERVER.PING.JSZ", "").await.expect(after);
+        assert!(seen["data"].is_object(), "{after}");
+        let info = ask(&url, &client, "$JS.API.STREAM.INFO.ORDERS", "").await.expect(after);
+        assert!(info["state"]["messages"].as_u64() >= Some(1), "{after}");
+        let is_open = async_nats::connect(&url).await.is_ok();
+        assert_eq!(is_open, !before.contains("secret"), "{after}");
+    };
+
+    configure(before);
+    let mut reaper = Reaper::start(home).unwrap();
+    let mut server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
+    ask(&url, &client, "$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS"}"#).await.expect(before);
+    ask(&url, &client, "ORDERS", "one").await.expect(before);
+    configure(after);
+    if !after.contains("with a restart") {
+        server.signal("HUP").unwrap();
+        check().await;
+    }
+    server.kill(&mut reaper).unwrap();
+    server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
+    check().await;
+    server.kill(&mut reaper).unwrap();
+}
+
+#[tokio::test]
+async fn clients_keep_their_login_and_their_stream_through_a_reload_and_a_restart() {
+    let steps: Vec<_> = blocks().filter_map(|block| Some(block.split_at(block.find("# after")?))).collect();
+    assert_eq!(steps.len(), 6);
+    for (before, after) in steps {
+        follow(before, after).await;
+    }
+}
+
+#[tokio::test]
+async fn servers_with_a_token_are_watched_through_an_extra_one_that_admits_nobody_else() {
+    let accounts = Some("authorization { token: secret }\n".to_owned());
+    let layout = Layout { accounts, ..Layout::cluster(2).version(tested_version().as_deref()) };
+    let mut cluster = Cluster::prepare(layout).await.unwrap();
+    cluster.names().iter().for_each(|name| cluster.boot(name).unwrap());
+    let (s1, client) = (cluster.url("s1"), || ConnectOptions::with_token("secret".to_owned()));
+    ask(&s1, &client, "$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS","num_replicas":2}"#).await.unwrap();
+    ask(&s1, &client, "ORDERS", "one").await.unwrap();
+
+    let theirs = fs::read_to_string(cluster.folder().join("s1/server.conf")).unwrap();
+    let route = theirs.split("nats://").nth(1).and_then(|rest| rest.split(']').next()).unwrap();
+    let url = format!("127.0.0.1:{}", free_port().unwrap());
+    let extra = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
+    let extra = extra.replace("127.0.0.1:4223", &url).replace("HOST:6222", route);
+    let folder = tempfile::tempdir().unwrap();
+    let (file, log) = (folder.path().join("nats.conf"), folder.path().join("log"));
+    fs::write(&file, extra.replace("NAME, port: 6223", r#"c1, listen: "127.0.0.1:-1""#)).unwrap();
+    let mut reaper = Reaper::start(folder.path()).unwrap();
+    let binary = nats_server(tested_version().as_deref()).unwrap();
+    let server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
+
+    cluster.stop("s1").await.unwrap();
+    cluster.boot("s1").unwrap();
+    let info = ask(&s1, &client, "$JS.API.STREAM.INFO.ORDERS", "").await.unwrap();
+    assert!(info["state"]["messages"].as_u64() >= Some(1), "{info}");
+    let seen = ask(&url, &watcher, "$SYS.REQ.SERVER.PING.JSZ", r#"{"server_name":"s1"}"#).await.unwrap();
+    assert_eq!(seen["data"]["meta_cluster"]["cluster_size"], 2);
+    assert!(async_nats::connect(&url).await.is_err());
+    server.kill(&mut reaper).unwrap();
+}
