@@ -1,7 +1,6 @@
 //! One verdict on a whole system, with its reasons: the content of `metawatch check` in every format.
 
 pub mod exposition;
-mod healthy;
 pub mod json;
 pub mod lines;
 pub mod nagios;
@@ -26,8 +25,9 @@ use crate::advice::Advice;
 use crate::alert::{AlertTable, Identity, Reason, State};
 use crate::check::{self, Cause, Finding, Grounds, Measure, Severity, Subject, Verdict};
 use crate::diagnosis::Diagnosis;
+use crate::epoch::EpochData;
 use crate::event::{self, EventEpoch};
-use crate::pipeline::Step;
+use crate::pipeline::{Pipeline, Settings, Step};
 use crate::view::{ClusterView, GroupView, PeerView};
 pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 
@@ -194,6 +194,17 @@ impl CheckReport {
     /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
     pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
         Self::with_findings(step, epochs, alerts, |status| status != Status::Ok)
+    }
+
+    /// Returns the same as [`Self::of_problems`] after this first epoch, if there are many groups and nothing
+    /// is to be said about any of them.
+    #[deprecated(since = "0.2.0", note = "use `of_problems`")]
+    pub fn of_healthy(gathered: &EpochData, settings: &Settings) -> Option<Self> {
+        let mut pipeline = Pipeline::new(settings.clone());
+        let step = pipeline.step(gathered);
+        let report = Self::of_problems(&step, 1, pipeline.alert_table());
+        let is_plain = report.status == Status::Ok && step.view.remarks().next().is_none();
+        (is_plain && report.groups.len() > event::GROUPS_NAMED_MAX).then_some(report)
     }
 
     fn with_findings(
