@@ -16,13 +16,16 @@ use std::sync::Arc;
 use super::json::{JszReply, is_name, seconds};
 use super::{JetStream, Meta, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageField, decode_jsz, strict};
 use crate::name::{Name, PeerId};
-use token::{after_prefix, integer, natural, number, string};
+use token::{after_prefix, ignored_string, integer, natural, number, string};
 
 /// Larger replies are left to the decoder. Leaders of about 2,000 peers send such replies.
 const TEMPLATE_BYTES_MAX: usize = 256 << 10;
 /// At most this many templates are kept: enough for the usual replies of a few versions. An unusual reply is
 /// compared with each of them in vain.
 const TEMPLATES_MAX: usize = 8;
+/// After this many replies without a template, none is tried until the unused ones are forgotten. An attempt
+/// costs more than the decoding.
+const FAILURES_MAX: u32 = 64;
 
 /// The text that many replies have in common.
 #[derive(Debug)]
@@ -134,7 +137,7 @@ impl Template {
             rest = after_prefix(rest, &self.fixed[from..*after])?;
             let length = match value {
                 Value::Number => number(rest)?,
-                Value::String => string(rest)?,
+                Value::String => ignored_string(rest)?,
                 Value::Text(_)
                 | Value::Row
                 | Value::Sequence
@@ -297,13 +300,16 @@ impl Changes {
 
 /// The templates of recent replies, each with how many it has read lately. The most frequent is tried first.
 #[derive(Debug, Default)]
-pub struct Templates(Vec<(Arc<Template>, u32)>);
+pub struct Templates {
+    known: Vec<(Arc<Template>, u32)>,
+    failures: u32,
+}
 
 impl Templates {
     /// Decodes one reply to `JSZ`, with the same result as [`decode_jsz`]. Also returns the template of the
     /// reply, if it has one.
     pub fn decode_jsz(&mut self, payload: &[u8]) -> Result<(Reply, Option<Arc<Template>>), Reject> {
-        let Self(known) = self;
+        let Self { known, failures } = self;
         // Checking the text once as a whole saves checking each string.
         let text = std::str::from_utf8(payload).ok().filter(|text| text.len() <= REPLY_BYTES_MAX);
         for (template, uses) in known.iter_mut() {
@@ -315,16 +321,20 @@ impl Templates {
             }
         }
         let reply = decode_jsz(payload)?;
-        let template = (known.len() < TEMPLATES_MAX).then(|| Template::new(payload, &reply)).flatten();
-        let template = template.map(Arc::new);
+        if known.len() >= TEMPLATES_MAX || *failures >= FAILURES_MAX {
+            return Ok((reply, None));
+        }
+        let template = Template::new(payload, &reply).map(Arc::new);
+        *failures += u32::from(template.is_none());
         known.extend(template.clone().map(|template| (template, 0)));
         Ok((reply, template))
     }
 
     /// Removes the templates that no server's last reply uses.
     pub fn forget_unused(&mut self) {
-        self.0.retain(|(template, _)| Arc::strong_count(template) > 1);
-        self.0.iter_mut().for_each(|(_, uses)| *uses /= 2);
+        self.failures = 0;
+        self.known.retain(|(template, _)| Arc::strong_count(template) > 1);
+        self.known.iter_mut().for_each(|(_, uses)| *uses /= 2);
     }
 }
 
@@ -447,6 +457,57 @@ mod tests {
         ] {
             assert!(!repeats(&REPLY.replace(from, to)), "{to}");
         }
+    }
+
+    #[test]
+    fn a_windows_path_keeps_its_template_and_hopeless_replies_are_given_up() {
+        for path in [r"C:\\nats\\data", r"D:\\", r"/a\u0026b"] {
+            let text = REPLY.replace("/data", path);
+            assert!(template(&text).is_some() && repeats(&text), "{path}");
+        }
+        assert!(!fits(&REPLY.replace("/data", r"C:\")) && !fits(&REPLY.replace("/data", r"C:\x")));
+        let mut templates = Templates::default();
+        for _ in 0..FAILURES_MAX {
+            templates.decode_jsz(REPLY.replace(":7,", ": 7,").as_bytes()).unwrap();
+        }
+        assert!(templates.decode_jsz(REPLY.as_bytes()).unwrap().1.is_none());
+        templates.forget_unused();
+        assert!(templates.decode_jsz(REPLY.as_bytes()).unwrap().1.is_some());
+    }
+
+    /// Changes each value in turn. A field that only some of the decoders know gives different replies.
+    #[test]
+    fn the_strict_the_lenient_and_the_template_decoder_read_the_same_fields() {
+        let whole = REPLY
+            .replace("\"lag\":3", "\"lag\":3,\"offline\":false")
+            .replace("\"seq\"", "\"domain\":\"d\",\"seq\"")
+            .replace("\"max_storage\"", "\"max_memory\":50,\"max_storage\"")
+            .replace("\"pending\":0", r#""pending":1,"pending_requests":1,"pending_infos":1,"rescue":false"#)
+            .replace(
+                "\"streams\"",
+                r#""disabled":false,"consumers":4,"messages":6,"bytes":7,"ha_assets":2,"streams""#,
+            )
+            .replace("\"storage\"", r#""reserved_memory":3,"reserved_storage":9,"accounts":1,"storage""#);
+        let (template, error) = (template(&whole).unwrap(), serde_json::from_str::<u8>("").unwrap_err());
+        let mut fitted = 0;
+        for (at, _) in whole.match_indices("\":") {
+            let (head, value) = whole.split_at(at + 2);
+            let value = match value.as_bytes()[0] {
+                b'"' => format!("\"3{}", &value[2..]),
+                b't' => value.replacen("true", "false", 1),
+                b'f' => value.replacen("false", "true", 1),
+                b'0'..=b'9' => format!("1{value}"),
+                _ => continue,
+            };
+            let text = format!("{head}{value}");
+            let strict = decode_jsz(text.as_bytes()).unwrap();
+            let lenient = crate::wire::lenient::Text::of(text.as_bytes()).jsz(&error).unwrap();
+            assert_eq!((&lenient.server, &lenient.jetstream), (&strict.server, &strict.jetstream), "{head}");
+            fitted += usize::from(
+                template.read(&text).inspect(|read| assert_eq!(*read, strict, "{head}")).is_some(),
+            );
+        }
+        assert!(fitted > 30, "{fitted}");
     }
 
     #[test]

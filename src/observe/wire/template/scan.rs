@@ -1,6 +1,6 @@
 //! Finds the gaps in a reply that the decoder has already read.
 
-use super::token::{number, string};
+use super::token::{ignored_string, number, string};
 use super::{Gap, Text, Value};
 use crate::wire::UsageField;
 
@@ -124,7 +124,7 @@ impl<'a> Scan<'a> {
                     return None;
                 };
                 self.take(b'"')?;
-                self.gap(value, string(self.rest())?);
+                self.gap(value, ignored_string(self.rest())?);
                 self.take(b'"')
             }
             b'-' | b'0'..=b'9' => {

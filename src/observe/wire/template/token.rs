@@ -88,6 +88,24 @@ pub(super) fn string(text: &[u8]) -> Option<usize> {
     (text[length] == b'"').then_some(length)
 }
 
+/// The same for a string whose value is not needed. It may have escapes, as a path on Windows does.
+#[inline(always)]
+pub(super) fn ignored_string(text: &[u8]) -> Option<usize> {
+    string(text).or_else(|| {
+        let mut rest = text;
+        loop {
+            rest = match rest {
+                [b'"', ..] => return Some(text.len() - rest.len()),
+                [b'\\', b'\\' | b'"', rest @ ..] => rest,
+                // Go writes `&`, `<` and `>` like this.
+                [b'\\', b'u', b'0', b'0', b'2' | b'3', b'6' | b'c' | b'e', rest @ ..] => rest,
+                [] | [b'\\' | 0..b' ', ..] => return None,
+                [_, rest @ ..] => rest,
+            };
+        }
+    })
+}
+
 /// Returns the position of the first quote, backslash or control character; 8 if there is none.
 fn first_special(bytes: [u8; 8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
