@@ -6,7 +6,6 @@
 
 mod keys;
 mod layout;
-mod line;
 mod table;
 
 use std::sync::Arc;
@@ -18,9 +17,9 @@ use crate::report::style::{Tone, ago};
 use crate::stamp::parse_wall_ns;
 use crate::status::SystemStatus;
 
+use super::text::line::whole_parts;
+pub use super::text::line::{Line, Span};
 pub use keys::{Controls, Key, Reaction, Sort};
-use line::whole_parts;
-pub use line::{Line, Span};
 
 /// The smallest useful width of a terminal.
 const COLUMNS_MIN: usize = 20;

@@ -9,7 +9,6 @@ pub mod access;
 mod build;
 pub mod metrics;
 pub mod numbers;
-pub mod page;
 mod recent;
 pub mod vitals;
 
@@ -24,6 +23,7 @@ use crate::event::heartbeat::ActiveIncident;
 use crate::event::{Evidence, Monitor};
 use crate::report::Status;
 
+pub use super::page;
 pub use build::StatusContext;
 pub use recent::{RECENT_MAX, RecentEvent, RecentEvents, Totals};
 

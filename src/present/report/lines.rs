@@ -12,12 +12,12 @@ use crate::event::heartbeat::{ActiveIncident, Status};
 use crate::event::incidents::OtherSender;
 use crate::event::{AlertEvent, Heartbeat, Outgoing};
 use crate::name::printable;
-use crate::screen::{Line as ScreenLine, Span};
+use crate::present::text::line::{Line, Span};
 use crate::stamp::Stamp;
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]
-struct Line<'a, E> {
+struct EventLine<'a, E> {
     at: &'a str,
     subject: &'a str,
     headers: BTreeMap<&'a str, &'a str>,
@@ -26,7 +26,7 @@ struct Line<'a, E> {
 
 /// Returns an event as one line of JSON.
 pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
-    let line = Line {
+    let line = EventLine {
         at: &outgoing.event.timestamp,
         subject: &outgoing.subject,
         headers: outgoing.sent_headers().collect(),
@@ -40,7 +40,7 @@ pub fn as_json(outgoing: &Outgoing) -> Result<String, serde_json::Error> {
 pub fn heard_as_json(subject: &str, raw: &[u8], event: &AlertEvent) -> Result<String, serde_json::Error> {
     let headers = event.headers(subject);
     let raw: Option<serde_json::Value> = serde_json::from_slice(raw).ok();
-    let line = Line {
+    let line = EventLine {
         at: &event.timestamp,
         subject,
         headers: headers.iter().map(|(name, value)| (*name, value.as_str())).collect(),
@@ -106,7 +106,7 @@ pub fn missed_as_json(
 }
 
 /// Returns a line of a screen, with its line end.
-pub fn of_screen(line: &ScreenLine, style: Style) -> String {
+pub fn of_screen(line: &Line, style: Style) -> String {
     let paint =
         |span: &Span| span.tone.map_or_else(|| span.text.clone(), |tone| style.paint(tone, &span.text));
     let mut text: String = line.spans.iter().map(paint).collect();

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::keys::{Controls, Sort};
-use super::line::{Line, filled, whole_parts};
 use super::{Size, since, table};
 use crate::name::printable;
+use crate::present::text::line::{Line, filled, whole_parts};
 use crate::report::Status;
 use crate::report::style::{Tone, ago};
 use crate::report::words::no_answer;

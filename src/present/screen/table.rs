@@ -1,7 +1,7 @@
 //! The peers of a group as a table that fits the screen.
 
-use super::line::{Line, Span};
 use crate::name::printable;
+use crate::present::text::line::{Line, Span};
 use crate::report::style::{Tone, width};
 use crate::status::PeerStatus;
 

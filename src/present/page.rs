@@ -3,8 +3,8 @@
 //! The script inserts all data as text, never as markup. Without scripts, the page shows the same as a
 //! terminal and reloads itself.
 
-use super::SystemStatus;
 use crate::screen::{Size, Viewer};
+use crate::status::SystemStatus;
 use std::sync::Arc;
 
 /// The exact script of the page, so that a content security policy can name its hash.

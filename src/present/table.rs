@@ -1,10 +1,11 @@
 //! The output of `metawatch view` for people: the peers of each group as a table, and what went wrong.
 
+mod overview;
+
 use std::cmp::Reverse;
 
-use super::overview;
-use super::style::{Cell, Style, Tone, ago, columns};
-use super::words::{contact, no_answer, opinions, state};
+use super::report::words::{contact, no_answer, opinions, state};
+use super::text::style::{Cell, Style, Tone, ago, columns};
 use crate::check::{self, Finding, Severity, Verdict};
 use crate::event;
 use crate::event::snapshot::part;

@@ -1,7 +1,7 @@
 //! A line of the screen: pieces of text with their meaning.
 
+use super::style::{Tone, width, wrapped};
 use crate::name::printable;
-use crate::report::style::{Tone, width, wrapped};
 
 /// A piece of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ fn cut(text: &str, columns: usize) -> String {
 
 /// Wraps `text` into lines of at most this many columns, between words if possible. Nothing is left out, so
 /// that commands can be copied.
-pub(super) fn filled(text: &str, columns: usize) -> Vec<String> {
+pub(crate) fn filled(text: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for line in wrapped(text, columns) {
         let mut piece = String::new();
@@ -111,7 +111,7 @@ pub(super) fn filled(text: &str, columns: usize) -> Vec<String> {
 }
 
 /// Returns the leading parts of the sentence that fit, or the whole text if they fill less than half a line.
-pub(super) fn whole_parts(text: &str, columns: usize) -> &str {
+pub(crate) fn whole_parts(text: &str, columns: usize) -> &str {
     if width(text) <= columns {
         return text;
     }

@@ -1,10 +1,10 @@
 //! Many groups, one line each, the worst first.
 
-use super::style::{Cell, Style, Tone, columns};
 use crate::check::{self, Finding, Verdict};
 use crate::event;
 use crate::name::{join_some, thousands};
 use crate::pipeline::Step;
+use crate::present::text::style::{Cell, Style, Tone, columns};
 use crate::view::GroupView;
 
 /// Returns the table of the groups, with a hint how to see one of them.

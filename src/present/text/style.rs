@@ -5,7 +5,7 @@ use std::time::Duration;
 use unicode_width::UnicodeWidthStr;
 
 use crate::check::Verdict;
-use crate::report::Status;
+use crate::present::assessment::Status;
 
 /// Whether text is coloured with escape codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,73 @@
+//! The four words of a verdict on a system.
+
+use serde::Serialize;
+
+use crate::alert::{Reason, State};
+use crate::check::{Severity, Verdict};
+
+/// The result of `metawatch check`, which determines its exit code. Ordered from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Status {
+    /// There is positive evidence that every peer of every group is online.
+    Ok,
+    /// There is not enough evidence.
+    Unknown,
+    /// Something may be wrong: a fault of a check that is not critical, or a suspicion.
+    Warning,
+    /// Something is wrong: a fault of a critical check.
+    Critical,
+}
+
+impl Status {
+    /// Returns the exit code.
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Ok => 0,
+            Self::Warning => 1,
+            Self::Critical => 2,
+            Self::Unknown => 3,
+        }
+    }
+
+    /// Returns the word that reports use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "OK",
+            Self::Warning => "WARNING",
+            Self::Critical => "CRITICAL",
+            Self::Unknown => "UNKNOWN",
+        }
+    }
+
+    /// Returns the status of one verdict. `held` is the state of an incident that the verdict does not settle.
+    pub(crate) fn of_verdict(verdict: Verdict, severity: Severity, held: Option<State>) -> Self {
+        let verdict = match held {
+            Some(State::Firing) => Verdict::Fault,
+            Some(State::Suspected) => Verdict::Suspect,
+            Some(State::Resolved) | None => verdict,
+        };
+        match (verdict, severity) {
+            (Verdict::Fault, Severity::Critical) => Self::Critical,
+            (Verdict::Fault, Severity::Warning) | (Verdict::Suspect, _) => Self::Warning,
+            (Verdict::Unknown, _) => Self::Unknown,
+            (Verdict::Clear | Verdict::Gone, _) => Self::Ok,
+        }
+    }
+
+    /// Returns the status of an incident.
+    pub(crate) fn of_incident(state: State, severity: Severity) -> Self {
+        match (state, severity) {
+            (State::Resolved, _) => Self::Ok,
+            (State::Firing, Severity::Critical) => Self::Critical,
+            (State::Firing | State::Suspected, _) => Self::Warning,
+        }
+    }
+
+    /// Returns the status that an event reports. An alert that ends because no server shows its subject any
+    /// more, or to make room for another one, is not a recovery.
+    pub(crate) fn of_event(reason: Reason, state: State, severity: Severity) -> Self {
+        let is_lapsed = state == State::Resolved && matches!(reason, Reason::Forgotten | Reason::Displaced);
+        if is_lapsed { Self::Unknown } else { Self::of_incident(state, severity) }
+    }
+}

@@ -1,0 +1,4 @@
+//! Styled text for terminals.
+
+pub(super) mod line;
+pub mod style;
