@@ -5,6 +5,7 @@ pub(crate) mod contract;
 pub(crate) mod daemon;
 pub(crate) mod hostile;
 pub(crate) mod inherited;
+mod layers;
 pub(crate) mod many;
 pub(crate) mod metrics;
 pub(crate) mod recordings;
