@@ -139,12 +139,12 @@ pub enum Command {
 }
 
 impl Command {
-    fn limits(&self) -> Option<&LimitFlags> {
+    fn rules(&mut self) -> Option<&mut RuleFlags> {
         match self {
-            Self::Run(flags) => Some(&flags.rules.limits),
-            Self::Check(flags) => Some(&flags.rules.limits),
-            Self::View(flags) => Some(&flags.rules.limits),
-            Self::Replay(flags) => Some(&flags.rules.limits),
+            Self::Run(flags) => Some(&mut flags.rules),
+            Self::Check(flags) => Some(&mut flags.rules),
+            Self::View(flags) => Some(&mut flags.rules),
+            Self::Replay(flags) => Some(&mut flags.rules),
             Self::Demo { .. }
             | Self::Doctor(_)
             | Self::Listen(_)
@@ -187,7 +187,8 @@ pub struct RuleFlags {
     #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
     pub lost_contact: Duration,
-    /// The same for a peer that does not answer metawatch either: it then counts as offline
+    /// The same for a peer that does not answer metawatch either: it then counts as offline. Follows
+    /// --lost-contact if only that is given
     #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
     pub lost_contact_silent: Duration,
@@ -461,8 +462,16 @@ pub(super) fn parse_with(
 ) -> Result<(Cli, ArgMatches), clap::Error> {
     let matches = variables::parse(command, words)?;
     // A command that is no variant of `Command` becomes `None`.
-    let cli = Cli::from_arg_matches(&matches)?;
-    match cli.command.as_ref().and_then(Command::limits).and_then(LimitFlags::conflict) {
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    let Some((rules, (_, flags))) = cli.command.as_mut().and_then(Command::rules).zip(matches.subcommand())
+    else {
+        return Ok((cli, matches));
+    };
+    let is_given = |id| flags.value_source(id) > Some(clap::parser::ValueSource::DefaultValue);
+    if is_given("lost_contact") && !is_given("lost_contact_silent") {
+        rules.lost_contact_silent = rules.lost_contact;
+    }
+    match rules.limits.conflict() {
         Some(conflict) => Err(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)),
         None => Ok((cli, matches)),
     }
