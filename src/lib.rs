@@ -119,30 +119,49 @@
 //! | a visible value | a field of [`status::SystemStatus`], `screen::layout` and `status/page/page.js` |
 //! | an HTTP path | a row of `shell::http::answer` |
 
-// The layers. Each imports only from those above it.
+// The layers. Each imports only from those above it. Subscribers and offline use need none of the hidden
+// modules, which stay public for the programs that use them.
 mod base;
-pub use base::{name, rare, rules, stamp};
+#[doc(hidden)]
+pub use base::rare;
+pub use base::{name, rules, stamp};
 
 mod observe;
-pub use observe::{epoch, view, wire};
+#[doc(hidden)]
+pub use observe::wire;
+pub use observe::{epoch, view};
 
 mod decide;
-pub use decide::{advice, alert, cadence, check, diagnosis};
+#[doc(hidden)]
+pub use decide::cadence;
+pub use decide::{advice, alert, check, diagnosis};
 
 mod publish;
-pub use publish::{event, outbox, replicated_state, system};
+#[doc(hidden)]
+pub use publish::outbox;
+pub use publish::{event, replicated_state, system};
 
 pub mod pipeline;
 
 mod present;
+#[doc(hidden)]
 pub use present::{report, screen, status};
 
 mod watcher;
+#[doc(hidden)]
 pub use watcher::{daemon, election};
 
 mod tools;
-pub use tools::{doctor, forward, recording};
+pub use tools::recording;
+#[doc(hidden)]
+pub use tools::{doctor, forward};
 
 /// Everything that awaits, reads a clock, prints or talks to a server.
 #[cfg(feature = "shell")]
+#[doc(hidden)]
 pub mod shell;
+
+mod compat;
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use compat::ledger;

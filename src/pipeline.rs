@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::alert::{Alert, AlertRules, AlertTable, EpochCoverage, Identity, State, SubjectInfo, Transition};
+use crate::alert::{
+    Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, State, SubjectInfo, Transition,
+};
 use crate::cadence::Cadence;
 use crate::check::{self, CauseKind, Check, Finding, KnownAlerts, Subject, Verdict};
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
@@ -41,6 +43,8 @@ pub struct Pipeline {
     settings: Settings,
     history: History,
     alert_table: AlertTable,
+    /// The alerts of checks that only a later version knows.
+    unknown_alerts: Vec<SavedAlert>,
     system: KnownSystem,
     cadence: Cadence,
     /// Whether the last answer may change what the next epoch shows.
@@ -91,6 +95,7 @@ impl Pipeline {
             settings,
             history: History::default(),
             alert_table: AlertTable::default(),
+            unknown_alerts: Vec::new(),
             system: KnownSystem::default(),
             cadence: Cadence::default(),
             learned: false,
@@ -128,10 +133,12 @@ impl Pipeline {
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
     ) -> ReplicatedState {
+        let mut state = ReplicatedState::new(&self.alert_table, waiting, &self.settings.prefix);
+        state.alerts.extend_from_slice(&self.unknown_alerts);
         ReplicatedState {
             system: self.system.id().map(str::to_owned),
             former_systems: self.system.former(),
-            ..ReplicatedState::new(&self.alert_table, waiting, &self.settings.prefix)
+            ..state
         }
     }
 
@@ -147,7 +154,8 @@ impl Pipeline {
 
     /// Continues from this state. Returns the events that still wait, and how many entries were rejected as
     /// invalid.
-    pub fn adopt(&mut self, state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+    pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+        self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let invalid = self.learn_system(&state, true, now);
         let restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
@@ -175,7 +183,9 @@ impl Pipeline {
     /// Two kinds of events are left out, because subscribers already know of them: an event whose number this
     /// watcher has already used in the same incident, and an event of an incident that continues as part of
     /// another one.
-    pub fn merge(&mut self, state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+    pub fn merge(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
+        state.alerts.append(&mut self.unknown_alerts);
+        self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let is_unnamed = self.system.id().is_none();
         let invalid = self.learn_system(&state, is_unnamed, now);
         let mut restored = state.read(&self.settings.prefix, now);
@@ -429,3 +439,8 @@ fn alerted_groups(alerts: &[Alert]) -> Vec<AlertedGroup> {
     });
     reported.collect()
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `FollowUp`")]
+pub type Inquiry = FollowUp;

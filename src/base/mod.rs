@@ -4,3 +4,6 @@ pub mod name;
 pub mod rare;
 pub mod rules;
 pub mod stamp;
+mod unknown;
+
+pub(crate) use unknown::if_known;

@@ -307,6 +307,11 @@ pub fn subject_token(text: &str) -> String {
     token
 }
 
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `join_some`")]
+pub use join_some as few;
+
 #[cfg(test)]
 mod tests {
     use super::*;

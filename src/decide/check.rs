@@ -172,6 +172,7 @@ pub enum Grounds {
     /// The servers report it themselves.
     Reported,
     /// Two independent witnesses agree.
+    #[serde(other)]
     Observed,
 }
 
@@ -440,3 +441,8 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
         Verdict::Clear | Verdict::Gone | Verdict::Unknown => false,
     }
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use crate::compat::advice;

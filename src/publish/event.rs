@@ -6,6 +6,7 @@ mod build;
 mod details;
 pub mod heartbeat;
 pub mod incidents;
+mod schema;
 pub mod snapshot;
 mod summary;
 mod truncate;
@@ -78,6 +79,7 @@ pub struct AlertEvent {
     /// The current state of the alert.
     pub state: State,
     /// Why this event was sent.
+    #[serde(deserialize_with = "schema::any_reason")]
     pub reason: Reason,
     /// The id of the incident: one life from the first suspicion to the resolution.
     pub incident: String,
@@ -107,7 +109,7 @@ pub struct AlertEvent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Evidence>,
     /// The measured value and its limits; absent if the check has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     pub measure: Option<Measure>,
     /// The best guess at what happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -278,15 +280,6 @@ impl AlertEvent {
             ("Metawatch-Summary", printable(&self.summary).into_owned()),
         ]
     }
-
-    /// Returns the JSON Schema of the event.
-    pub fn schema() -> schemars::Schema {
-        let generator = schemars::generate::SchemaSettings::draft2020_12().into_generator();
-        let mut schema = generator.into_root_schema_for::<Extended<Self, Details>>();
-        schema.insert("title".to_owned(), "metawatch alert event".into());
-        schema.insert("description".to_owned(), "One step in the life of an alert (version 1).".into());
-        schema
-    }
 }
 
 /// An event that is ready to be published.
@@ -323,3 +316,11 @@ impl Outgoing {
         Some(Self { subject, headers, event: self.event.clone() })
     }
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `EventContext`")]
+pub type Scene<'a> = EventContext<'a>;
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use crate::compat::outbox;

@@ -33,3 +33,12 @@ pub mod cli;
 pub mod commands;
 #[cfg(all(unix, feature = "cli"))]
 pub mod demo;
+
+// Names of release ae79cf5.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use crate::compat::shell::from;
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use crate::compat::shell::{ask, look, place, state, verdict};

@@ -1,5 +1,7 @@
 //! The contract of the alert event: its schema, size, subjects, headers and numbering.
 
+mod later;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -11,6 +13,12 @@ use crate::support::{files, golden, path, updating};
 
 static SCHEMA: LazyLock<jsonschema::Validator> = LazyLock::new(|| {
     let schema = serde_json::to_value(AlertEvent::schema()).expect("a schema");
+    jsonschema::draft202012::new(&schema).expect("a valid schema")
+});
+
+/// The readers of this release refuse an event with a word that its schema lacks.
+static RELEASED: LazyLock<jsonschema::Validator> = LazyLock::new(|| {
+    let schema = serde_json::from_str(include_str!("../data/releases/56180db/schema.json")).expect("JSON");
     jsonschema::draft202012::new(&schema).expect("a valid schema")
 });
 
@@ -32,7 +40,8 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
     let json = serde_json::to_string(&outgoing.document()).expect("an event");
     let value: Value = serde_json::from_str(&json).expect("JSON");
-    let wrong: Vec<String> = SCHEMA.iter_errors(&value).map(|error| error.to_string()).collect();
+    let wrong = SCHEMA.iter_errors(&value).chain(RELEASED.iter_errors(&value));
+    let wrong: Vec<String> = wrong.map(|error| error.to_string()).collect();
     assert!(wrong.is_empty(), "against the schema: {wrong:?} in {json}");
     assert!(json.len() < 4_096, "{} bytes: {json}", json.len());
     assert_eq!(event.id, format!("{}.{}", event.incident, event.seq));

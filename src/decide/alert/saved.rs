@@ -17,6 +17,8 @@ const SAVED_SEQ_MAX: u64 = 1 << 48;
 const SIZE_MAX: u64 = 100_000;
 /// The longest valid incident id.
 const INCIDENT_MAX: usize = 64;
+/// An alert of an unknown check is passed on for this long after its last event: a day.
+const UNKNOWN_KEPT_NS: u64 = 86_400 * 1_000_000_000;
 
 /// One alert as it is saved and sent to other watchers. Times are nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +105,15 @@ impl SavedAlert {
             asked: alert.followed_up.iter().copied().collect(),
             told_of: alert.announced_causes.clone(),
         }
+    }
+
+    /// Takes out the recent alerts of checks that only a later version knows. This one can neither judge nor
+    /// end them, and passes them on to the next watcher.
+    pub(crate) fn take_unknown(alerts: &mut Vec<Self>, now: Stamp) -> Vec<Self> {
+        let is_unknown = |alert: &mut Self| {
+            check::by_code(&alert.check).is_none() && alert.told_ns.abs_diff(now.wall_ns()) < UNKNOWN_KEPT_NS
+        };
+        alerts.extract_if(.., is_unknown).take(ALERTS_MAX).collect()
     }
 
     /// Restores the alert on the clock of this watcher. None of its times is later than `now`.

@@ -370,5 +370,10 @@ fn overview<'a>(step: &'a Step, alerts: &AlertTable) -> Overview<'a> {
     }
 }
 
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `Request`")]
+pub type Asked = Request;
+
 #[cfg(test)]
 mod tests;

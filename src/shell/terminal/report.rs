@@ -235,3 +235,8 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
     let written = replace(&path, text.as_bytes(), 0o644).and_then(|file| file.sync_all());
     written.map_err(|error| failed(&error.to_string()))
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[expect(deprecated, reason = "this keeps the earlier path")]
+pub use crate::compat::report::{json, lines, nagios, prometheus, style, table, text};

@@ -1,0 +1,11 @@
+//! Reads what later versions write: a word that this one does not know never costs the whole document.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+
+/// Reads an optional field. A value that this version does not understand counts as absent.
+pub(crate) fn if_known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    serde_json::Value::deserialize(field).map(|value| T::deserialize(value).ok())
+}

@@ -1,0 +1,35 @@
+//! The JSON Schema of the event, and its lists of words that later versions may add to.
+
+use schemars::Schema;
+use schemars::generate::SchemaSettings;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+
+use super::{AlertEvent, Details, Extended};
+use crate::alert::Reason;
+
+/// `State` and `Severity` stay closed: a reader cannot act without understanding them.
+const OPEN_LISTS: [&str; 5] = ["CauseKind", "DiagnosisKind", "Grounds", "Reason", "Unit"];
+
+impl AlertEvent {
+    /// Returns the JSON Schema of the event.
+    pub fn schema() -> Schema {
+        let generator = SchemaSettings::draft2020_12().into_generator();
+        let mut schema = generator.into_root_schema_for::<Extended<Self, Details>>();
+        schema.insert("title".to_owned(), "metawatch alert event".into());
+        schema.insert("description".to_owned(), "One step in the life of an alert (version 1).".into());
+        for list in OPEN_LISTS {
+            if let Some(Value::Array(words)) = schema.pointer_mut(&format!("/$defs/{list}/oneOf")) {
+                let known: Vec<Value> = words.iter().map(|word| word["const"].clone()).collect();
+                let description = "A word of a later version.";
+                words.push(json!({"description": description, "type": "string", "not": {"enum": known}}));
+            }
+        }
+        schema
+    }
+}
+
+/// Reads an unknown reason as `updated`, which claims nothing: the state says whether the alert is open.
+pub(super) fn any_reason<'de, D: Deserializer<'de>>(field: D) -> Result<Reason, D::Error> {
+    String::deserialize(field).map(|word| Reason::deserialize(Value::String(word)).unwrap_or(Reason::Updated))
+}
