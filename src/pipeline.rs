@@ -262,7 +262,8 @@ impl Pipeline {
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
         let open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
         let known = KnownAlerts { announced: &announced, open: &open };
-        check::evaluate_after(view, &self.settings.rules, known, last, unchanged)
+        let context = check::Context::new(view, &self.settings.rules, &self.history);
+        check::evaluate_in(view, context, known, last, unchanged)
     }
 
     /// Applies the findings to the alerts and returns what has changed. A standby leaves its alerts as they
@@ -296,7 +297,16 @@ impl Pipeline {
         let groups = transitions.iter().map(|transition| &transition.alert.identity.group);
         let impacts = check::impacts(view, findings, groups);
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
-        transitions.iter().filter_map(|transition| event::alert_event(transition, &context)).collect()
+        let judged = check::Context::new(view, &self.settings.rules, &self.history);
+        let event = |transition: &Transition| {
+            let mut outgoing = event::alert_event(transition, &context)?;
+            let rule = transition.finding.and_then(|at| check::rule_of(findings.get(at)?, view, &judged));
+            if let Some(rule) = rule {
+                outgoing.update_details(|details| details.rule = Some(rule.to_owned()));
+            }
+            Some(outgoing)
+        };
+        transitions.iter().filter_map(event).collect()
     }
 
     fn heartbeat(&self, view: &ClusterView, findings: &[Finding]) -> Heartbeat {

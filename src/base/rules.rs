@@ -83,6 +83,13 @@ impl Default for Limits {
     }
 }
 
+impl Rules {
+    /// After a longer time without an epoch, everything that is measured over time starts again.
+    pub(crate) fn gap_max(&self) -> Duration {
+        self.interval * 3
+    }
+}
+
 impl Default for Rules {
     fn default() -> Self {
         Self {

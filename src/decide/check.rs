@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::name::{Name, PeerId};
 use crate::rules::Rules;
 use crate::stamp::Stamp;
-use crate::view::{Answer, ClusterView, GroupView, PeerView};
+use crate::view::{Answer, ClusterView, GroupView, History, PeerView};
 
 pub use announced::Announced;
 use announced::keep_announced;
@@ -239,9 +239,16 @@ pub struct Context<'a> {
     pub now: Stamp,
     /// Whether there is an open alert about the subject of a finding.
     pub(crate) open: &'a dyn Fn(&Finding) -> bool,
+    /// What is remembered beyond the view, whose public types cannot get new fields.
+    pub(crate) history: &'a History,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// Returns the context of a view, without any open alert.
+    pub(crate) fn new(view: &ClusterView, rules: &'a Rules, history: &'a History) -> Self {
+        Self { rules, opened: view.epoch.opened, now: view.epoch.closed, open: &|_| false, history }
+    }
+
     /// Whether the alert about this finding is open. If so, a value must fall well below its limit to end the
     /// alert, and the alert stays as it is while there are no data.
     fn is_open(&self, finding: &Finding) -> bool {
@@ -273,8 +280,19 @@ pub fn evaluate_after(
     last: Vec<Finding>,
     unchanged: &[bool],
 ) -> Vec<Finding> {
-    let context = Context { rules, opened: view.epoch.opened, now: view.epoch.closed, open: known.open };
-    let chosen = chosen(rules);
+    evaluate_in(view, Context::new(view, rules, &History::default()), known, last, unchanged)
+}
+
+/// Does the same as [`evaluate_after`], with what is remembered beyond the view.
+pub(crate) fn evaluate_in(
+    view: &ClusterView,
+    context: Context<'_>,
+    known: KnownAlerts<'_>,
+    last: Vec<Finding>,
+    unchanged: &[bool],
+) -> Vec<Finding> {
+    let context = Context { open: known.open, ..context };
+    let chosen = chosen(context.rules);
     // The findings of the last epoch leave at the front, and those of this epoch join at the back. So there
     // is never a second list.
     let mut findings = VecDeque::from(last);
@@ -303,6 +321,12 @@ pub fn evaluate_after(
     // In a full list, the findings about an unchanged group need not be moved.
     findings.shrink_to_fit();
     findings.into()
+}
+
+/// Returns the name of the rule that gave a finding, if its check names its rules.
+pub(crate) fn rule_of(finding: &Finding, view: &ClusterView, context: &Context<'_>) -> Option<&'static str> {
+    let group = view.group(&finding.group).filter(|_| finding.check == meta_001::CHECK.code)?;
+    Some(meta_001::rule(group, group.peer(finding.peer?)?, context))
 }
 
 /// Returns the findings about one group. They must be ordered by group key, as [`evaluate`] returns them.

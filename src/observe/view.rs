@@ -38,6 +38,7 @@ use unchanged::Unchanged;
 pub use ages::HistoryTimes;
 pub use contact::TermLength;
 pub use healthy::healthy_group;
+pub(crate) use history::is_possible_size;
 pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub use load::{Growth, Load, Restart, Run};
 pub use streak::Streak;

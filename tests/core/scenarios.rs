@@ -16,6 +16,7 @@ use metawatch::event::{AlertEvent, Outgoing};
 use metawatch::pipeline::{Pipeline, Step};
 use metawatch::rules::{Basis, Rules};
 use metawatch::stamp::Stamp;
+use metawatch::view::HistoryTimes;
 use serde_json::{Value, json};
 
 use crate::simulation::model::{Answers, announcement};
@@ -43,6 +44,18 @@ pub(crate) fn in_words(event: &AlertEvent) -> String {
         words.push_str(&format!(" flap {}", event.flaps));
     }
     words
+}
+
+/// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses.
+fn written(file: &Path, outgoing: &Outgoing) -> String {
+    let words = in_words(&outgoing.event);
+    if !file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("rule_")) {
+        return words;
+    }
+    let document = serde_json::to_value(outgoing.document()).expect("JSON");
+    let Some(rule) = document["rule"].as_str() else { return words };
+    let witnesses = outgoing.event.evidence.as_ref().map(|evidence| evidence.witnesses.join(" "));
+    format!("{words} by {rule} [{}]", witnesses.unwrap_or_default())
 }
 
 /// Plays one epoch of a script. Also returns it in the format of a recording.
@@ -194,7 +207,13 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
         let pipeline = pipeline.get_or_insert_with(|| new(&script));
         if std::mem::take(&mut script.restarts) {
             let state = pipeline.replicated_state([].iter());
+            let history = serde_json::to_string(&pipeline.saved_history(start.plus(at))).expect("JSON");
             *pipeline = new(&script);
+            if std::mem::take(&mut script.keeps_history) {
+                let now = start.plus(at);
+                let history = serde_json::from_str(&history).expect("a history");
+                pipeline.inherit(history, HistoryTimes { received: now, confirmed: now, now });
+            }
             assert_eq!(pipeline.adopt(state, start.plus(at)), (Vec::new(), 0), "what was saved is believed");
         }
         let mut reported = Vec::new();
@@ -208,7 +227,7 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
             reported.extend(step.events);
             script.announced.clear();
         }
-        let words: Vec<String> = reported.iter().map(|outgoing| in_words(&outgoing.event)).collect();
+        let words: Vec<String> = reported.iter().map(|outgoing| written(file, outgoing)).collect();
         let words = if words.is_empty() { "nothing".to_owned() } else { words.join("; ") };
         let width = 64_usize.saturating_sub(said.chars().count());
         played.written.push_str(&format!("{said}{} → {words}\n", " ".repeat(width)));

@@ -13,8 +13,6 @@ use crate::stamp::Stamp;
 const MERGED_MAX: usize = 8;
 /// The highest valid event number of an incident: almost 9,000 events a second for 1,000 years.
 const SAVED_SEQ_MAX: u64 = 1 << 48;
-/// Larger groups are invalid.
-const SIZE_MAX: u64 = 100_000;
 /// The longest valid incident id.
 const INCIDENT_MAX: usize = 64;
 /// An alert of an unknown check is passed on for this long after its last event: a day.
@@ -150,7 +148,7 @@ impl SavedAlert {
             flaps: self.flaps,
             verdict: Verdict::Unknown,
             subject_name: self.name,
-            size: self.size.filter(|(size, quorum)| (1..=*size).contains(quorum) && *size <= SIZE_MAX),
+            size: self.size.filter(crate::view::is_possible_size),
             merged: self.merged,
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),

@@ -15,7 +15,7 @@ mod table;
 mod tests;
 
 use super::{Check, Context, Finding, Problem, Severity, Subject};
-use crate::view::GroupView;
+use crate::view::{GroupView, PeerView};
 use facts::Case;
 
 pub(super) const CHECK: Check = Check {
@@ -39,7 +39,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         let (verdict, grounds) = rule.verdict(context.rules.basis);
         let mut finding = Finding::new(check, group, Some(peer.id), verdict);
         if verdict.is_bad() {
-            let (witnesses, cause) = (case.facts.witnesses(), Some(causes::most_likely(&case)));
+            let (witnesses, cause) = (case.facts.witnesses(rule.needs), Some(causes::most_likely(&case)));
             let announced = peer.symptoms.announced.map(|(at, _)| at);
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
@@ -48,4 +48,9 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         }
         findings.push(finding);
     }
+}
+
+/// Returns the name of the row that gives the verdict on a peer.
+pub(super) fn rule(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> &'static str {
+    table::first_match(Case::new(group, peer, group.has_majority(), context).facts).name
 }

@@ -234,7 +234,7 @@ impl Merge<'_> {
     fn begin(&self, group: &mut GroupHistory, heard: bool) {
         let gap = group
             .last_heard
-            .is_some_and(|last| heard && self.gathered.opened.since(last) > self.rules.interval * 3);
+            .is_some_and(|last| heard && self.gathered.opened.since(last) > self.rules.gap_max());
         if gap {
             group.restart_clocks();
         }
@@ -269,7 +269,7 @@ impl Merge<'_> {
         members: &Members<'_>,
         authority: Option<Authority>,
     ) -> GroupView {
-        let lately = |at: Stamp| self.gathered.opened.since(at) <= self.rules.interval * 3;
+        let lately = |at: Stamp| self.gathered.opened.since(at) <= self.rules.gap_max();
         let last = group.last_online.as_ref().filter(|(_, at)| lately(*at));
         GroupView {
             key: key.clone(),

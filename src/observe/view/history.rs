@@ -19,6 +19,7 @@ use crate::name::{Name, PeerId};
 use crate::rare::Rare;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
+pub(crate) use saved::is_possible_size;
 pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 
 /// A server outside every group is expected for this long after its last answer.
@@ -204,6 +205,11 @@ impl History {
         self.groups.get(key).map(|group| &**group)
     }
 
+    /// Returns when a silent peer last gave another sign of life than an answer.
+    pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
+        self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
+    }
+
     pub(super) fn group_of(&self, key: &ServerKey) -> Option<&Name> {
         self.groups_in(&key.domain)?.get(&key.peer)
     }
@@ -279,7 +285,7 @@ impl History {
 
     /// Whether nothing was seen of the system for more than three intervals before this epoch.
     pub(super) fn is_blind(&self, gathered: &EpochData, rules: &Rules) -> bool {
-        self.last_informative.is_some_and(|last| gathered.opened.since(last) > rules.interval * 3)
+        self.last_informative.is_some_and(|last| gathered.opened.since(last) > rules.gap_max())
     }
 
     /// Returns the end of the previous epoch, if we saw that epoch.

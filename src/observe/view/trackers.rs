@@ -52,7 +52,8 @@ impl Trackers {
         let mut saved = Saved::default();
         self.announcement.save(&mut saved, now);
         self.silence.save(&mut saved, now);
-        self.off.save(&mut saved);
+        self.off.save(&mut saved, now);
+        self.listing.save(&mut saved);
         self.contact.save(&mut saved, now);
         self.flag.save(&mut saved);
         self.routes.save(&mut saved);
@@ -62,7 +63,8 @@ impl Trackers {
     pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
         self.announcement.restore(saved, at);
         self.silence.restore(saved, at);
-        self.off.restore(saved);
+        self.off.restore(saved, at);
+        self.listing.restore(saved);
         self.contact.restore(saved, at);
         self.flag.restore(saved);
         self.routes.restore(saved);

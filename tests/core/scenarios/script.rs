@@ -30,6 +30,7 @@ pub(crate) struct Script {
     pub(crate) connected_to: String,
     /// Whether metawatch restarts before the epoch and keeps only its saved state.
     pub(crate) restarts: bool,
+    pub(crate) keeps_history: bool,
     step: Option<Duration>,
 }
 
@@ -89,6 +90,7 @@ impl Script {
             ["connection", "lost"] => self.around = Around::Disconnected,
             ["messages", "dropped"] => self.around = Around::Dropped,
             ["metawatch", "restarts"] => self.restarts = true,
+            ["another", "watcher", "takes", "over"] => (self.restarts, self.keeps_history) = (true, true),
             ["connected", "to", name] => self.connected_to = name.to_owned(),
             ["no", "STATSZ"] => self.statsz = false,
             ["nobody", "leads"] => self.world.groups[0].leader = None,

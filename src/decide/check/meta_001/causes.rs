@@ -6,7 +6,7 @@ use super::facts::{Case, Fact, Fact::*, Facts};
 use crate::check::{Cause, CauseKind as Kind};
 use crate::name::{Name, join_some, printable};
 use crate::rules::STANDING_EPOCHS_MIN;
-use crate::stamp::human_duration;
+use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, Contact, PeerView, Route};
 
 /// Words one reason for a cause, if it applies.
@@ -14,13 +14,13 @@ type Reason = fn(&Case<'_>) -> Option<String>;
 type Row = (Kind, &'static [Fact], &'static [Fact], &'static [Reason]);
 
 #[rustfmt::skip]
-const CAUSES: &[Row] = &[
+pub(super) const CAUSES: &[Row] = &[
     // cause                     needs all of                   unless one of  reasons
     (Kind::DamagedId,            &[BadId],                      &[],           &[bad_id]),
     (Kind::Unlisted,             &[Unlisted],                   &[],           &[follows, not_in_list]),
     (Kind::FlagContradicted,     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
     (Kind::JetstreamDisabled,    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
-    (Kind::Ghost,                &[LongGone],                   &[Answers],    &[long_gone]),
+    (Kind::Ghost,                &[LongGone],                   LIVES,         &[long_gone]),
     (Kind::Replaced,             &[HasSuccessor],               LIVES,         &[silence, successors]),
     (Kind::Stopping,             &[StopKnown],                  &[],           &[stop]),
     (Kind::DownBeforeTerm,       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
@@ -35,12 +35,8 @@ const CAUSES: &[Row] = &[
     (Kind::FrozenOrPartitioned,  &[ContactLost],                &[],           &[answers_only_us]),
 ];
 const OTHERWISE: Row = (Kind::Unknown, &[], &[], &[|_| say("the cause is not known")]);
-const LIVES: &[Fact] = &[Answers, OtherSignOfLife];
-
-pub(super) fn first_match(facts: Facts) -> Row {
-    let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
-    *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE)
-}
+/// A peer with a sign of life is never gone for good: the advice for that is to remove it.
+const LIVES: &[Fact] = &[Answers, OtherSignOfLife, OthersReceive];
 
 /// Returns the most likely cause for a peer that there is evidence against.
 pub(super) fn most_likely(case: &Case<'_>) -> Cause {
@@ -61,13 +57,22 @@ pub(super) fn most_likely(case: &Case<'_>) -> Cause {
     let unannounced = peer.watched_since_heard || peer.row.as_ref().is_some_and(|row| !row.offline);
     facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer));
     facts.set(ComingBack, peer.is_coming_back(case.context.now));
-    let (kind, _, _, reasons) = first_match(facts);
+    let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
+    let (kind, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
     let because = reasons.iter().filter_map(|reason| reason(case)).chain(removed_in_vain(case)).collect();
     Cause { kind, because }
 }
 
 fn has_reopened(peer: &PeerView) -> bool {
     peer.symptoms.disconnected_epochs < STANDING_EPOCHS_MIN
+}
+
+fn last_alive(case: &Case<'_>) -> Option<Stamp> {
+    case.peer.last_heard.max(case.context.history.last_sign_of_life(&case.group.key, case.peer.id))
+}
+
+fn gone_since(case: &Case<'_>) -> Option<Stamp> {
+    Some(case.peer.symptoms.down_since?).max(last_alive(case))
 }
 
 fn say(words: &str) -> Option<String> {
@@ -121,18 +126,18 @@ fn started_off(case: &Case<'_>) -> Option<String> {
 
 fn long_gone(case: &Case<'_>) -> Option<String> {
     let (peer, now, limit) = (case.peer, case.context.now, case.context.rules.ghost_after);
-    // Our own last answer takes precedence over the leader's clock, which may have jumped.
-    if peer.leader_heard > Some(limit) && peer.last_heard.is_none_or(|heard| now.since(heard) > limit) {
+    // What we saw ourselves takes precedence over the leader's clock, which may have jumped.
+    if peer.leader_heard > Some(limit) && last_alive(case).is_none_or(|heard| now.since(heard) > limit) {
         return last_contact(case);
     }
     // While no member of the group is heard, nothing shows how long the peer stays down.
-    let down = now.since(peer.symptoms.down_since.filter(|_| case.group.heard)?);
+    let down = now.since(gone_since(case).filter(|_| case.group.heard)?);
     (down > limit).then(|| format!("it has been offline for {}", human_duration(down)))
 }
 
 fn successors(case: &Case<'_>) -> Option<String> {
     // Renaming a server, or replacing it with a new one, leaves the old name in the group.
-    let since = case.peer.symptoms.down_since?;
+    let since = gone_since(case)?;
     let joined = case.group.joined.iter().filter(|(at, _)| at.has_reached(since));
     let joined = joined.filter_map(|(_, id)| case.group.peer(*id).filter(|peer| peer.online));
     let joined = join_some(joined.map(PeerView::label).collect::<BTreeSet<_>>());

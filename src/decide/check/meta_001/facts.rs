@@ -75,8 +75,14 @@ impl Facts {
         self
     }
 
-    pub(super) fn witnesses(self) -> Vec<Witness> {
-        WITNESSES.into_iter().filter(|(fact, _)| self.has(*fact)).map(|(_, witness)| witness).collect()
+    /// Returns the witnesses against the peer, and those about its group that the matching row `needs`.
+    pub(super) fn witnesses(mut self, needs: Self) -> Vec<Witness> {
+        self.set(ContactLost, needs.has(Corroborated) && self.has(ContactLostEarlier));
+        let own = WITNESSES.into_iter().filter(|(fact, _)| self.has(*fact));
+        let group = [(Unled, Witness::Leaderless), (QuorumGone, Witness::Short)];
+        own.chain(group.into_iter().filter(|(fact, _)| needs.has(*fact)))
+            .map(|(_, witness)| witness)
+            .collect()
     }
 }
 

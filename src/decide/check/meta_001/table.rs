@@ -21,7 +21,7 @@ pub(super) const TABLE: &[Rule] = &[
     rule("suspected",           &[Accused],                     &[],               Suspect),
     rule("well",                &[AnswersAsMember, InContact],  &[],               Clear),
 ];
-const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);
+pub(super) const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);
 
 pub(super) struct Rule {
     pub(super) name: &'static str,

@@ -1,6 +1,6 @@
 use super::facts::{Fact, Fact::*, Facts};
-use super::table;
-use crate::check::{Grounds, Verdict};
+use super::{causes, table};
+use crate::check::{CauseKind, Grounds, Verdict};
 use crate::rules::Basis;
 
 #[rustfmt::skip]
@@ -48,4 +48,44 @@ fn the_table_equals_the_released_rule_on_all_combinations_of_its_facts() {
             assert_eq!(rule.verdict(basis), released(facts, basis), "{}: {facts:?}", rule.name);
         }
     });
+}
+
+#[test]
+fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
+    for sign in [Answers, OtherSignOfLife, OthersReceive] {
+        // A row that the sign excludes by itself cannot match, whatever the other facts are.
+        for (kind, needs, unless, _) in causes::CAUSES {
+            let mut facts = Facts::of(needs);
+            facts.set(sign, true);
+            let is_gone = matches!(kind, CauseKind::Ghost | CauseKind::Replaced);
+            assert!(!(is_gone && facts.matches(Facts::of(needs), Facts::of(unless))), "{kind} with {sign:?}");
+        }
+    }
+}
+
+fn read(file: &str) -> String {
+    std::fs::read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).expect(file)
+}
+
+#[test]
+fn the_manual_has_the_table_and_each_row_has_a_scenario() {
+    let manual = read("docs/how-it-decides.md");
+    let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused];
+    let words = |facts: Facts| {
+        let own: Vec<Fact> = combined.iter().chain(PLAIN).copied().filter(|fact| facts.has(*fact)).collect();
+        assert_eq!(Facts::of(&own), facts, "this test lacks a fact");
+        own.iter().for_each(|fact| assert!(manual.contains(&format!("\n| {fact:?} |")), "{fact:?}"));
+        own.iter().map(|fact| format!(" {fact:?}")).collect::<Vec<_>>().join(",")
+    };
+    let mut rows = String::new();
+    for rule @ table::Rule { name, .. } in table::TABLE.iter().chain([&table::OTHERWISE]) {
+        let (verdict, _) = rule.verdict(Basis::Observed);
+        rows += &format!("| `{name}` |{} |{} | {verdict} |\n", words(rule.needs), words(rule.unless));
+        assert!(
+            read(&format!("tests/data/scenarios/rule_{name}.scenario")).contains(&format!(" by {name} ["))
+        );
+    }
+    assert!(manual.contains(&format!("---|\n{rows}\n")), "the manual must have:\n{rows}");
+    let manual = read("docs/causes.md");
+    causes::CAUSES.iter().for_each(|(kind, ..)| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
 }

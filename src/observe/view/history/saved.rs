@@ -3,9 +3,9 @@
 //!
 //! Clocks differ, so the document holds ages instead of times. A server that was heard in the last epoch has
 //! no age: it counts as heard when its watcher last confirmed the document. What nobody saw between that
-//! moment and the next epoch does not count against any server. Streaks of a whole group (no leader, a
-//! smaller list) start again.
+//! moment and the next epoch does not count against any server. The time without a leader starts again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -19,6 +19,7 @@ use crate::stamp::{Stamp, millis};
 use crate::view::ages::{HistoryTimes, Saved};
 use crate::view::contact::TermStart;
 use crate::view::load::RunHistory;
+use crate::view::{Streak, UnagreedRemoval};
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
 const SAVED_VERSION: u32 = 1;
@@ -78,6 +79,9 @@ struct SavedGroup {
     /// How long no member has been heard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unheard_ms: Option<u64>,
+    /// A removal that too few members could agree on: its age, the reported size, and the removed peers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
     peers: Vec<SavedPeer>,
 }
 
@@ -122,7 +126,7 @@ struct SavedServer {
 }
 
 /// Whether a group can have this size and quorum. A single member of an old version needs a second one.
-fn is_possible((size, quorum): &(u64, u64)) -> bool {
+pub(crate) fn is_possible_size((size, quorum): &(u64, u64)) -> bool {
     (1..=SIZE_MAX).contains(size) && (1..=(*size).max(2)).contains(quorum)
 }
 
@@ -158,7 +162,7 @@ impl SavedHistory {
 impl SavedGroup {
     fn is_valid(&self) -> bool {
         self.clusters.len() <= CLUSTERS_MAX
-            && self.size.as_ref().is_none_or(is_possible)
+            && self.size.as_ref().is_none_or(is_possible_size)
             && self.peers.iter().all(|peer| peer.id.is_some() || peer.name.is_some())
     }
 
@@ -168,6 +172,7 @@ impl SavedGroup {
             (group.listed, group.size, group.rescue, group.leader, is_unheard, group.peers.len())
         };
         of(self) == of(other)
+            && self.unagreed.as_ref().map(|held| &held.2) == other.unagreed.as_ref().map(|held| &held.2)
             && (&self.key, &self.domain, &self.clusters) == (&other.key, &other.domain, &other.clusters)
             && self.peers.iter().zip(&other.peers).all(|(one, other)| one.tells_the_same(other))
     }
@@ -175,6 +180,7 @@ impl SavedGroup {
     fn of(key: &Name, group: &GroupHistory, history: &History, now: Stamp) -> Self {
         let age = |at: Stamp| millis(now.since(at));
         let is_old = |at: &Stamp| history.last_informative.is_some_and(|last| !at.has_reached(last));
+        let unagreed = group.unagreed_removal.as_ref();
         let shown =
             group.peers.iter().filter(|(id, peer)| group.members.contains(*id) || peer.trackers.is_away());
         Self {
@@ -183,7 +189,7 @@ impl SavedGroup {
             clusters: group.clusters.iter().cloned().collect(),
             listed: group.has_list,
             // One server that sends an impossible size must not spoil the whole document.
-            size: group.size.zip(group.quorum).filter(is_possible),
+            size: group.size.zip(group.quorum).filter(is_possible_size),
             rescue: group.rescue,
             leader: group.tenure.and_then(|tenure| tenure.leader),
             led_ms: group
@@ -191,6 +197,7 @@ impl SavedGroup {
                 .and_then(|tenure| tenure.began)
                 .map(|term| (age(term.after), age(term.seen))),
             unheard_ms: group.last_heard.filter(is_old).map(age),
+            unagreed: unagreed.map(|held| (age(held.streak.since), held.reported, held.lacks.clone())),
             peers: shown.map(|(id, peer)| SavedPeer::of(*id, peer, group, history, now)).collect(),
         }
     }
@@ -226,6 +233,10 @@ impl SavedGroup {
                 began: self
                     .led_ms
                     .map(|(after, seen)| TermStart { after: at.ago(after), seen: at.ago(seen.min(after)) }),
+            }),
+            unagreed_removal: self.unagreed.map(|(age, reported, lacks)| {
+                let streak = Streak { since: at.ago(age), until: at.confirmed, epochs: 1 };
+                UnagreedRemoval { streak, reported, lacks }
             }),
             first_heard: Some(heard),
             last_heard: Some(heard),

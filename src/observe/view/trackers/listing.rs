@@ -1,5 +1,6 @@
 //! Whether the leader's complete list has a peer.
 
+use crate::view::ages::Saved;
 use crate::view::sighting::Sighting;
 use crate::view::{Answer, Streak, Symptoms};
 
@@ -45,5 +46,13 @@ impl Listing {
 
     pub(super) fn after_gap(&mut self) {
         self.unlisted = None;
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved) {
+        saved.put("said_removed", self.said_removed);
+    }
+
+    pub(super) fn restore(&mut self, saved: &Saved) {
+        self.said_removed = saved.get("said_removed");
     }
 }

@@ -8,6 +8,9 @@ use crate::view::contact::leader_still_hears;
 use crate::view::sighting::Sighting;
 use crate::view::{Answer, Streak, Symptoms};
 
+const STATSZ: (&str, &str) = ("answers_statsz", "statsz_ms");
+const HEARD: (&str, &str) = ("leader_hears", "leader_heard_ms");
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Silence {
     streak: Option<Streak>,
@@ -27,6 +30,10 @@ impl Silence {
         self.leader_heard_until
     }
 
+    pub(crate) fn last_sign_of_life(&self) -> Option<Stamp> {
+        self.statsz_until.max(self.leader_heard_until)
+    }
+
     pub(crate) fn update(&mut self, seen: &Sighting<'_>, answers_statsz: bool, flagged: bool) {
         let EpochData { connected_to, heard, opened, closed, .. } = *seen.gathered;
         let answers = seen.answer != Answer::None;
@@ -41,7 +48,7 @@ impl Silence {
         // peer may have been well in between.
         let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
         let is_ours = connected_to.is_none_or(|own| own == seen.id);
-        if gap.is_some_and(|gap| gap > seen.rules.interval * 3 + SILENCE_MIN) {
+        if gap.is_some_and(|gap| gap > seen.rules.gap_max() + SILENCE_MIN) {
             self.stalled_since = None;
         } else if !answers && heard == 0 && seen.gathered.proves_absence() && is_ours {
             self.stalled_since.get_or_insert(opened);
@@ -83,11 +90,21 @@ impl Silence {
     pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
         saved.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
         saved.put_time("down_ms", self.down_since, now);
+        // A sign of life in the last epoch has no age: it holds for as long as the document is confirmed.
+        for ((holds, age), until) in [(STATSZ, self.statsz_until), (HEARD, self.leader_heard_until)] {
+            if self.streak.is_some_and(|streak| until >= Some(streak.until)) {
+                saved.put(holds, true);
+            } else {
+                saved.put_time(age, until, now);
+            }
+        }
     }
 
     pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
         let streak: Option<(u64, u32)> = saved.get("silent_ms");
         self.streak = streak.map(|(age, epochs)| Streak { since: at.ago(age), until: at.confirmed, epochs });
         self.down_since = saved.time("down_ms", at);
+        let until = |(holds, age)| saved.get::<bool>(holds).then_some(at.confirmed).or(saved.time(age, at));
+        (self.statsz_until, self.leader_heard_until) = (until(STATSZ), until(HEARD));
     }
 }
