@@ -29,19 +29,27 @@
 //! assert!(reported.iter().any(|event| event.subject == "metawatch.alert.META_001.default.s2.firing"));
 //! ```
 
+pub(crate) mod items;
 mod player;
 
 use std::borrow::Cow;
+use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 use crate::name::printable;
 use crate::stamp::{Stamp, parse_wall_ns};
+pub use items::{BadLine, Item, Items, items};
 pub use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval, median_spacing};
 
+/// The version of the format.
+pub(crate) const VERSION: u32 = 1;
+/// The most replies in one list.
+pub(crate) const ENTRIES_MAX: usize = 200_000;
 /// The longest duration of an epoch, and the longest interval between two, in milliseconds.
 const MILLIS_MAX: u64 = 24 * 60 * 60 * 1_000;
 /// The highest epoch number that is believed.
@@ -72,16 +80,17 @@ pub struct RecordedEpoch<'a> {
     #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
     pub connected_to: Option<Cow<'a, str>>,
     /// The replies to `JSZ`.
-    #[serde(borrow)]
+    #[serde(borrow, deserialize_with = "bounded")]
     pub replies: Vec<&'a RawValue>,
     /// The replies to `STATSZ`; absent if it was not requested.
-    #[serde(default, borrow, skip_serializing_if = "Option::is_none")]
+    #[serde(default, borrow, skip_serializing_if = "Option::is_none", deserialize_with = "bounded_or_null")]
     pub statsz: Option<Vec<&'a RawValue>>,
     /// The replies to `STATSZ` of the recorder's own server, if only that was asked, as in a first epoch.
-    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub own_statsz: Vec<&'a RawValue>,
-    /// The events that arrived before the epoch ended.
-    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty")]
+    /// The events that arrived before the epoch ended. [`items()`] adds the `answers` of the line: the replies
+    /// to follow-up questions, each under the subject of its request.
+    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty", deserialize_with = "bounded")]
     pub events: Vec<RecordedEvent<'a>>,
 }
 
@@ -97,6 +106,13 @@ pub struct RecordedEvent<'a> {
     /// Its payload.
     #[serde(borrow)]
     pub payload: &'a RawValue,
+}
+
+impl RecordedEvent<'_> {
+    /// Whether it is the reply to a follow-up question.
+    fn is_answer(&self) -> bool {
+        self.subject.starts_with("$SYS.REQ.")
+    }
 }
 
 /// The steady clock of a recording. It follows the recorded times and never goes backwards.
@@ -161,7 +177,7 @@ impl RecordedEpoch<'_> {
         let number = plan.number;
         let mut epoch = Epoch::open(plan, opened);
         epoch.receive(opened, EpochInput::ConnectedTo(self.connected_to.as_deref().unwrap_or_default()));
-        for event in &self.events {
+        for event in self.events.iter().filter(|event| !event.is_answer()) {
             let at = parse_wall_ns(&event.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, opened));
             let payload = event.payload.get().as_bytes();
             epoch.receive(closed, EpochInput::Event { at, subject: &event.subject, payload });
@@ -177,165 +193,35 @@ impl RecordedEpoch<'_> {
     }
 }
 
-/// A value in a file.
-#[derive(Debug)]
-pub enum Item<'a> {
-    /// A recorded epoch, or a capture: any object with `replies`.
-    Epoch(Box<RecordedEpoch<'a>>),
-    /// A bare reply to `JSZ`.
-    Jsz(&'a RawValue),
-    /// A bare reply to `STATSZ`.
-    Statsz(&'a RawValue),
-}
+/// Reads a list, and refuses a long one before it fills the memory.
+fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    struct List<T>(Vec<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
 
-/// A value that could not be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {detail}")]
-pub struct BadLine {
-    /// The line on which it starts, from 1.
-    pub line: u64,
-    /// What is wrong with it.
-    pub detail: String,
-}
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a sequence")
+        }
 
-/// The fields that distinguish the kinds of values.
-#[derive(Deserialize)]
-struct Kind<'a> {
-    #[serde(borrow)]
-    replies: Option<&'a RawValue>,
-    #[serde(borrow)]
-    server: Option<&'a RawValue>,
-    #[serde(borrow)]
-    statsz: Option<&'a RawValue>,
-    #[serde(borrow)]
-    server_id: Option<&'a RawValue>,
-}
-
-/// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
-const LOG_TIME: &[u8] = b"00:00:00 ";
-const NO_VALUE: &str = "no JSON object begins here";
-const OF_MONITORING_PORT: &str =
-    "an answer of the monitoring port names no server: save the replies to $SYS.REQ.SERVER.PING.JSZ";
-
-/// Reads the values in `text`, which starts at line `first_line` of its file. They may follow each other in
-/// any way, also as a list. Words may precede a value on its line, and lines that the `nats` command logs
-/// around the replies are skipped. After a value that cannot be read, reading continues with the next line.
-pub fn items(text: &[u8], first_line: u64) -> Items<'_> {
-    Items { text, at: 0, line: first_line }
-}
-
-/// The iterator of [`items`].
-#[derive(Debug)]
-pub struct Items<'a> {
-    text: &'a [u8],
-    at: usize,
-    line: u64,
-}
-
-impl<'a> Iterator for Items<'a> {
-    type Item = Result<Item<'a>, BadLine>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let start = self.at + self.text[self.at..].iter().position(|byte| !byte.is_ascii_whitespace())?;
-            self.move_to(start);
-            let (line, rest) = (self.line, &self.text[start..]);
-            // The values of a list are read one by one.
-            if matches!(rest[0], b'[' | b',' | b']') && !rest.starts_with(b"[]") {
-                self.at += 1;
-                continue;
-            }
-            let is_log = is_log(rest);
-            let item = match words_before_value(rest, is_log) {
-                Some(words) => self.value_after(words),
-                None => {
-                    self.skip_line();
-                    if is_log {
-                        continue;
-                    }
-                    Err(NO_VALUE.to_owned())
+        fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Vec<T>, A::Error> {
+            while let Some(entry) = entries.next_element()? {
+                if self.0.len() == ENTRIES_MAX {
+                    return Err(A::Error::custom(format_args!("a list has more than {ENTRIES_MAX} entries")));
                 }
-            };
-            return Some(item.map_err(|detail| BadLine { line, detail }));
-        }
-    }
-}
-
-impl<'a> Items<'a> {
-    fn move_to(&mut self, at: usize) {
-        self.line += self.text[self.at..at].iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.at = at;
-    }
-
-    /// Moves to the next line. Returns what was skipped.
-    fn skip_line(&mut self) -> &'a [u8] {
-        let rest = &self.text[self.at..];
-        let end = rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
-        self.move_to(self.at + end);
-        &rest[..end]
-    }
-
-    fn value_after(&mut self, words: usize) -> Result<Item<'a>, String> {
-        let (line, start) = (self.line, self.at + words);
-        let mut values = serde_json::Deserializer::from_slice(&self.text[start..]).into_iter::<&RawValue>();
-        let wrong = match values.next() {
-            Some(Ok(value)) => {
-                self.move_to(start + values.byte_offset());
-                return item_of(value, line);
+                self.0.push(entry);
             }
-            Some(Err(error)) => explained(&error, line),
-            None => NO_VALUE.to_owned(),
-        };
-        let is_utf8 = std::str::from_utf8(self.skip_line()).is_ok();
-        Err(if is_utf8 { wrong } else { "it is not UTF-8: save the file as UTF-8".to_owned() })
-    }
-}
-
-/// Whether the text begins with a line that the `nats` command logged.
-fn is_log(text: &[u8]) -> bool {
-    let is_of = |(byte, form): (&u8, &u8)| if *form == b'0' { byte.is_ascii_digit() } else { byte == form };
-    text.len() >= LOG_TIME.len() && text.iter().zip(LOG_TIME).all(is_of)
-}
-
-/// Returns how many bytes precede the value on the first line; `None` if there is no value. What follows a
-/// quotation mark or a bracket is part of a value whose beginning is missing. A log also has requests, but
-/// only a reply begins with its server.
-fn words_before_value(text: &[u8], is_log: bool) -> Option<usize> {
-    if text.first() == Some(&b'{') {
-        return Some(0);
-    }
-    let words = text.iter().position(|byte| matches!(byte, b'{' | b'}' | b'"' | b'\n'))?;
-    let beginning: &[u8] = if is_log { b"{\"server\":" } else { b"{\"" };
-    text[words..].starts_with(beginning).then_some(words)
-}
-
-/// Describes an error in a value that starts on this line: `serde_json` counts the lines of the value.
-fn explained(error: &serde_json::Error, line: u64) -> String {
-    let text = error.to_string();
-    let place = format!(" at line {} column {}", error.line(), error.column());
-    match text.strip_suffix(&place) {
-        Some(what) if error.is_eof() => what.to_owned(),
-        Some(what) if error.line() > 1 => format!("{what}, in line {}", line + error.line() as u64 - 1),
-        Some(what) => format!("{what}, at column {}", error.column()),
-        None => text,
-    }
-}
-
-fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, String> {
-    let kind: Kind<'_> = serde_json::from_str(value.get())
-        .map_err(|_| "neither a recorded epoch nor a reply of a server".to_owned())?;
-    match kind {
-        Kind { replies: Some(_), .. } => {
-            let epoch: Box<RecordedEpoch<'_>> =
-                serde_json::from_str(value.get()).map_err(|error| explained(&error, line))?;
-            epoch.check()?;
-            Ok(Item::Epoch(epoch))
+            Ok(self.0)
         }
-        Kind { statsz: Some(_), server: Some(_), .. } => Ok(Item::Statsz(value)),
-        Kind { server: Some(_), .. } => Ok(Item::Jsz(value)),
-        Kind { server_id: Some(_), .. } => Err(OF_MONITORING_PORT.to_owned()),
-        _ => Err("neither a recorded epoch (`replies`) nor a reply of a server (`server`)".to_owned()),
     }
+    deserializer.deserialize_seq(List(Vec::new()))
+}
+
+fn bounded_or_null<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<&'de RawValue>>, D::Error> {
+    #[derive(Deserialize)]
+    struct List<'a>(#[serde(borrow, deserialize_with = "bounded")] Vec<&'a RawValue>);
+    Ok(Option::<List<'de>>::deserialize(deserializer)?.map(|list| list.0))
 }
 
 #[cfg(test)]

@@ -1,5 +1,10 @@
 //! Recordings, captures and bare replies, from files and from stdin.
 
+mod fuzzed;
+#[cfg(unix)]
+mod limits;
+mod operators;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
@@ -130,7 +135,7 @@ fn what_is_packed_otherwise_or_damaged_is_named_with_what_to_do() {
     let cases: [(&[u8], &str, &str); 5] = [
         (b"\x28\xb5\x2f\xfd more", "compressed with zstd", "zstd -dc FILE"),
         (b"\xfd7zXZ\0 more", "compressed with xz", "xz -dc FILE"),
-        (b"PK\x03\x04 more", "compressed with zip", "unzip -p FILE"),
+        (b"PK\x03\x04 more", "the zip archive is damaged", "copy it again"),
         (&whole[..whole.len() / 2], "its gzip data is damaged or incomplete", "gzip -dc FILE"),
         (&damaged, "its gzip data is damaged or incomplete", "gzip -dc FILE"),
     ];

@@ -240,7 +240,8 @@ impl MetaCluster<'_> {
             unreadable_rows: u32::try_from(sent - rows.len()).unwrap_or(u32::MAX),
             rows,
             size: self.cluster_size,
-            quorum_needed: self.quorum_needed,
+            // The nats CLI writes 0 for a server that reports none.
+            quorum_needed: self.quorum_needed.filter(|needed| *needed != 0),
             rescue: self.rescue,
             usage,
         }

@@ -5,8 +5,16 @@ pub mod record;
 pub mod state_file;
 
 #[cfg(feature = "cli")]
+mod archive;
+#[cfg(feature = "cli")]
+mod monitoring_port;
+#[cfg(feature = "cli")]
 pub mod offline;
+#[cfg(feature = "cli")]
+mod reader;
 #[cfg(feature = "cli")]
 pub mod replay;
 #[cfg(feature = "cli")]
 mod unpack;
+#[cfg(feature = "cli")]
+mod values;

@@ -1,7 +1,9 @@
 //! Files as other programs write them: unpacks gzip and decodes UTF-16 while reading, and names the command
 //! that unpacks any other format.
 
-use std::io::{self, Cursor, ErrorKind, Read};
+use std::fs::File;
+use std::io::{self, Cursor, ErrorKind, Read, Take};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
@@ -16,19 +18,36 @@ const MARK: usize = 3;
 const PART: u64 = 1 << 16;
 /// The first bytes of gzip (RFC 1952).
 const GZIP: &[u8] = b"\x1f\x8b";
+/// The first bytes of a zip archive, and of an empty one.
+const ZIP: [&[u8]; 2] = [b"PK\x03\x04", b"PK\x05\x06"];
+/// How many times larger than its packed form a text may be. Real recordings stay below 100.
+const RATIO_MAX: u64 = 250;
+/// A text of this many bytes may have any ratio.
+const SMALL: u64 = 4 << 20;
 /// The first bytes of other formats, their names, and the commands that unpack them to stdout.
-const OTHERS: [(&[u8], &str, &str); 7] = [
+const OTHERS: [(&[u8], &str, &str); 6] = [
     (b"\x28\xb5\x2f\xfd", "zstd", "zstd -dc"),
     (b"\xfd7zXZ\0", "xz", "xz -dc"),
     (b"BZh", "bzip2", "bzip2 -dc"),
     (b"\x04\x22\x4d\x18", "lz4", "lz4 -dc"),
     (b"\xff\x06\0\0sN", "snappy", "snzip -dc"),
-    (b"PK\x03\x04", "zip", "unzip -p"),
     (b"\x1f\x9d", "compress", "gzip -dc"),
 ];
 
-/// Returns the unpacked content of `packed`. `name` is its name for messages.
-pub(in crate::shell) fn unpack(mut packed: Box<dyn Read>, name: &str) -> Result<Box<dyn Read>, Failure> {
+/// What a file holds.
+pub(super) enum Content {
+    /// UTF-8, unpacked and decoded while it is read.
+    Text(Box<dyn Read>),
+    Zip(Box<dyn Read>),
+}
+
+/// Opens a file, or stdin for `-`. `name` is its name for messages.
+pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
+    let mut packed: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(File::open(path).map_err(|error| unreadable(name, &error))?)
+    };
     let mut head = Vec::with_capacity(HEAD);
     packed.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(|error| unreadable(name, &error))?;
     let other = OTHERS.iter().find(|(begin, _, _)| head.starts_with(begin));
@@ -40,12 +59,28 @@ pub(in crate::shell) fn unpack(mut packed: Box<dyn Read>, name: &str) -> Result<
         ));
     }
     let is_gzip = head.starts_with(GZIP);
-    let whole = Cursor::new(head).chain(packed);
-    Ok(if is_gzip { Box::new(Gzip(MultiGzDecoder::new(whole))) } else { Box::new(whole) })
+    let is_zip = ZIP.iter().any(|begin| head.starts_with(begin));
+    let mut whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(packed));
+    if is_zip {
+        return Ok(Content::Zip(whole));
+    }
+    if is_gzip {
+        whole = Box::new(Gzip { decoder: MultiGzDecoder::new(whole.take(u64::MAX)), unpacked: 0 });
+    }
+    as_utf8(whole).map(Content::Text).map_err(|error| unreadable(name, &error))
+}
+
+/// Refuses a decompression bomb.
+pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
+    if unpacked <= packed.saturating_mul(RATIO_MAX).max(SMALL) {
+        return Ok(());
+    }
+    let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");
+    Err(io::Error::new(ErrorKind::FileTooLarge, why))
 }
 
 /// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
-pub(in crate::shell) fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let mut head = Vec::with_capacity(MARK);
     text.by_ref().take(MARK as u64).read_to_end(&mut head)?;
     // What can be read begins with an ASCII character, so the zero beside it shows the order of the bytes.
@@ -102,9 +137,11 @@ impl<R: Read> Read for Utf16<R> {
 }
 
 /// Returns the failure for something that cannot be read.
-pub(in crate::shell) fn unreadable(name: &str, error: &io::Error) -> Failure {
+pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
     let hint = if error.kind() == ErrorKind::InvalidData {
         "unpack what is readable, and use that: gzip -dc FILE > RECORDING"
+    } else if error.kind() == ErrorKind::FileTooLarge {
+        "the replies of servers do not pack so well; if it is the right file, unpack it first"
     } else {
         "give the path of a file that this user can read, or - for stdin"
     };
@@ -113,11 +150,15 @@ pub(in crate::shell) fn unreadable(name: &str, error: &io::Error) -> Failure {
 }
 
 /// Adds to an error that it is about gzip, because the text of the decoder alone is unclear.
-struct Gzip<R>(MultiGzDecoder<R>);
+struct Gzip<R> {
+    /// The limit of its source counts the packed bytes.
+    decoder: MultiGzDecoder<Take<R>>,
+    unpacked: u64,
+}
 
 impl<R: Read> Read for Gzip<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map_err(|error| {
+        let read = self.decoder.read(buffer).map_err(|error| {
             let unreadable = [ErrorKind::InvalidData, ErrorKind::InvalidInput, ErrorKind::UnexpectedEof];
             if unreadable.contains(&error.kind()) {
                 io::Error::new(
@@ -127,6 +168,8 @@ impl<R: Read> Read for Gzip<R> {
             } else {
                 error
             }
-        })
+        })?;
+        self.unpacked += read as u64;
+        check_ratio(u64::MAX - self.decoder.get_ref().limit(), self.unpacked).map(|()| read)
     }
 }

@@ -8,7 +8,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Item, RecordedEpoch, RecordingClock};
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::diagnosis::Replies;
+use crate::event::Outgoing;
+use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
 use crate::stamp::{Stamp, parse_wall_ns};
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
@@ -21,6 +23,8 @@ pub const SAMPLED_EPOCHS: usize = 200;
 const REQUESTS_APART_NS: u64 = 500_000_000;
 /// How long the servers had to answer. This only matters for which servers count as missing.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A recorder that asked the same questions has recorded their outcome after this time.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Reports unreadable lines without flooding the output.
 #[derive(Debug, Default)]
@@ -125,7 +129,7 @@ impl<'a> RecordedEpochs<'a> {
 
 impl RecordedEpoch<'_> {
     /// Returns an epoch for replies without one.
-    fn of_replies() -> Self {
+    pub(crate) fn of_replies() -> Self {
         Self {
             v: 1,
             epoch: 0,
@@ -172,6 +176,15 @@ pub struct Player {
     next_number: u64,
     /// When replies without a time are assumed to have arrived, in nanoseconds since 1970.
     seen_ns: i64,
+    asking: Option<Asking>,
+}
+
+/// Follow-up questions whose answers may come with a later epoch.
+#[derive(Debug)]
+struct Asking {
+    follow_up: FollowUp,
+    since: Stamp,
+    last: Step,
 }
 
 impl Player {
@@ -185,6 +198,7 @@ impl Player {
             epochs: 0,
             next_number: 0,
             seen_ns,
+            asking: None,
         }
     }
 
@@ -198,8 +212,9 @@ impl Player {
         self.epochs
     }
 
-    /// Plays one epoch.
+    /// Plays one epoch, after the answers to follow-up questions that were recorded with it.
     pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
+        let diagnosed = self.answer(epoch).unwrap_or_default();
         self.epochs += 1;
         // A recording can hold several runs, and captures have no numbers. So each epoch gets its own number.
         let number = epoch.epoch.max(self.next_number);
@@ -208,7 +223,39 @@ impl Player {
         let pipeline = &self.pipeline;
         let plan = |opened| pipeline.plan(number, opened, PATIENCE);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
-        self.pipeline.step(&gathered)
+        let mut step = self.pipeline.step(&gathered);
+        self.ask(&step);
+        step.events.splice(..0, diagnosed);
+        step
+    }
+
+    /// Keeps one follow-up open at a time, as a watcher does.
+    fn ask(&mut self, step: &Step) {
+        let now = step.view.epoch.closed;
+        let open = self.asking.take().filter(|asking| now.since(asking.since) < ANSWERED_WITHIN);
+        let open = open.map(|asking| (asking.follow_up, asking.since));
+        let open = open.or_else(|| Some((self.pipeline.follow_ups(step)?, now)));
+        self.asking = open.map(|(follow_up, since)| Asking { follow_up, since, last: step.clone() });
+    }
+
+    fn answer(&mut self, epoch: &RecordedEpoch<'_>) -> Option<Vec<Outgoing>> {
+        let first = epoch.events.iter().find(|event| event.is_answer())?;
+        let Asking { follow_up, last, .. } = self.asking.take()?;
+        let mut replies = Replies::default();
+        for question in &follow_up.questions {
+            let subject = question.subject();
+            for answer in epoch.events.iter().filter(|event| event.subject == subject) {
+                replies.receive(question, answer.payload.get().as_bytes());
+            }
+        }
+        let closed = last.view.epoch.closed;
+        let at = parse_wall_ns(&first.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, closed));
+        Some(self.pipeline.answer(
+            &follow_up,
+            &replies,
+            &last,
+            closed.plus(at.since(closed).min(ANSWERED_WITHIN)),
+        ))
     }
 }
 

@@ -1,0 +1,303 @@
+//! Plays a file into a pipeline, for `replay` and for `--from`. A recording is played while it is read. Bare
+//! replies are held until their end, because only the next request shows where an epoch ends.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use super::archive;
+use super::monitoring_port::Look;
+use super::replay::{ReplaySink, Replayed};
+use super::unpack::{self, Content, unreadable};
+use super::values::{VALUE_BYTES_MAX, Window, without_accounts};
+use crate::check::Verdict;
+use crate::pipeline::{Settings, Step};
+use crate::recording::items::{Found, NoItem, item_of};
+use crate::recording::{
+    self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
+};
+use crate::shell::clock::Clock;
+use crate::shell::failure::{Failure, FailureKind};
+
+/// The most bytes of bare replies.
+const HELD_BYTES_MAX: usize = 128 << 20;
+/// The most bytes of epochs that are read ahead to learn the time between them.
+const AHEAD_BYTES_MAX: usize = 32 << 20;
+/// Reading ends after this many lines or values in a row that are of no use.
+const USELESS_MAX: u64 = 100_000;
+const WHAT_IS_READ: &str = "give a recording of `metawatch run --record`, the output of `nats server request \
+    jetstream` or `curl HOST:8222/jsz`, or an archive of `nats audit gather`";
+const ONE_MOMENT: &str = "the file shows one moment: not how long a state has lasted, and not whether a server \
+    without a reply was down, slow or not asked";
+
+/// What a file is read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Events need a time, which a bare reply in a recording lacks.
+    Events,
+    Verdict,
+}
+
+/// The state after the last epoch of a file.
+pub(super) struct Played {
+    pub(super) step: Step,
+    pub(super) player: Player,
+    pub(super) counts: Replayed,
+}
+
+pub(super) struct Reader<'a> {
+    path: &'a Path,
+    name: String,
+    purpose: Purpose,
+    settings: Settings,
+    interval: Option<Duration>,
+    sink: &'a mut dyn ReplaySink,
+    /// Whether the sink wants no more events.
+    is_closed: bool,
+    /// Whether the first readable value was an epoch.
+    is_recording: Option<bool>,
+    /// Epochs and replies that cannot be played yet.
+    held: Vec<Box<RawValue>>,
+    port_answers: Vec<Box<RawValue>>,
+    held_bytes: usize,
+    player: Option<Player>,
+    last: Option<Step>,
+    events: u64,
+    bad_lines: BadLines,
+}
+
+impl<'a> Reader<'a> {
+    /// `interval` takes precedence over the recorded one.
+    pub(super) fn new(
+        path: &'a Path,
+        purpose: Purpose,
+        settings: Settings,
+        interval: Option<Duration>,
+        sink: &'a mut dyn ReplaySink,
+    ) -> Self {
+        let name = if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() };
+        Self {
+            path,
+            name,
+            purpose,
+            settings,
+            interval,
+            sink,
+            is_closed: false,
+            is_recording: None,
+            held: Vec::new(),
+            port_answers: Vec::new(),
+            held_bytes: 0,
+            player: None,
+            last: None,
+            events: 0,
+            bad_lines: BadLines::default(),
+        }
+    }
+
+    pub(super) fn read(mut self) -> Result<Played, Failure> {
+        match unpack::open(self.path, &self.name)? {
+            Content::Text(text) => self.read_text(text)?,
+            Content::Zip(zip) => self.play_together(&archive::replies(zip, &self.name)?)?,
+        }
+        let look = self.play_port_answers()?;
+        self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
+        let Some((mut step, player)) = self.last.take().zip(self.player.take()) else {
+            return Err(self.refused("contains no epoch and no reply that can be read"));
+        };
+        let is_open = step
+            .findings
+            .iter()
+            .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
+        match look {
+            Some(look) => look.correct(&mut step),
+            None if player.epochs() == 1 && is_open => step.view.notes.push(ONE_MOMENT.to_owned()),
+            None => {}
+        }
+        let counts =
+            Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
+        Ok(Played { step, player, counts })
+    }
+
+    fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
+        let mut window = Window::new(text);
+        let (mut useful_line, mut useless_values) = (1_u64, 0_u64);
+        while !window.is_last && !self.is_closed {
+            if !window.grow().map_err(|error| unreadable(&self.name, &error))? {
+                let (limit, line) = (VALUE_BYTES_MAX >> 20, window.line);
+                return Err(self.refused(format_args!(
+                    "has a line or value over the limit of {limit} MiB, at line {line}"
+                )));
+            }
+            let mut items = window.items();
+            while useless_values <= USELESS_MAX
+                && let Some(found) = items.next_value(window.is_last)
+            {
+                useless_values += 1;
+                if self.take(found)? {
+                    (useful_line, useless_values) = (items.line, 0);
+                }
+            }
+            let (at, line) = (items.at, items.line);
+            if useless_values.max(line - useful_line) > USELESS_MAX {
+                return Err(self.refused(format_args!(
+                    "contains no epoch and no reply in {USELESS_MAX} lines or values from line {useful_line} on, \
+                     which is the limit"
+                )));
+            }
+            window.advance(at, line);
+            self.sink.pause()?;
+        }
+        self.play_held()
+    }
+
+    /// Plays, holds or reports a value. Returns whether it was of use.
+    fn take(&mut self, found: Found<'_>) -> Result<bool, Failure> {
+        let bad = match found {
+            Ok((line, value)) => self.take_value(line, value)?.map(|detail| BadLine { line, detail }),
+            Err(bad) => Some(bad),
+        };
+        if self.held_bytes > HELD_BYTES_MAX || self.held.len() + self.port_answers.len() > ENTRIES_MAX {
+            let (name, limit) = (&self.name, HELD_BYTES_MAX >> 20);
+            let message =
+                format!("{name} has too many bare replies: the limit is {ENTRIES_MAX}, or {limit} MiB");
+            let hint = "give only its last part; a recording of `metawatch run --record` may have any length";
+            return Err(Failure::new(FailureKind::Input, message, hint));
+        }
+        Ok(bad.inspect(|bad| self.complain(bad)).is_none())
+    }
+
+    /// Returns why the value is skipped, if it is.
+    fn take_value(&mut self, line: u64, value: &RawValue) -> Result<Option<String>, Failure> {
+        match item_of(value, line) {
+            Ok(Item::Epoch(epoch)) => self.take_epoch(&epoch, value)?,
+            Ok(Item::Jsz(_) | Item::Statsz(_)) => {
+                if *self.is_recording.get_or_insert(false) && self.purpose == Purpose::Events {
+                    return Ok(Some(
+                        "a bare reply among epochs; use `metawatch check --from` instead".to_owned(),
+                    ));
+                }
+                self.hold(without_accounts(value));
+            }
+            Err(NoItem::OfMonitoringPort) if self.is_recording.is_none() => {
+                let answer = without_accounts(value);
+                self.held_bytes += answer.get().len();
+                self.port_answers.push(answer);
+            }
+            // Skipping it would judge the system by older epochs.
+            Err(newer @ NoItem::Newer(_)) => {
+                let message = format!("{}, line {line}: {newer}", self.name);
+                return Err(Failure::new(
+                    FailureKind::Input,
+                    message,
+                    "read it with the metawatch that wrote it",
+                ));
+            }
+            Err(other) => return Ok(Some(other.to_string())),
+        }
+        Ok(None)
+    }
+
+    fn take_epoch(&mut self, epoch: &RecordedEpoch<'_>, value: &RawValue) -> Result<(), Failure> {
+        self.is_recording.get_or_insert(true);
+        self.interval = self.interval.or(epoch.interval_ms.map(Duration::from_millis));
+        let has_room = self.held.len() < SAMPLED_EPOCHS && self.held_bytes < AHEAD_BYTES_MAX;
+        if self.player.is_none() && self.interval.is_none() && has_room {
+            self.hold(value.to_owned());
+            return Ok(());
+        }
+        self.play_held()?;
+        self.play(epoch)
+    }
+
+    fn hold(&mut self, value: Box<RawValue>) {
+        self.held_bytes += value.get().len();
+        self.held.push(value);
+    }
+
+    fn play_held(&mut self) -> Result<(), Failure> {
+        let held = std::mem::take(&mut self.held);
+        self.held_bytes = 0;
+        let mut epochs = RecordedEpochs::default();
+        without_other_endpoints(&held)
+            .filter_map(|value| item_of(value, 1).ok())
+            .for_each(|item| epochs.add(item));
+        let epochs = epochs.into_vec();
+        self.interval = self.interval.or_else(|| recording::interval(&epochs));
+        epochs.iter().try_for_each(|epoch| self.play(epoch))
+    }
+
+    fn play_port_answers(&mut self) -> Result<Option<Look>, Failure> {
+        if self.port_answers.is_empty() {
+            return Ok(None);
+        }
+        if self.player.is_some() {
+            self.complain(NoItem::OfMonitoringPort);
+            return Ok(None);
+        }
+        let look = Look::new(&self.port_answers, &self.name)?;
+        self.play_together(&look.leaders)?;
+        Ok(Some(look))
+    }
+
+    /// Plays replies as one epoch, although the servers were asked one after the other.
+    fn play_together(&mut self, replies: &[Box<RawValue>]) -> Result<(), Failure> {
+        self.play(&RecordedEpoch {
+            replies: replies.iter().map(AsRef::as_ref).collect(),
+            ..RecordedEpoch::of_replies()
+        })
+    }
+
+    fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
+        let new = || Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns());
+        let step = self.last.insert(self.player.get_or_insert_with(new).play(epoch));
+        for event in &step.events {
+            if !self.is_closed {
+                self.events += 1;
+                self.is_closed = !self.sink.event(event)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn complain(&mut self, what: impl Display) {
+        self.bad_lines.tell(&format!("{}, {what}", self.name), &mut |message| self.sink.bad_line(message));
+    }
+
+    fn refused(&self, why: impl Display) -> Failure {
+        Failure::new(FailureKind::Input, format!("{} {why}", self.name), WHAT_IS_READ)
+    }
+}
+
+/// Leaves out what a server answered to other requests than `JSZ`, if its JetStream report is there too. All
+/// endpoints use one envelope, so their replies would contradict the report.
+fn without_other_endpoints(values: &[Box<RawValue>]) -> impl Iterator<Item = &RawValue> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        server: Server,
+        data: Data,
+    }
+    #[derive(Deserialize)]
+    struct Server {
+        id: String,
+    }
+    #[derive(Deserialize)]
+    struct Data {
+        config: Option<IgnoredAny>,
+        meta_cluster: Option<IgnoredAny>,
+        disabled: Option<IgnoredAny>,
+    }
+    let sender = |value: &RawValue, of_report: bool| {
+        let Envelope { server, data } = serde_json::from_str(value.get()).ok()?;
+        (data.config.or(data.meta_cluster).or(data.disabled).is_some() == of_report).then_some(server.id)
+    };
+    let reporting: BTreeSet<String> = values.iter().filter_map(|value| sender(value, true)).collect();
+    let values = values.iter().map(|value| &**value);
+    values.filter(move |value| sender(value, false).is_none_or(|id| !reporting.contains(&id)))
+}

@@ -1,0 +1,74 @@
+//! Reads the JSON values of a text of any length with bounded memory.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::recording::{Items, items};
+
+/// The longest line or value, in bytes: a little more than the largest epoch.
+pub(super) const VALUE_BYTES_MAX: usize = crate::epoch::BYTES_MAX + (8 << 20);
+
+/// The part of a text that is being read. It ends with a whole line.
+pub(super) struct Window {
+    source: BufReader<Box<dyn Read>>,
+    text: Vec<u8>,
+    /// The number of its first line.
+    pub(super) line: u64,
+    /// Whether nothing follows it.
+    pub(super) is_last: bool,
+}
+
+impl Window {
+    pub(super) fn new(source: Box<dyn Read>) -> Self {
+        Self { source: BufReader::with_capacity(1 << 16, source), text: Vec::new(), line: 1, is_last: false }
+    }
+
+    /// Reads more. Returns `false` if a line or a value is longer than [`VALUE_BYTES_MAX`].
+    pub(super) fn grow(&mut self) -> io::Result<bool> {
+        let unfinished = self.text.len();
+        if unfinished > VALUE_BYTES_MAX {
+            return Ok(false);
+        }
+        let buffered = self.source.fill_buf()?;
+        self.is_last = buffered.is_empty();
+        // An unfinished value is parsed again, so the window doubles. Otherwise nothing waits for a further line.
+        let wanted = memchr::memrchr(b'\n', buffered).unwrap_or(0).max(unfinished);
+        let wanted = wanted.min(VALUE_BYTES_MAX - unfinished);
+        if self.is_last {
+            return Ok(true);
+        }
+        self.source.by_ref().take(wanted as u64).read_to_end(&mut self.text)?;
+        let rest = self.source.by_ref().take(VALUE_BYTES_MAX as u64).read_until(b'\n', &mut self.text)?;
+        Ok(rest < VALUE_BYTES_MAX)
+    }
+
+    pub(super) fn items(&self) -> Items<'_> {
+        items(&self.text, self.line)
+    }
+
+    /// Drops the first `bytes`, which end on `line`.
+    pub(super) fn advance(&mut self, bytes: usize, line: u64) {
+        self.text.drain(..bytes);
+        self.line = line;
+    }
+}
+
+/// Copies a JetStream report without its list of streams and consumers, which may exceed the limit of a reply.
+pub(super) fn without_accounts(value: &RawValue) -> Box<RawValue> {
+    #[derive(Deserialize)]
+    struct Report<'a> {
+        #[serde(borrow)]
+        account_details: Option<&'a RawValue>,
+        data: Option<Box<Self>>,
+    }
+    let text = value.get();
+    let shortened = || {
+        let report: Report<'_> = serde_json::from_str(text).ok()?;
+        let details = report.account_details.or_else(|| report.data?.account_details)?.get();
+        let start = details.as_ptr().addr() - text.as_ptr().addr();
+        RawValue::from_string([&text[..start], "null", &text[start + details.len()..]].concat()).ok()
+    };
+    shortened().unwrap_or_else(|| value.to_owned())
+}

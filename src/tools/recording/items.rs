@@ -1,0 +1,228 @@
+//! Finds the JSON values in a text, and tells epochs from replies. The time is linear in the length of the text.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{RecordedEpoch, RecordedEvent, VERSION, bounded};
+
+/// A value in a file.
+#[derive(Debug)]
+pub enum Item<'a> {
+    /// A recorded epoch, or a capture: any object with `replies`.
+    Epoch(Box<RecordedEpoch<'a>>),
+    /// A bare reply to `JSZ`.
+    Jsz(&'a RawValue),
+    /// A bare reply to `STATSZ`.
+    Statsz(&'a RawValue),
+}
+
+/// A value that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {detail}")]
+pub struct BadLine {
+    /// The line on which it starts, from 1.
+    pub line: u64,
+    /// What is wrong with it.
+    pub detail: String,
+}
+
+/// A JSON object and the line on which it starts.
+pub(crate) type Found<'a> = Result<(u64, &'a RawValue), BadLine>;
+
+/// Why a JSON object is no [`Item`].
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoItem {
+    #[error("the recording has format version {0}, and this metawatch reads version {VERSION}")]
+    Newer(String),
+    #[error("an answer of the monitoring port names no server, and cannot be combined with replies")]
+    OfMonitoringPort,
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The fields that distinguish the kinds of values.
+#[derive(Deserialize)]
+struct Kind<'a> {
+    #[serde(borrow)]
+    v: Option<&'a RawValue>,
+    #[serde(borrow)]
+    epoch: Option<&'a RawValue>,
+    #[serde(borrow)]
+    answers: Option<&'a RawValue>,
+    #[serde(borrow)]
+    replies: Option<&'a RawValue>,
+    #[serde(borrow)]
+    server: Option<&'a RawValue>,
+    #[serde(borrow)]
+    statsz: Option<&'a RawValue>,
+    #[serde(borrow)]
+    server_id: Option<&'a RawValue>,
+}
+
+/// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
+const LOG_TIME: &[u8] = b"00:00:00 ";
+const NO_VALUE: &str = "no JSON object begins here";
+/// A value that was cut off swallows the next one, so its lines are read again. After this many further failures
+/// in them, a value has to end on its own line.
+const RETRIES_MAX: u32 = 2;
+
+/// Reads the values in `text`, which starts at line `first_line` of its file. They may follow each other in
+/// any way, also as a list. Words may precede a value on its line, and lines that the `nats` command logs
+/// around the replies are skipped. After a value that cannot be read, reading continues with the next line.
+pub fn items(text: &[u8], first_line: u64) -> Items<'_> {
+    Items { text, at: 0, line: first_line, broken_until: 0, retries: 0 }
+}
+
+/// The iterator of [`items()`].
+#[derive(Debug)]
+pub struct Items<'a> {
+    text: &'a [u8],
+    /// How many bytes have been read.
+    pub(crate) at: usize,
+    /// The line at that place.
+    pub(crate) line: u64,
+    /// The last line that a broken value has reached.
+    broken_until: u64,
+    retries: u32,
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = Result<Item<'a>, BadLine>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.next_value(true)?.and_then(|(line, value)| {
+            item_of(value, line).map_err(|why| BadLine { line, detail: why.to_string() })
+        }))
+    }
+}
+
+impl<'a> Items<'a> {
+    /// Returns the next object. Unless the text `is_whole`, it stops before one that goes on beyond the text.
+    pub(crate) fn next_value(&mut self, is_whole: bool) -> Option<Found<'a>> {
+        loop {
+            let rest = self.text[self.at..].trim_ascii_start();
+            self.move_to(self.text.len() - rest.len());
+            let line = self.line;
+            // The values of a list are read one by one.
+            if matches!(rest.first()?, b'[' | b',' | b']') && !rest.starts_with(b"[]") {
+                self.at += 1;
+                continue;
+            }
+            let is_log = is_log(rest);
+            let value = match words_before_value(rest, is_log) {
+                Some(words) => self.value_after(words, is_whole)?,
+                None => {
+                    self.skip_line();
+                    if is_log {
+                        continue;
+                    }
+                    Err(NO_VALUE.to_owned())
+                }
+            };
+            return Some(value.map(|value| (line, value)).map_err(|detail| BadLine { line, detail }));
+        }
+    }
+
+    fn move_to(&mut self, at: usize) {
+        self.line += memchr::memchr_iter(b'\n', &self.text[self.at..at]).count() as u64;
+        self.at = at;
+    }
+
+    fn end_of_line(&self) -> usize {
+        memchr::memchr(b'\n', &self.text[self.at..]).map_or(self.text.len(), |end| self.at + end + 1)
+    }
+
+    /// Moves to the next line. Returns what was skipped.
+    fn skip_line(&mut self) -> &'a [u8] {
+        let (start, end) = (self.at, self.end_of_line());
+        self.move_to(end);
+        &self.text[start..end]
+    }
+
+    fn value_after(&mut self, words: usize, is_whole: bool) -> Option<Result<&'a RawValue, String>> {
+        let (line, start) = (self.line, self.at + words);
+        if line >= self.broken_until {
+            self.retries = 0;
+        }
+        let is_confined = self.retries > RETRIES_MAX;
+        let end = if is_confined { self.end_of_line() } else { self.text.len() };
+        let mut values =
+            serde_json::Deserializer::from_slice(&self.text[start..end]).into_iter::<&RawValue>();
+        let error = match values.next()? {
+            Ok(value) => {
+                self.move_to(if is_confined { end } else { start + values.byte_offset() });
+                return Some(Ok(value));
+            }
+            Err(error) if error.is_eof() && !is_whole && !is_confined => return None,
+            Err(error) => error,
+        };
+        self.broken_until = self.broken_until.max((line + error.line() as u64).saturating_sub(1));
+        self.retries = self.retries.saturating_add(1);
+        let is_utf8 = std::str::from_utf8(self.skip_line()).is_ok();
+        Some(Err(if is_utf8 {
+            explained(&error, line)
+        } else {
+            "it is not UTF-8: save the file as UTF-8".to_owned()
+        }))
+    }
+}
+
+/// Whether the text begins with a line that the `nats` command logged.
+fn is_log(text: &[u8]) -> bool {
+    let is_of = |(byte, form): (&u8, &u8)| if *form == b'0' { byte.is_ascii_digit() } else { byte == form };
+    text.len() >= LOG_TIME.len() && text.iter().zip(LOG_TIME).all(is_of)
+}
+
+/// Returns how many bytes precede the value on the first line; `None` if there is no value. What follows a
+/// quotation mark or a bracket is part of a value whose beginning is missing. A log also has requests, but
+/// only a reply begins with its server.
+fn words_before_value(text: &[u8], is_log: bool) -> Option<usize> {
+    if text.first() == Some(&b'{') {
+        return Some(0);
+    }
+    let words = text.iter().position(|byte| matches!(byte, b'{' | b'}' | b'"' | b'\n'))?;
+    let beginning: &[u8] = if is_log { b"{\"server\":" } else { b"{\"" };
+    text[words..].starts_with(beginning).then_some(words)
+}
+
+/// Describes an error in a value that starts on this line: `serde_json` counts the lines of the value.
+fn explained(error: &serde_json::Error, line: u64) -> String {
+    let text = error.to_string();
+    let place = format!(" at line {} column {}", error.line(), error.column());
+    // The text quotes a string of the wrong type whole.
+    match text.strip_suffix(&place).map(|what| what.chars().take(200).collect::<String>()) {
+        Some(what) if error.is_eof() => what,
+        Some(what) if error.line() > 1 => format!("{what}, in line {}", line + error.line() as u64 - 1),
+        Some(what) => format!("{what}, at column {}", error.column()),
+        None => text,
+    }
+}
+
+pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, NoItem> {
+    let neither = || {
+        NoItem::Other("neither a recorded epoch (`replies`) nor a reply of a server (`server`)".to_owned())
+    };
+    let kind: Kind<'_> = serde_json::from_str(value.get()).map_err(|_| neither())?;
+    let version = kind.v.filter(|_| kind.replies.or(kind.epoch).is_some()).map(RawValue::get);
+    if let Some(newer) =
+        version.filter(|text| text.parse::<f64>().is_ok_and(|number| number > f64::from(VERSION)))
+    {
+        return Err(NoItem::Newer(newer.chars().take(20).collect()));
+    }
+    match kind {
+        Kind { replies: Some(_), answers, .. } => {
+            let mut epoch: Box<RecordedEpoch<'_>> =
+                serde_json::from_str(value.get()).map_err(|error| NoItem::Other(explained(&error, line)))?;
+            epoch.check().map_err(NoItem::Other)?;
+            // Damaged answers cost only a diagnosis.
+            let answers: Vec<RecordedEvent<'_>> =
+                answers.and_then(|list| bounded(list).ok()).unwrap_or_default();
+            epoch.events.extend(answers.into_iter().filter(RecordedEvent::is_answer));
+            Ok(Item::Epoch(epoch))
+        }
+        Kind { statsz: Some(_), server: Some(_), .. } => Ok(Item::Statsz(value)),
+        Kind { server: Some(_), .. } => Ok(Item::Jsz(value)),
+        Kind { server_id: Some(_), .. } => Err(NoItem::OfMonitoringPort),
+        _ => Err(neither()),
+    }
+}

@@ -1,0 +1,137 @@
+//! What real servers and programs wrote, from `tests/data`, and what metawatch makes of it.
+
+use std::io::{Read, Write};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use metawatch::election::{Election, WatcherIdentity};
+use metawatch::pipeline::{Settings, Step};
+use metawatch::recording::{Item, Player, RecordedEpoch, items};
+use metawatch::replicated_state::ReplicatedState;
+use metawatch::stamp::Stamp;
+
+use crate::support::{files, path, pipeline};
+
+type Samples = Vec<Vec<u8>>;
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+/// The lines of some recordings with faults.
+pub(super) static LINES: LazyLock<Samples> = LazyLock::new(|| {
+    let mut text = String::new();
+    for name in [
+        "recordings/R_crash_leader-2.15.1",
+        "recordings/S_full-2.10.25",
+        "recordings/S_removed-2.15.1",
+        "cases/13-jetstream-off-on-purpose",
+    ] {
+        let packed = read(&format!("{name}.ndjson.gz"));
+        flate2::read::GzDecoder::new(&packed[..]).read_to_string(&mut text).expect("a recording");
+    }
+    text.lines().map(Into::into).collect()
+});
+
+fn read(below: &str) -> Vec<u8> {
+    std::fs::read(path(below)).expect("a sample")
+}
+
+fn json(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("JSON")
+}
+
+pub(super) fn settings() -> Settings {
+    pipeline(SECOND).settings().clone()
+}
+
+pub(super) fn epochs() -> impl Iterator<Item = Box<RecordedEpoch<'static>>> {
+    let items = LINES.iter().flat_map(|line| items(line, 1));
+    items.filter_map(|item| if let Ok(Item::Epoch(epoch)) = item { Some(epoch) } else { None })
+}
+
+pub(super) fn jsz() -> Samples {
+    epochs().flat_map(|epoch| epoch.replies).map(|reply| reply.get().into()).collect()
+}
+
+pub(super) fn statsz() -> Samples {
+    epochs().filter_map(|epoch| epoch.statsz).flatten().map(|reply| reply.get().into()).collect()
+}
+
+pub(super) fn advisories() -> Samples {
+    epochs().flat_map(|epoch| epoch.events).map(|event| event.payload.get().into()).collect()
+}
+
+pub(super) fn answers() -> Samples {
+    let mut archive =
+        zip::ZipArchive::new(std::io::Cursor::new(read("files/audit.zip"))).expect("an archive");
+    let unpack = |folder| {
+        let file = archive.by_name(&format!("capture/{folder}/0001.json")).expect("a file");
+        json(&serde_json::from_reader::<_, serde_json::Value>(file).expect("JSON"))
+    };
+    let (leader, follower) =
+        ("accounts/SYS/servers/mq__mq-1/account_raftz", "accounts/SYS/servers/mq__mq-0/account_raftz");
+    ["clusters/mq/mq-0/health", leader, follower].map(unpack).into()
+}
+
+pub(super) fn recordings() -> Samples {
+    LINES.chunks(6).map(|lines| lines.join(&b'\n')).collect()
+}
+
+pub(super) fn operator_files() -> Samples {
+    let (cli, curl) = (read("files/cli.json"), read("files/curl.json"));
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(&cli).expect("gzip");
+    let utf16 = String::from_utf8_lossy(&curl).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    vec![cli, curl, utf16, gzip.finish().expect("gzip"), read("files/audit.zip")]
+}
+
+/// Returns the steps of the recordings that have events, each with the state after it.
+fn eventful() -> impl Iterator<Item = (Step, ReplicatedState)> {
+    let mut player = Player::new(settings(), None, 0);
+    epochs().filter_map(move |epoch| {
+        let step = Some(player.play(&epoch)).filter(|step| !step.events.is_empty())?;
+        let mut state = player.pipeline().replicated_state(step.events.iter());
+        state.history = Some(player.pipeline().saved_history(step.view.epoch.closed));
+        Some((step, state))
+    })
+}
+
+pub(super) fn states() -> Samples {
+    eventful().map(|(_, state)| json(&state)).collect()
+}
+
+pub(super) fn events() -> Samples {
+    let events = files("events", ".json").into_iter().map(|file| std::fs::read(file).expect("an event"));
+    events.chain(eventful().map(|(step, _)| json(&step.heartbeat))).collect()
+}
+
+pub(super) fn watcher(instance: &str) -> Election {
+    let me = WatcherIdentity::new(instance.to_owned(), "watcher".to_owned(), 0);
+    Election::new(me, SECOND, ReplicatedState::default(), Stamp::new(0, 0))
+}
+
+/// Returns runs of what two watchers tell each other while they elect one and share its states.
+pub(super) fn peer_messages() -> Samples {
+    let (mut watchers, mut lines, mut states) =
+        ([watcher("a"), watcher("b")], Vec::new(), eventful().take(3));
+    for turn in 0..200_u32 {
+        let (now, sender) = (Stamp::new(0, 0).plus(SECOND * turn / 20), &mut watchers[turn as usize % 2]);
+        sender.tick(true, now);
+        if turn > 100
+            && sender.is_active(now)
+            && let Some((_, state)) = states.next()
+        {
+            sender.keep(state, now);
+        }
+        let due = sender.due_message(now);
+        for message in
+            due.into_iter().chain(sender.state_messages(now, 4_096).and_then(Result::ok).unwrap_or_default())
+        {
+            lines.push(json(&message));
+            for watcher in &mut watchers {
+                watcher.receive(message.clone(), now);
+            }
+        }
+    }
+    assert!(states.next().is_none(), "no watcher became active");
+    lines.windows(4).map(|lines| lines.join(&b'\n')).collect()
+}

@@ -1,0 +1,169 @@
+//! One target for each parser of ours. None of them opens a connection.
+
+use metawatch::election::PeerMessage;
+use metawatch::event::incidents::Incidents;
+use metawatch::name::{Name, PeerId, is_subject, printable, subject_token};
+use metawatch::recording::{RecordingClock, items};
+use metawatch::replicated_state::ReplicatedState;
+use metawatch::report::{CheckReport, nagios, prometheus};
+use metawatch::shell::config::{ConnectConfig, ConnectFlags, Env};
+use metawatch::shell::{cli, offline};
+use metawatch::stamp::{Stamp, parse_wall_ns};
+use metawatch::view::HistoryTimes;
+use metawatch::wire::health::{decode_healthz, decode_raftz};
+use metawatch::wire::{self, Changes, Reject, Templates, decode_jsz};
+
+use super::Target;
+use super::samples::{self, SECOND};
+use crate::support::pipeline;
+
+pub(crate) const TARGETS: &[Target] = &[
+    Target { name: "jsz", samples: samples::jsz, run: jsz },
+    Target { name: "statsz", samples: samples::statsz, run: |_, input| is_read(wire::decode_statsz(input)) },
+    Target { name: "advisories", samples: samples::advisories, run: advisory },
+    Target { name: "answers", samples: samples::answers, run: answer },
+    Target { name: "recordings", samples: samples::recordings, run: file },
+    Target { name: "files", samples: samples::operator_files, run: file },
+    Target { name: "states", samples: samples::states, run: state },
+    Target { name: "peers", samples: samples::peer_messages, run: peer_messages },
+    Target { name: "events", samples: samples::events, run: event },
+    Target { name: "words", samples: || WORDS.map(Into::into).into(), run: word },
+    Target { name: "flags", samples: || FLAGS.map(Into::into).into(), run: flags },
+];
+
+const WORDS: [&str; 6] = [
+    "2026-11-22T20:43:42.300123456+01:00",
+    "2026-11-22T20:43:42Z",
+    "2.12.8-RC.1",
+    "k2My6qdB",
+    "nats://user:pass%2Cword@one.test:4222,tls://[::1]:4223, two.test",
+    "wss://token@one.test/nats",
+];
+const FLAGS: [&str; 3] = [
+    "run --interval 1s --checks default,META_003 --prefix ops.watch --system eu --remind 1h30m",
+    "check --format json --group hub --lost-contact 15s --timeout 2.5s",
+    "listen --count 3",
+];
+
+#[track_caller]
+fn check_message(text: &str) {
+    assert!(text.len() <= 2_000 && !text.contains(char::is_control), "{text:?}");
+}
+
+fn is_read<T>(decoded: Result<T, Reject>) -> bool {
+    decoded.inspect_err(|reject| check_message(&reject.detail)).is_ok()
+}
+
+/// The template, the strict and the lenient decoder agree.
+fn jsz(sample: &[u8], input: &[u8]) -> bool {
+    let (decoded, mut templates) = (decode_jsz(input), Templates::default());
+    for (before, payload) in [(sample, input), (input, sample)] {
+        let mut changes = Changes::default();
+        let read = templates.decode_jsz(before);
+        assert_eq!(read.clone().map(|(reply, _)| reply), decode_jsz(before));
+        if let Ok((mut last, Some(template))) = read
+            && template.repeats(payload, &last, &mut changes)
+        {
+            changes.apply(&mut last);
+            assert_eq!(Ok(last), decode_jsz(payload));
+        }
+    }
+    if let (Ok(strict), Some(rest)) = (&decoded, input.strip_prefix(b"{"))
+        && strict.flaws.is_empty()
+    {
+        // A field of the wrong type leaves the payload to the lenient decoder.
+        let lenient = decode_jsz(&[br#"{"error":7,"#, rest].concat()).expect("one bad field");
+        assert_eq!((&lenient.server, &lenient.jetstream), (&strict.server, &strict.jetstream));
+    }
+    decoded.iter().flat_map(|reply| &reply.flaws).for_each(|flaw| check_message(flaw));
+    is_read(decoded)
+}
+
+fn advisory(_: &[u8], input: &[u8]) -> bool {
+    let subjects =
+        [wire::ELECTIONS, "$JS.EVENT.ADVISORY.SERVER.REMOVED", "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE"];
+    let read = subjects.map(|subject| wire::decode_advisory(subject, input).is_some_and(is_read));
+    wire::decode_event("$SYS.SERVER.N1.SHUTDOWN", input).is_some_and(is_read) || read.contains(&true)
+}
+
+fn answer(_: &[u8], input: &[u8]) -> bool {
+    is_read(decode_healthz(input)) | is_read(decode_raftz(input))
+}
+
+/// A file goes all the way to a report, with a few short complaints.
+fn file(_: &[u8], input: &[u8]) -> bool {
+    assert!(items(input, 1).count() <= input.len());
+    let (file, mut complaints) = (tempfile::NamedTempFile::new().expect("a file"), Vec::new());
+    std::fs::write(&file, input).expect("a file");
+    let seen =
+        offline::observe(file.path(), samples::settings(), &mut |text| complaints.push(text.to_owned()));
+    complaints.extend(seen.as_ref().err().map(ToString::to_string));
+    assert!(complaints.len() <= 50);
+    complaints.iter().for_each(|complaint| check_message(complaint));
+    let Ok(seen) = seen else { return false };
+    let report = CheckReport::new(&seen.step, seen.epochs.into(), &seen.alerts);
+    nagios::page(&report).lines().for_each(|line| assert!(!line.contains(char::is_control), "{line:?}"));
+    assert!(prometheus::page(&report).ends_with('\n'));
+    true
+}
+
+/// A watcher works on from any state that it accepts, and can read what it saves then.
+fn state(_: &[u8], input: &[u8]) -> bool {
+    let Ok(state) = serde_json::from_slice::<ReplicatedState>(input) else { return false };
+    let (mut pipeline, mut clock) = (pipeline(SECOND), RecordingClock::default());
+    let now = Stamp::new(0, samples::epochs().find_map(|epoch| epoch.opened_ns()).expect("a time"));
+    if let Some(history) = state.history.clone() {
+        pipeline.inherit(history, HistoryTimes { received: now, confirmed: now, now });
+    }
+    let (waiting, _) = pipeline.adopt(state.clone(), now);
+    for (number, epoch) in (1..3).zip(samples::epochs()) {
+        let gathered = epoch.play(&mut clock, now, |opened| pipeline.plan(number, opened, SECOND));
+        pipeline.step(&gathered);
+    }
+    pipeline.merge(state, now);
+    let saved = serde_json::to_vec(&pipeline.replicated_state(waiting.iter())).expect("JSON");
+    serde_json::from_slice::<ReplicatedState>(&saved).expect("its own state");
+    true
+}
+
+fn peer_messages(_: &[u8], input: &[u8]) -> bool {
+    let (mut watcher, mut now) = (samples::watcher("b"), Stamp::new(0, 0).plus(SECOND * 10));
+    let lines = input.split(|byte| *byte == b'\n');
+    let messages: Vec<_> = lines.map(serde_json::from_slice::<PeerMessage>).collect();
+    for message in messages.iter().flatten() {
+        now = now.plus(SECOND / 10);
+        watcher.receive(message.clone(), now);
+        watcher.tick(true, now);
+        watcher.due_message(now);
+    }
+    watcher.tick(true, watcher.next_tick(now).plus(SECOND * 60));
+    messages.iter().all(Result::is_ok) && watcher.refused() == 0
+}
+
+fn event(sample: &[u8], input: &[u8]) -> bool {
+    let mut incidents = Incidents::default();
+    let read = [sample, input, sample].map(|payload| {
+        serde_json::from_slice(payload).map(|event| incidents.event(&event, SECOND)).is_ok()
+            | serde_json::from_slice(payload).map(|heartbeat| incidents.heartbeat(&heartbeat, SECOND)).is_ok()
+    });
+    incidents.quiet(incidents.quiet_at().unwrap_or_default());
+    read[1]
+}
+
+/// Times, versions, names and lists of servers.
+fn word(_: &[u8], input: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(input);
+    check_message(&Name::new(&text).to_string());
+    assert!(!printable(&text).contains(char::is_control));
+    let token = subject_token(&text);
+    assert!(is_subject(&token) && !token.contains('.'), "{token:?}");
+    let time = parse_wall_ns(&text).map(|wall_ns| Stamp::new(0, wall_ns).to_string());
+    let flags = ConnectFlags { server: Some((&*text).into()), no_context: true, ..ConnectFlags::default() };
+    let servers = ConnectConfig::resolve(&flags, &Env::new::<&str, &str>([]));
+    time.is_some() | wire::version(&text).is_some() | PeerId::parse(&text).is_some() | servers.is_ok()
+}
+
+fn flags(_: &[u8], input: &[u8]) -> bool {
+    let text = format!("metawatch {}", String::from_utf8_lossy(input));
+    cli::parse(text.split(' ').map(Into::into)).is_ok()
+}
