@@ -10,6 +10,7 @@ mod docs;
 mod doctor;
 mod example;
 mod forward;
+mod history;
 mod listen;
 mod look;
 mod place;
@@ -35,7 +36,7 @@ use place::{Added, Flags, Place};
 const FLAGS: &[(&[&str], Flags)] = &[(&["check"], check::DeadlineFlags::augment_args)];
 
 /// The commands that are no variants of [`Command`].
-const COMMANDS: &[Added] = &[example::COMMAND];
+const COMMANDS: &[Added] = &[history::COMMAND, example::COMMAND];
 
 /// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command.
 #[doc(hidden)]

@@ -297,6 +297,7 @@ impl Driver {
                 }
                 Next::Publication(report) => self.take_publication(report),
                 Next::Request(request) => {
+                    let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
                     let last = self.daemon.current(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.take(request, last, self.daemon.epochs(), alerts);

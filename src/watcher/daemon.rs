@@ -11,6 +11,7 @@ mod annex;
 mod coordinator;
 mod dispatch;
 mod effect;
+mod history;
 mod losses;
 mod persistence;
 mod status;
@@ -25,6 +26,7 @@ use crate::event::heartbeat::Status;
 use crate::event::{Heartbeat, Monitor, Outgoing};
 use crate::outbox::Outbox;
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::publish::history::IncidentLog;
 use crate::replicated_state::{ReplicatedState, StateVersion};
 use crate::stamp::Stamp;
 use crate::system::SystemId;
@@ -112,6 +114,7 @@ pub struct Daemon {
     farewell: bool,
     /// What is remembered for the status page and the metrics.
     shown: StatusHistory,
+    incident_log: IncidentLog,
     lines: Vec<Line>,
 }
 
@@ -146,6 +149,7 @@ impl Daemon {
             subscribes_to_all: false,
             farewell: false,
             shown: StatusHistory::new(now),
+            incident_log: IncidentLog::default(),
             lines: Vec::new(),
         };
         if let Some(state) = restored {
@@ -450,6 +454,7 @@ impl Daemon {
 
     /// Keeps the current state, if it has changed, and asks for it to be saved.
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
+        self.keep_history(now);
         if std::mem::take(&mut self.changed) {
             let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());
             let others = self.coordinator.watchers() > 1;

@@ -105,7 +105,11 @@ async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
     assert_eq!(ask_all(&client, "metawatch.check").await.len(), 1, "one of them answers");
     let info = &ask_all(&client, "$SRV.INFO.metawatch").await[0];
     let subjects: Vec<_> = info["endpoints"].as_array().unwrap().iter().map(|one| &one["subject"]).collect();
-    assert_eq!(subjects, ["metawatch.view", "metawatch.alerts", "metawatch.check"], "{info:#}");
+    assert_eq!(
+        subjects,
+        ["metawatch.view", "metawatch.alerts", "metawatch.check", "metawatch.history"],
+        "{info:#}"
+    );
     let stats = ask_all(&client, "$SRV.STATS.metawatch").await;
     let checks: u64 = stats.iter().filter_map(|one| one["endpoints"][2]["num_requests"].as_u64()).sum();
     assert_eq!(checks, 1, "{stats:#?}");

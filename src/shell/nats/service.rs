@@ -1,10 +1,11 @@
-//! The NATS micro service `metawatch`: anyone can request the cluster view, the active alerts, or the verdict
-//! of a new epoch.
+//! The NATS micro service `metawatch`: anyone can request the cluster view, the active alerts, the verdict
+//! of a new epoch, or the history.
 //!
 //! It only reads. Requests wait in a short queue for the watcher, which answers them between two epochs. If
 //! several watchers run, any one of them answers. One that has just taken over answers after its first epoch.
 //! **Invariant:** no request makes metawatch publish anywhere but to the inbox of the requester.
 
+pub(in crate::shell) mod history;
 mod micro;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,15 +49,18 @@ enum Topic {
     Alerts,
     /// The verdict of a new epoch, as `metawatch check --format json` prints it.
     Check,
+    /// The open and closed incidents, as `metawatch history --format json` prints them.
+    History,
 }
 
-const TOPICS: [(&str, Topic); 3] =
-    [("view", Topic::View), ("alerts", Topic::Alerts), ("check", Topic::Check)];
+const TOPICS: [(&str, Topic); 4] =
+    [("view", Topic::View), ("alerts", Topic::Alerts), ("check", Topic::Check), ("history", Topic::History)];
 
 /// A request that waits for its reply.
 #[derive(Debug)]
 pub struct Request {
     topic: Topic,
+    body: Bytes,
     pending: PendingRequest,
     /// The largest reply, in bytes.
     limit: usize,
@@ -97,6 +101,8 @@ pub struct Requests {
     stands_by: bool,
     /// The connections for which it was logged that the service is not fully offered.
     denied: BTreeSet<&'static str>,
+    /// A second on the steady clock, and how often the history was told in it.
+    histories: (i64, u32),
 }
 
 impl Requests {
@@ -112,6 +118,7 @@ impl Requests {
             clock,
             stands_by: false,
             denied: BTreeSet::new(),
+            histories: (0, 0),
         }
     }
 
@@ -161,6 +168,7 @@ impl Requests {
         let written = || match topic {
             Topic::View => written(&Snapshot::new(&step.view, &step.findings, &step.heartbeat.monitor)),
             Topic::Alerts => written(&overview(step, alerts)),
+            Topic::History => refusal(501, "this watcher keeps no history"),
             Topic::Check => written(&CheckReport::new(step, epochs, alerts)),
         };
         self.answered.entry(topic).or_insert_with(written).clone()
@@ -180,6 +188,8 @@ impl Requests {
     pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
+        // The history can be asked for on the subject of the alerts, too.
+        let own = own.filter(|name| *name != "history");
         let ours = subject.starts_with("$SRV.") || TOPICS.iter().any(|(name, _)| own == Some(name));
         if ours && self.denied.insert(connection) {
             let hint = format!(
@@ -315,6 +325,7 @@ impl EndpointTask {
             let (endpoint, came) = (self.endpoint.clone(), self.clock.now());
             let asked = Request {
                 topic: self.topic,
+                body: message.payload.slice(..message.payload.len().min(BODY_MAX)),
                 pending: PendingRequest { reply, endpoint, came, span },
                 limit: self.policy.client.server_info().max_payload,
                 answers: self.answers.clone(),

@@ -22,7 +22,7 @@ use crate::stamp::Stamp;
 
 /// The name of the service.
 const NAME: &str = "metawatch";
-const DESCRIPTION: &str = "Watches the JetStream meta group: view, alerts, check";
+const DESCRIPTION: &str = "Watches the JetStream meta group: view, alerts, check, history";
 /// The queue group. If several watchers run, one of them answers.
 pub(super) const QUEUE: &str = "q";
 

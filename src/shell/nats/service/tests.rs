@@ -58,7 +58,7 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
 fn asked(topic: Topic, limit: usize, answers: mpsc::Sender<Answer>, requests: &Requests) -> Request {
     let (endpoint, came, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
     let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, came, span };
-    Request { topic, pending, limit, answers, refused: requests.refused.clone() }
+    Request { topic, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
 }
 
 #[test]

@@ -1,0 +1,183 @@
+//! The history of incidents, which watchers save, share and tell on request.
+//!
+//! Copies can be merged in any order and any number of times, and still list each incident once. The events
+//! of open and recent incidents are kept whole, for subscribers that have missed them.
+
+mod record;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::check::Severity;
+use crate::event::Outgoing;
+use crate::stamp::{Stamp, parse_wall_ns};
+pub(crate) use record::Record;
+
+/// How many incidents are kept ...
+const RECORDS_MAX: usize = 1_000;
+/// ... and for how long after their last event.
+const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Of how many open incidents, and of how many closed ones, whole events are kept ...
+const WITH_EVENTS_MAX: usize = 64;
+/// ... and for how long after their end.
+pub(crate) const EVENTS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The size of a reply without its incidents, at most.
+const ENVELOPE_BYTES: usize = 256;
+
+/// The open and closed incidents, by their ids.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct IncidentLog {
+    incidents: BTreeMap<String, Record>,
+}
+
+/// A request for the history.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Query {
+    /// Leave out what ended before this: an RFC 3339 time, or a duration such as `24h`.
+    pub(crate) since: Option<String>,
+    /// List only incidents whose events are kept, with these.
+    pub(crate) events: bool,
+}
+
+/// The reply to a [`Query`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Excerpt {
+    v: u32,
+    /// The clock of the watcher.
+    pub(crate) timestamp: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) system: Option<String>,
+    /// The oldest first.
+    pub(crate) incidents: Vec<Record>,
+    /// How many of the least severe incidents did not fit into the message.
+    pub(crate) left_out: usize,
+}
+
+/// The text names no moment.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("write a duration like 24h, or a time like 2026-01-31T22:00:00Z")]
+pub(crate) struct NoMoment;
+
+/// Returns the moment that [`Query::since`] names, in nanoseconds since 1970.
+pub(crate) fn since_ns(text: &str, now: Stamp) -> Result<i64, NoMoment> {
+    let ago = || humantime::parse_duration(text).ok().map(|duration| ago_ns(duration, now));
+    parse_wall_ns(text).or_else(ago).ok_or(NoMoment)
+}
+
+/// Returns the moment this long before `now`, in nanoseconds since 1970.
+pub(crate) fn ago_ns(duration: Duration, now: Stamp) -> i64 {
+    now.wall_ns().saturating_sub(duration.as_nanos().try_into().unwrap_or(i64::MAX))
+}
+
+impl IncidentLog {
+    /// Adds an event. Returns whether it was news.
+    pub(crate) fn take(&mut self, outgoing: &Outgoing) -> bool {
+        let known = self.incidents.get(&outgoing.event.incident);
+        let is_news = known.is_none_or(|known| known.seq < outgoing.event.seq);
+        if is_news {
+            self.add(Record::of(outgoing));
+        }
+        is_news
+    }
+
+    /// Adds what another watcher, or an earlier run, knows.
+    pub(crate) fn merge(&mut self, other: Self) {
+        other.incidents.into_values().for_each(|record| self.add(record));
+    }
+
+    fn add(&mut self, record: Record) {
+        let record = match self.incidents.remove(&record.incident) {
+            Some(known) => known.joined(record),
+            None => record,
+        };
+        self.incidents.insert(record.incident.clone(), record);
+    }
+
+    /// Marks incidents that have no end and are not `open` either, because a state was lost. Returns whether
+    /// that has changed anything.
+    pub(crate) fn compare(&mut self, open: &BTreeSet<&str>) -> bool {
+        let mut changed = false;
+        for record in self.incidents.values_mut().filter(|record| record.ended.is_none()) {
+            let is_lost = !open.contains(record.incident.as_str());
+            changed |= std::mem::replace(&mut record.end_unknown, is_lost) != is_lost;
+        }
+        changed
+    }
+
+    /// Drops incidents that have become part of another one, and everything beyond the limits.
+    pub(crate) fn prune(&mut self, now: Stamp) {
+        let wholes = self.worst_first().into_iter().filter(|record| !record.merged.is_empty());
+        let mut parts = BTreeSet::new();
+        for whole in wholes {
+            // Two incidents may name each other.
+            if !parts.contains(&whole.incident) {
+                parts.extend(whole.merged.iter().filter(|part| **part != whole.incident).cloned());
+            }
+        }
+        self.incidents.retain(|id, record| !parts.contains(id) && record.lasted_until(ago_ns(KEPT_FOR, now)));
+        let mut records: Vec<Record> = std::mem::take(&mut self.incidents).into_values().collect();
+        records.sort_by_cached_key(|record| Reverse(worth(record)));
+        records.truncate(RECORDS_MAX);
+        let (mut open, mut closed) = (0, 0);
+        for mut record in records {
+            let count = if record.is_open() { &mut open } else { &mut closed };
+            let matters =
+                (record.is_open() || record.fired) && record.lasted_until(ago_ns(EVENTS_KEPT_FOR, now));
+            *count += usize::from(matters);
+            if !matters || *count > WITH_EVENTS_MAX {
+                record.events.clear();
+            }
+            self.incidents.insert(record.incident.clone(), record);
+        }
+    }
+
+    fn worst_first(&self) -> Vec<&Record> {
+        let mut records: Vec<&Record> = self.incidents.values().collect();
+        records.sort_by_cached_key(|record| Reverse(worth(record)));
+        records
+    }
+
+    /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
+    pub(crate) fn excerpt(
+        &self,
+        query: &Query,
+        limit: usize,
+        system: Option<&str>,
+        now: Stamp,
+    ) -> Result<Excerpt, NoMoment> {
+        let since = query.since.as_deref().map_or(Ok(i64::MIN), |since| since_ns(since, now))?;
+        let mut wanted = self.worst_first();
+        wanted.retain(|record| record.lasted_until(since) && !(query.events && record.events.is_empty()));
+        let (mut incidents, mut bytes) = (Vec::new(), ENVELOPE_BYTES);
+        for record in &wanted {
+            let mut record = (*record).clone();
+            record.events.retain(|_, _| query.events);
+            bytes += serde_json::to_vec(&record).map_or(0, |json| json.len() + 1);
+            if bytes > limit {
+                break;
+            }
+            incidents.push(record);
+        }
+        incidents.sort_by(|one, other| one.since.cmp(&other.since));
+        let left_out = wanted.len() - incidents.len();
+        Ok(Excerpt {
+            v: 1,
+            timestamp: now.to_string(),
+            system: system.map(str::to_owned),
+            incidents,
+            left_out,
+        })
+    }
+}
+
+/// How much is lost with an incident.
+fn worth(record: &Record) -> (Severity, bool, bool, Option<i64>) {
+    (record.severity, record.is_open(), record.fired, parse_wall_ns(&record.updated))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,183 @@
+//! One incident in the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::alert::State;
+use crate::check::Severity;
+use crate::event::heartbeat::ActiveIncident;
+use crate::event::{LIST_MAX, Outgoing};
+use crate::stamp::parse_wall_ns;
+
+/// An incident. Its times are RFC 3339, UTC.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) incident: String,
+    pub(crate) check: String,
+    pub(crate) group: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) peer: Option<String>,
+    /// The name of the peer; `_` for a whole group.
+    pub(crate) name: String,
+    pub(crate) since: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ended: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) duration_ms: Option<u64>,
+    /// No watcher follows it any more, and none has seen its end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) end_unknown: bool,
+    /// The last times in which it was open.
+    pub(crate) periods: Vec<Period>,
+    pub(crate) flaps: u32,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) merged: BTreeSet<String>,
+
+    // From its last event.
+    pub(crate) seq: u64,
+    pub(crate) updated: String,
+    pub(crate) state: State,
+    pub(crate) reason: String,
+
+    // From the event that says most about it.
+    described_by: u64,
+    pub(crate) severity: Severity,
+    /// Whether it was more than a suspicion.
+    pub(crate) fired: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rule: Option<String>,
+    pub(crate) summary: String,
+
+    /// The largest impact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) impact: Option<Harm>,
+    /// These two events as they were published, by their seq.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
+}
+
+/// A time in which an incident was open.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Period {
+    /// How many there were before it.
+    flap: u32,
+    pub(crate) since: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ended: Option<String>,
+}
+
+/// The numbers of an event's `impact`, ordered by how bad they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Harm {
+    streams: Harmed,
+    consumers: Harmed,
+    complete: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Harmed {
+    unavailable: u64,
+    no_margin: u64,
+}
+
+impl Harm {
+    /// Reads them from the JSON of an event.
+    pub(crate) fn of(event: &Value) -> Option<Self> {
+        Self::deserialize(&event["impact"]).ok()
+    }
+}
+
+impl std::fmt::Display for Harm {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let least = if self.complete { "" } else { "at least " };
+        let words =
+            |of: Harmed| format!("{least}{} unavailable, {} without margin", of.unavailable, of.no_margin);
+        write!(f, "streams: {}; consumers: {}", words(self.streams), words(self.consumers))
+    }
+}
+
+impl Record {
+    /// Returns what one event tells of its incident.
+    pub(super) fn of(outgoing: &Outgoing) -> Self {
+        let event = &outgoing.event;
+        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
+            ActiveIncident::reported_by(event);
+        let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
+        let word = |value: &Value| value.as_str().map(str::to_owned);
+        let ended = (state == State::Resolved).then(|| event.timestamp.clone());
+        Self {
+            incident,
+            check,
+            group,
+            peer,
+            name,
+            duration_ms: duration_ms(&since, ended.as_deref()),
+            periods: vec![Period { flap: event.flaps, since: since.clone(), ended: ended.clone() }],
+            since,
+            ended,
+            end_unknown: false,
+            flaps: event.flaps,
+            merged: event.merged.iter().cloned().collect(),
+            seq,
+            updated: event.timestamp.clone(),
+            state,
+            reason: word(&json["reason"]).unwrap_or_default(),
+            // An end describes an incident only if nothing else does.
+            described_by: if state == State::Resolved { 0 } else { seq },
+            severity,
+            fired: state == State::Firing || severity == Severity::Critical,
+            cause: word(&json["cause"]["kind"]).filter(|cause| cause != "unknown"),
+            rule: word(&json["rule"]),
+            summary: event.summary.clone(),
+            impact: Harm::of(&json),
+            events: to_raw_value(&outgoing.document()).map(|raw| (seq, raw.into())).into_iter().collect(),
+        }
+    }
+
+    /// Joins two records of the same incident.
+    pub(super) fn joined(self, other: Self) -> Self {
+        let (older, mut newer) = if self.seq > other.seq { (other, self) } else { (self, other) };
+        let says =
+            |record: &Self| (record.severity, record.fired, record.cause.is_some(), record.described_by);
+        if says(&older) > says(&newer) {
+            (newer.described_by, newer.severity, newer.fired) =
+                (older.described_by, older.severity, older.fired);
+            (newer.cause, newer.rule, newer.summary) = (older.cause, older.rule, older.summary);
+        }
+        newer.since = newer.since.min(older.since);
+        newer.duration_ms = duration_ms(&newer.since, newer.ended.as_deref());
+        newer.impact = newer.impact.max(older.impact);
+        newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
+        newer.events.extend(older.events);
+        newer.events.retain(|seq, _| [newer.described_by, newer.seq].contains(seq));
+        newer.periods.extend(older.periods);
+        newer.periods.sort_by_key(|period| (period.flap, period.ended.is_none()));
+        newer.periods.dedup_by_key(|period| period.flap);
+        newer.periods.drain(..newer.periods.len().saturating_sub(LIST_MAX));
+        // A watcher that did not hear of its end may have continued it.
+        if let Some(last) = newer.periods.last_mut() {
+            last.ended.clone_from(&newer.ended);
+        }
+        newer
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.ended.is_none() && !self.end_unknown
+    }
+
+    /// Whether it is open, or had an event at this time or later, in nanoseconds since 1970.
+    pub(crate) fn lasted_until(&self, wall_ns: i64) -> bool {
+        self.is_open() || parse_wall_ns(&self.updated).is_some_and(|updated| updated >= wall_ns)
+    }
+}
+
+fn duration_ms(since: &str, ended: Option<&str>) -> Option<u64> {
+    let lasted_ns = parse_wall_ns(ended?)?.saturating_sub(parse_wall_ns(since)?);
+    Some(u64::try_from(lasted_ns / 1_000_000).unwrap_or(0))
+}

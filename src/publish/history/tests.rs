@@ -1,0 +1,86 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::alert::State::{self, Firing, Resolved, Suspected};
+use crate::event::AlertEvent;
+
+const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
+
+fn at(seconds: u64) -> Stamp {
+    Stamp::new(0, 1_795_380_222_000_000_000).plus(Duration::from_secs(seconds))
+}
+
+/// An event of an incident that began at second 0, sent at the second of its seq.
+fn event(incident: &str, seq: u64, state: State) -> Outgoing {
+    let mut event: AlertEvent = serde_json::from_str(FIRING).unwrap();
+    (event.incident, event.seq, event.state) = (incident.to_owned(), seq, state);
+    (event.since, event.timestamp) = (at(0).to_string(), at(seq).to_string());
+    event.severity = if state == Suspected { Severity::Warning } else { Severity::Critical };
+    event.cause = event.cause.filter(|_| state == Firing);
+    Outgoing { subject: String::new(), headers: Vec::new(), event }
+}
+
+fn log_of(events: impl IntoIterator<Item = Outgoing>) -> IncidentLog {
+    let mut log = IncidentLog::default();
+    for event in events {
+        assert!(log.take(&event) && !log.take(&event));
+    }
+    log.prune(at(10));
+    serde_json::from_str(&serde_json::to_string(&log).unwrap()).unwrap()
+}
+
+proptest! {
+    #[test]
+    fn copies_merge_to_one_record_in_any_order(order in Just(vec![1_u8, 2, 2, 3, 4, 5, 5]).prop_shuffle()) {
+        let mut log = IncidentLog::default();
+        for seq in order {
+            let state = [Suspected, Firing, Resolved, Suspected, Resolved][usize::from(seq) - 1];
+            let mut one = event("a", seq.into(), state);
+            if seq > 3 {
+                (one.event.flaps, one.event.since) = (1, at(4).to_string());
+            }
+            log.merge(log_of([one]));
+        }
+        let record = &log.incidents["a"];
+        prop_assert_eq!((record.cause.as_deref(), record.duration_ms), (Some("crashed"), Some(5_000)));
+        prop_assert!(record.events.keys().eq(&[2, 5]));
+        let ends = record.periods.iter().map(|period| period.ended.clone());
+        prop_assert!(ends.eq([3, 5].map(|second| Some(at(second).to_string()))));
+    }
+}
+
+#[test]
+fn one_fault_that_two_watchers_reported_is_listed_once() {
+    let naming = |own: &str, other: &str| {
+        let mut one = event(own, 1, Firing);
+        one.event.merged = vec![other.to_owned()];
+        one
+    };
+    assert!(log_of([event("a", 1, Firing), naming("b", "a")]).incidents.keys().eq(["b"]));
+    assert_eq!(log_of([naming("a", "b"), naming("b", "a")]).incidents.len(), 1);
+}
+
+#[test]
+fn an_incident_that_was_lost_with_its_state_is_neither_open_nor_resolved() {
+    let mut log = log_of([event("a", 1, Firing), event("b", 1, Firing)]);
+    assert!(log.compare(&["b"].into()) && !log.compare(&["b"].into()));
+    let lost = &log.incidents["a"];
+    assert!(!lost.is_open() && lost.ended.is_none() && log.incidents["b"].is_open());
+}
+
+#[test]
+fn limits_cost_the_least_severe_and_the_old() {
+    let warnings = (0..RECORDS_MAX).map(|number| event(&format!("w{number}"), 3, Suspected));
+    let mut log = log_of([event("a", 1, Firing), event("a", 2, Resolved)].into_iter().chain(warnings));
+    let ask = |since: &str, events, limit| {
+        log.excerpt(&Query { since: Some(since.to_owned()), events }, limit, None, at(10)).unwrap()
+    };
+    assert_eq!(ask("9s", false, 1 << 20).incidents.len(), RECORDS_MAX);
+    assert_eq!(ask("7s", false, 1 << 20).incidents.len(), RECORDS_MAX - 1);
+    assert_eq!(ask("9s", true, 1 << 20).incidents.len(), WITH_EVENTS_MAX + 1);
+    let small = ask("1h", false, 1_024);
+    assert_eq!((small.incidents[0].incident.as_str(), small.left_out), ("a", RECORDS_MAX - 1));
+    assert!(serde_json::to_vec(&small).unwrap().len() <= 1_024);
+    log.prune(at(10).plus(KEPT_FOR));
+    assert!(!log.incidents.contains_key("a") && log.incidents.len() == RECORDS_MAX - 1);
+}

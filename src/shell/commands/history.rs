@@ -1,0 +1,132 @@
+//! `metawatch history`.
+
+use std::time::Duration;
+
+use async_nats::RequestErrorKind;
+use clap::Args;
+
+use super::place::{Added, Place};
+use super::runtime::block_on;
+use crate::check::Severity;
+use crate::name::printable;
+use crate::publish::history::{Excerpt, NoMoment, Query, Record, since_ns};
+use crate::report::json;
+use crate::shell::cli::{LineFormat, values};
+use crate::shell::config::ConnectConfig;
+use crate::shell::connect::{LinkEvent, Operation, Retry, connect};
+use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::report::{self, Out};
+use crate::shell::service::history::request;
+use crate::stamp::{Stamp, human_duration};
+
+pub(super) const COMMAND: Added =
+    Added { name: "history", flags: HistoryFlags::augment_args, connects: true, failure: 1, run };
+
+/// Any one watcher gets a request, and that one may hang or keep no history.
+const ATTEMPTS: u32 = 5;
+
+const EXAMPLES: &str = "\
+Examples:
+  metawatch history --context system
+  metawatch history --context system --since 24h --format json
+
+A running watcher answers. Watchers keep up to 1,000 incidents for 30 days.";
+
+/// List open and closed incidents with their time, duration, cause and impact
+#[derive(Args, Default)]
+#[command(after_help = EXAMPLES)]
+struct HistoryFlags {
+    /// Leave out what ended before this: a duration such as 24h, or an RFC 3339 time
+    #[arg(long, env = "METAWATCH_SINCE", hide_env_values = true, value_name = "WHEN", value_parser = since)]
+    since: Option<String>,
+    /// Output format: text or json
+    #[arg(long, env = "METAWATCH_HISTORY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
+    #[arg(value_enum, default_value = "text", hide_possible_values = true)]
+    format: Option<LineFormat>,
+    /// First part of the subjects of the watchers
+    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(value_name = "SUBJECT", default_value = crate::event::PREFIX, value_parser = values::prefix)]
+    prefix: String,
+}
+
+fn since(text: &str) -> Result<String, NoMoment> {
+    since_ns(text, Stamp::new(0, 0)).map(|_| text.to_owned())
+}
+
+fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let HistoryFlags { since, format, prefix } = place.flags()?;
+    let excerpt = block_on(ask(&place.config()?, &prefix, &Query { since, events: false }))?;
+    if excerpt.left_out > 0 {
+        let count = excerpt.left_out;
+        report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
+    }
+    let text = match format {
+        Some(LineFormat::Json) => json::document(&excerpt, out.is_terminal())?,
+        _ if excerpt.incidents.is_empty() && excerpt.left_out == 0 => "no incident is recorded\n".to_owned(),
+        _ => excerpt.incidents.iter().map(paragraph).collect(),
+    };
+    out.write(&text).map(|()| 0)
+}
+
+async fn ask(config: &ConnectConfig, prefix: &str, query: &Query) -> Result<Excerpt, Failure> {
+    let mut link = connect(config, Retry::Once).await?;
+    let (subject, body) = request(prefix, query);
+    let mut why = String::new();
+    for _ in 0..ATTEMPTS {
+        let request = async_nats::Request::new().payload(body.clone()).timeout(Some(config.timeout));
+        why = match link.client.send_request(subject.clone(), request).await {
+            Ok(reply) => match serde_json::from_slice(&reply.payload) {
+                Ok(excerpt) => return Ok(excerpt),
+                Err(_) => {
+                    match reply.headers.as_ref().and_then(|headers| headers.get("Nats-Service-Error")) {
+                        Some(error) => printable(error.as_str()).into_owned(),
+                        None => "the watcher is too old to keep one".to_owned(),
+                    }
+                }
+            },
+            Err(error) if error.kind() == RequestErrorKind::NoResponders => "no watcher is there".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        while let Ok(event) = link.events.try_recv() {
+            let LinkEvent::PermissionDenied { operation, subject } = event else { continue };
+            let (right, hint) = match operation {
+                Operation::Publish => ("publish on", "add that subject to its permissions"),
+                Operation::Subscribe => {
+                    ("subscribe to", "give the --inbox-prefix that its permissions allow")
+                }
+            };
+            return Err(Failure::new(
+                FailureKind::Permission,
+                format!("this user may not {right} {subject}"),
+                hint,
+            ));
+        }
+    }
+    let hint =
+        "`metawatch run` keeps the history: check that it runs, with this --prefix and in this account";
+    Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
+}
+
+fn paragraph(record: &Record) -> String {
+    let since = record.since.get(..19).unwrap_or(&record.since).replace('T', " ");
+    let lasted = match record.duration_ms {
+        Some(millis) => format!("{}, {}", human_duration(Duration::from_millis(millis)), record.reason),
+        None if record.end_unknown => "end not seen".to_owned(),
+        None => "still open".to_owned(),
+    };
+    let severity = match record.severity {
+        Severity::Warning if !record.fired => "suspected",
+        Severity::Warning | Severity::Critical => record.severity.as_str(),
+    };
+    let subject = if record.peer.is_some() { record.name.clone() } else { format!("group {}", record.group) };
+    let cause = record.cause.as_deref().unwrap_or("cause unknown").replace('_', " ");
+    let mut lines = vec![
+        format!("{since} UTC  {severity:9}  {}  {subject}  {cause}  {lasted}", record.check),
+        format!("    {}", record.summary),
+    ];
+    lines.extend(record.impact.map(|impact| format!("    at worst, {impact}")));
+    if record.flaps > 0 {
+        lines.push(format!("    it happened {} times in a row", u64::from(record.flaps) + 1));
+    }
+    lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
+}

@@ -1,0 +1,42 @@
+//! Keeps the history of incidents up to date, saved and shared.
+
+use super::{Annex, Daemon};
+use crate::publish::history::{Excerpt, NoMoment, Query};
+use crate::stamp::Stamp;
+
+/// How many of the newest waiting events are looked at: more than one epoch can add.
+const EVENTS_MAX: usize = 512;
+
+impl Daemon {
+    /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
+    #[cfg_attr(not(feature = "shell"), allow(dead_code))]
+    pub(crate) fn history(&self, query: &Query, limit: usize, now: Stamp) -> Result<Excerpt, NoMoment> {
+        self.incident_log.excerpt(query, limit, self.pipeline.system(), now)
+    }
+
+    /// Events are taken from the outbox. Standbys have that before an event is published, so they know it even
+    /// if the active watcher dies before it has shared its history.
+    pub(super) fn keep_history(&mut self, now: Stamp) {
+        let mut news = false;
+        if let Some(other) = self.take_annex(Annex::Incidents) {
+            self.incident_log.merge(other);
+            news = true;
+        }
+        if self.changed {
+            let newest: Vec<_> = self.dispatcher.outbox.iter().rev().take(EVENTS_MAX).collect();
+            for outgoing in newest.into_iter().rev() {
+                news |= self.incident_log.take(outgoing);
+            }
+        }
+        if self.changed && self.is_active(now) {
+            let open = self.pipeline.alert_table().active().map(|alert| alert.incident.as_str());
+            news |= self.incident_log.compare(&open.collect());
+        }
+        if news {
+            let mut log = std::mem::take(&mut self.incident_log);
+            log.prune(now);
+            self.keep_annex(Annex::Incidents, &log);
+            self.incident_log = log;
+        }
+    }
+}
