@@ -1,6 +1,7 @@
 //! Receives alerts and heartbeats and posts them as [`crate::forward`] decides, each post in a task of its
 //! own.
 
+mod feed;
 mod receiver;
 mod saver;
 
@@ -9,22 +10,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::Subscriber;
-use futures_util::StreamExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::event::{AlertEvent, Heartbeat};
 use crate::forward::answer::{Answer, Meaning};
 use crate::forward::{Forward, ForwardRules, ReceiverKind};
-use crate::name::printable;
 use crate::shell::clock::Clock;
 use crate::shell::config::{ConnectConfig, Env, Secret};
-use crate::shell::connect::{Link, Retry, connect_subscriber};
+use crate::shell::connect::{Retry, connect_subscriber};
 use crate::shell::daemon::log;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::listen::{overdue, read, refused, subscribe};
+use crate::shell::listen::overdue;
 use crate::shell::state_file::StateLocation;
+use feed::Feed;
 use receiver::{Header, Outcome, Receiver, trust};
 use saver::Saver;
 
@@ -93,23 +91,20 @@ pub async fn forward(
         link = connect_subscriber(config, Retry::Forever, &options.prefix) => link?,
         never = driver.forever() => match never {},
     };
-    let Link { client, mut events, .. } = link;
-    let (alerts_on, heartbeats_on) =
-        (format!("{}.alert.>", options.prefix), format!("{}.heartbeat", options.prefix));
-    let mut alerts = subscribe(&client, &alerts_on).await?;
-    let mut heartbeats = subscribe(&client, &heartbeats_on).await?;
-    let server = client.server_info().server_name;
+    let (alerts_on, _) = feed::subjects(&options.prefix);
+    let server = link.client.server_info().server_name;
+    let mut feed = Feed::open(link, &options.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
     }
     loop {
-        tokio::select! {
+        let input = tokio::select! {
             biased;
             () = &mut shutdown => break,
-            Some(event) = events.recv() => {
-                refused(&event, &alerts_on, &heartbeats_on, &mut driver.forward.deaf)?;
-            }
-            () = driver.receive(&mut alerts, &mut heartbeats) => {}
+            input = driver.step(feed.next()) => input,
+        };
+        if let Some(input) = input {
+            feed.handle(input, &mut driver.forward, clock).await?;
         }
     }
     driver.leave().await;
@@ -195,43 +190,6 @@ impl Driver {
         loop {
             self.step(std::future::pending::<()>()).await;
         }
-    }
-
-    /// Does what is due, and handles the next message. Dropping the future loses nothing.
-    async fn receive(&mut self, alerts: &mut Subscriber, heartbeats: &mut Subscriber) {
-        enum Came {
-            Alert(async_nats::Message),
-            Heartbeat(async_nats::Message),
-        }
-        let next = async {
-            tokio::select! {
-                biased;
-                Some(message) = alerts.next() => Came::Alert(message),
-                Some(message) = heartbeats.next() => Came::Heartbeat(message),
-                else => std::future::pending().await,
-            }
-        };
-        let Some(came) = self.step(next).await else { return };
-        let now = self.clock.now();
-        let (Came::Alert(message) | Came::Heartbeat(message)) = &came;
-        let unreadable = |detail: String| {
-            tracing::warn!(subject = %printable(&message.subject), detail, "cannot read a message");
-            Vec::new()
-        };
-        let lines = match &came {
-            Came::Alert(message) => {
-                match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
-                    (Ok(event), Ok(raw)) => self.forward.event(&event, raw, now),
-                    (Err(detail), _) => unreadable(detail),
-                    (_, Err(error)) => unreadable(error.to_string()),
-                }
-            }
-            Came::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
-                Ok(heartbeat) => self.forward.heartbeat(&heartbeat, now),
-                Err(detail) => unreadable(detail),
-            },
-        };
-        lines.iter().for_each(log);
     }
 
     /// Does what is due, then waits for the first of these: `next`, the answer to a post, or the time when

@@ -7,9 +7,12 @@
 //! and logged. Every queue has a limit. Undelivered events and open alerts can be saved and restored
 //! ([`SavedForward`]).
 
+#![cfg_attr(not(feature = "shell"), allow(dead_code))]
+
 pub mod alertmanager;
 pub mod answer;
 mod book;
+mod catch_up;
 mod notice;
 mod receiver;
 mod saved;
@@ -28,6 +31,7 @@ use crate::event::{AlertEvent, Heartbeat};
 use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
+use catch_up::CatchUp;
 use notice::{Notice, QUIET, Silence};
 use receiver::{Backlog, Receiver};
 pub use saved::SavedForward;
@@ -106,6 +110,7 @@ pub struct Forward {
     unheard: BTreeSet<Option<String>>,
     /// The time in the last heartbeat of each system, in milliseconds. All forwarders name a silence by it.
     last_beats: BTreeMap<Option<String>, i64>,
+    catch_up: CatchUp,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -128,6 +133,7 @@ impl Forward {
             quiet_before: BTreeSet::new(),
             unheard: BTreeSet::new(),
             last_beats: BTreeMap::new(),
+            catch_up: CatchUp::default(),
             changes: 0,
             revision: 0,
             logged_full: false,

@@ -1,5 +1,7 @@
 //! `metawatch forward` with a real Alertmanager, and with receivers that fail in every way.
 
+mod history;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};

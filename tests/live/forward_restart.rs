@@ -57,7 +57,7 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
     assert_eq!(mode & 0o777, 0o600);
 }
 
-async fn wait_until(is_so: impl Fn() -> bool) {
+pub(super) async fn wait_until(is_so: impl Fn() -> bool) {
     let waiting = async {
         while !is_so() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;

@@ -13,7 +13,7 @@
 
 mod senders;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -197,6 +197,29 @@ impl Incidents {
     /// Returns the state of an incident, if it is known.
     pub fn state_of(&self, incident: &str) -> Option<State> {
         self.known.get(incident).map(|known| known.incident.state)
+    }
+
+    /// Returns the incidents of which a heartbeat shows that an event has not arrived, each with its seq. That
+    /// of an end is not known, and given as 0.
+    pub(crate) fn gaps(&self, heartbeat: &Heartbeat) -> BTreeSet<(String, u64)> {
+        let heard =
+            |incident: &ActiveIncident| self.known.get(&incident.incident).map_or(0, |known| known.heard);
+        let behind = heartbeat.active.iter().filter(|incident| incident.seq > heard(incident));
+        let ended = self.known.iter().filter(|(_, known)| {
+            known.system == heartbeat.system
+                && known.incident.state != State::Resolved
+                && lists_nothing_about(heartbeat, &known.incident)
+        });
+        behind
+            .map(|incident| (incident.incident.clone(), incident.seq))
+            .chain(ended.map(|(id, _)| (id.clone(), 0)))
+            .collect()
+    }
+
+    /// Whether an event belongs to an incident that is known to be over, and does not open it again.
+    pub(crate) fn is_past(&self, event: &AlertEvent) -> bool {
+        let over = self.known.get(&event.incident).filter(|known| known.incident.state == State::Resolved);
+        over.is_some_and(|known| event.seq <= known.incident.seq || event.state == State::Resolved)
     }
 
     /// Handles a received event.

@@ -36,6 +36,8 @@ pub struct SavedForward {
     expected: Vec<(Option<String>, SavedSystem)>,
     #[serde(default)]
     last_beats: Vec<(Option<String>, i64)>,
+    #[serde(default)]
+    known_until: BTreeMap<String, i64>,
 }
 
 /// An alert in its current state.
@@ -99,6 +101,7 @@ impl Forward {
             waiting,
             fingerprints,
             receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
+            known_until: self.catch_up.known_until.clone(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
@@ -132,6 +135,7 @@ impl Forward {
         let open = self.followed.values().filter(|followed| !is_quiet(&followed.labels));
         let systems = open.map(|followed| &followed.system);
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
+        self.catch_up.known_until = saved.known_until;
         self.last_beats = saved.last_beats.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.
         let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));

@@ -15,6 +15,7 @@ use crate::event::heartbeat::ActiveIncident;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::stamp::Stamp;
 
+mod gaps;
 mod refusals;
 mod restart;
 mod silence;

@@ -1,0 +1,153 @@
+//! What `forward` receives: alerts, heartbeats, and replies to its requests for missed events.
+
+use std::time::Duration;
+
+use async_nats::{Message, Subscriber};
+use futures_util::StreamExt;
+use tokio::time::{Instant, timeout};
+
+use crate::event::{AlertEvent, Heartbeat};
+use crate::forward::Forward;
+use crate::name::printable;
+use crate::shell::clock::Clock;
+use crate::shell::connect::{Link, LinkEvent, Operation};
+use crate::shell::daemon::log;
+use crate::shell::failure::Failure;
+use crate::shell::listen::{overdue, read, refused, subscribe};
+use crate::shell::service::history::request;
+
+/// How long heartbeats wait for a reply. They would report the same incidents, without cause and advice.
+const REPLY_MAX: Duration = Duration::from_secs(1);
+/// The only inbox prefix that the shipped logins may subscribe to.
+const SHIPPED_INBOX: &str = "_METAWATCH";
+
+/// The subscriptions of one connection.
+pub(super) struct Feed {
+    link: Link,
+    prefix: String,
+    alerts: Subscriber,
+    heartbeats: Subscriber,
+    inbox: String,
+    replies: Subscriber,
+    /// Until when a reply is waited for.
+    awaited: Option<Instant>,
+    /// Whether the server has refused a request or its inbox on this connection.
+    denied: bool,
+}
+
+/// Something that was received.
+pub(super) enum Input {
+    Link(LinkEvent),
+    Alert(Message),
+    Heartbeat(Message),
+    Reply(Message),
+    NoReply,
+}
+
+/// Returns the subjects of alerts and of heartbeats.
+pub(super) fn subjects(prefix: &str) -> (String, String) {
+    (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"))
+}
+
+impl Feed {
+    pub(super) async fn open(link: Link, prefix: &str) -> Result<Self, Failure> {
+        let ((alerts, heartbeats), inbox) = (subjects(prefix), link.client.new_inbox());
+        Ok(Self {
+            alerts: subscribe(&link.client, &alerts).await?,
+            heartbeats: subscribe(&link.client, &heartbeats).await?,
+            replies: subscribe(&link.client, &inbox).await?,
+            inbox,
+            link,
+            prefix: prefix.to_owned(),
+            awaited: None,
+            denied: false,
+        })
+    }
+
+    /// Waits for the next input. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> Input {
+        tokio::select! {
+            biased;
+            Some(event) = self.link.events.recv() => Input::Link(event),
+            Some(message) = self.alerts.next() => Input::Alert(message),
+            Some(message) = self.replies.next() => Input::Reply(message),
+            Some(message) = self.heartbeats.next(), if self.awaited.is_none() => Input::Heartbeat(message),
+            () = overdue(self.awaited) => Input::NoReply,
+        }
+    }
+
+    /// Passes an input on, and asks the watchers if events may have been missed.
+    pub(super) async fn handle(
+        &mut self,
+        input: Input,
+        forward: &mut Forward,
+        clock: Clock,
+    ) -> Result<(), Failure> {
+        let now = clock.now();
+        let unreadable = |message: &Message, detail: String| {
+            tracing::warn!(subject = %printable(&message.subject), detail, "cannot read a message");
+        };
+        let mut is_behind = false;
+        match input {
+            Input::Link(event) => {
+                let (alerts, heartbeats) = subjects(&self.prefix);
+                refused(&event, &alerts, &heartbeats, &mut forward.deaf)?;
+                is_behind = self.take_news(&event).await?;
+            }
+            Input::Alert(message) => {
+                match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
+                    (Ok(event), Ok(raw)) => forward.event(&event, raw, now).iter().for_each(log),
+                    (Err(detail), _) => unreadable(&message, detail),
+                    (_, Err(error)) => unreadable(&message, error.to_string()),
+                }
+            }
+            Input::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
+                Ok(heartbeat) => {
+                    is_behind = forward.is_behind(&heartbeat, now);
+                    forward.heartbeat(&heartbeat, now).iter().for_each(log);
+                }
+                Err(detail) => unreadable(&message, detail),
+            },
+            Input::Reply(message) => {
+                self.awaited = None;
+                match serde_json::from_slice(&message.payload) {
+                    Ok(excerpt) => forward.catch_up(&excerpt, now).iter().for_each(log),
+                    Err(error) => tracing::debug!(%error, "no watcher has told its history"),
+                }
+            }
+            Input::NoReply => self.awaited = None,
+        }
+        if is_behind && !self.denied {
+            let (subject, body) = request(&self.prefix, &forward.query(now));
+            let sent =
+                timeout(REPLY_MAX, self.link.client.publish_with_reply(subject, self.inbox.clone(), body));
+            self.awaited = matches!(sent.await, Ok(Ok(()))).then(|| clock.instant(now.plus(REPLY_MAX)));
+        }
+        Ok(())
+    }
+
+    /// Handles an event of the connection. Returns whether to ask the watchers.
+    async fn take_news(&mut self, event: &LinkEvent) -> Result<bool, Failure> {
+        let LinkEvent::PermissionDenied { operation, subject } = event else {
+            let has_gap = matches!(event, LinkEvent::Connected | LinkEvent::SlowConsumer);
+            self.denied &= !has_gap;
+            return Ok(has_gap && self.awaited.is_none());
+        };
+        if *subject == self.inbox && !subject.starts_with(SHIPPED_INBOX) {
+            self.inbox = format!("{SHIPPED_INBOX}.{subject}");
+            self.replies = subscribe(&self.link.client, &self.inbox).await?;
+            return Ok(true);
+        }
+        let requests = format!("{}.alerts", self.prefix);
+        let is_ours = *subject == self.inbox || (*operation == Operation::Publish && *subject == requests);
+        if is_ours && !std::mem::replace(&mut self.denied, true) {
+            let hint = format!("let this user publish on {requests}, and subscribe to its --inbox-prefix");
+            tracing::warn!(
+                subject,
+                hint,
+                "cannot ask the watchers: missed alerts lack their cause and advice"
+            );
+        }
+        Ok(false)
+    }
+}

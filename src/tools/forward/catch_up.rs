@@ -1,0 +1,97 @@
+//! Gets missed events from the history of the watchers: core NATS keeps nothing for an absent subscriber.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Forward;
+use crate::alert::State;
+use crate::daemon::Line;
+use crate::event::{AlertEvent, Heartbeat};
+use crate::publish::history::{EVENTS_KEPT_FOR, Excerpt, Query, Record, ago_ns};
+use crate::stamp::{Stamp, parse_wall_ns};
+
+/// How often to ask without any sign of a gap: a whole incident can fall between two heartbeats that arrive.
+const ASK_EVERY: Duration = Duration::from_secs(60);
+/// When to ask again if no reply has come.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// How far the history, or the clock, of one watcher may be behind that of another.
+const OVERLAP: Duration = Duration::from_secs(60);
+/// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
+/// alert that arrives ended. Its default `group_wait` is 30 s.
+const BELATED_FOR: Duration = Duration::from_secs(60);
+/// For how many systems the progress is kept.
+const SYSTEMS_MAX: usize = 64;
+
+/// How far the history of the watchers is known.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CatchUp {
+    /// By system: what ended before this time needs no report. Nanoseconds since 1970, by its watchers.
+    pub(super) known_until: BTreeMap<String, i64>,
+    /// The gaps that the last heartbeat with any showed.
+    gaps: BTreeSet<(String, u64)>,
+    ask_at: Option<Stamp>,
+}
+
+impl Forward {
+    /// Whether to ask the watchers now. Call this before [`Self::heartbeat`].
+    pub(crate) fn is_behind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
+        let gaps = self.incidents.gaps(heartbeat);
+        let is_news = !gaps.is_subset(&self.catch_up.gaps);
+        if is_news {
+            self.catch_up.gaps = gaps;
+        }
+        let is_back = self.quiet.contains_key(&heartbeat.system);
+        is_news || is_back || self.catch_up.ask_at.is_none_or(|at| now.has_reached(at))
+    }
+
+    /// Returns what to ask the watchers, and counts it as asked.
+    pub(crate) fn query(&mut self, now: Stamp) -> Query {
+        self.catch_up.ask_at = Some(now.plus(ASK_AGAIN));
+        let since = self.catch_up.known_until.values().min();
+        Query { since: since.map(|wall_ns| Stamp::at_wall(*wall_ns, now).to_string()), events: true }
+    }
+
+    /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
+    pub(crate) fn catch_up(&mut self, excerpt: &Excerpt, now: Stamp) -> Vec<Line> {
+        let (Some(system), Some(told_ns)) = (&excerpt.system, parse_wall_ns(&excerpt.timestamp)) else {
+            return Vec::new();
+        };
+        let CatchUp { known_until, ask_at, .. } = &mut self.catch_up;
+        *ask_at = Some(now.plus(ASK_EVERY));
+        let (known, told) = (known_until.remove(system), Stamp::at_wall(told_ns, now));
+        self.revision += u64::from(known.is_none());
+        let since = known.unwrap_or(told_ns).min(told_ns);
+        known_until.retain(|_, until| *until > ago_ns(EVENTS_KEPT_FOR, told));
+        if known_until.len() >= SYSTEMS_MAX {
+            known_until.pop_first();
+        }
+        known_until.insert(system.clone(), since.max(ago_ns(OVERLAP, told)));
+        let mut lines = Vec::new();
+        for record in excerpt.incidents.iter().filter(|record| !record.end_unknown) {
+            if record.lasted_until(since) || self.followed.contains_key(&record.incident) {
+                lines.extend(self.replay(record, now));
+            }
+        }
+        lines
+    }
+
+    fn replay(&mut self, record: &Record, now: Stamp) -> Vec<Line> {
+        let labels =
+            |forward: &Self| forward.followed.get(&record.incident).map(|followed| followed.labels.clone());
+        let before = labels(self);
+        let mut lines = Vec::new();
+        for raw in record.events.values() {
+            let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
+            let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
+            let unseen = labels(self)
+                .filter(|labels| event.state == State::Resolved && before.as_ref() != Some(labels));
+            lines.extend(self.event(&event, raw.get(), now));
+            let standing = unseen.and_then(|labels| self.book.get_mut(&labels));
+            if let Some(standing) = standing.filter(|standing| standing.ended.is_some()) {
+                standing.ended = Some(now.plus(BELATED_FOR));
+                standing.annotations.entry("summary".into()).or_default().insert_str(0, "already over: ");
+            }
+        }
+        lines
+    }
+}
