@@ -33,7 +33,8 @@ use crate::shell::report::{self, Out};
 use place::{Added, Flags, Place};
 
 /// The flags that are no fields of [`Cli`], with the commands that take them.
-const FLAGS: &[(&[&str], Flags)] = &[(&["check"], check::DeadlineFlags::augment_args)];
+const FLAGS: &[(&[&str], Flags)] =
+    &[(&["forward"], forward::ReceiverFlags::augment_args), (&["check"], check::DeadlineFlags::augment_args)];
 
 /// The commands that are no variants of [`Command`].
 const COMMANDS: &[Added] = &[history::COMMAND, example::COMMAND];

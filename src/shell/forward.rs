@@ -2,6 +2,7 @@
 //! own.
 
 mod feed;
+mod format;
 mod receiver;
 mod saver;
 
@@ -19,11 +20,13 @@ use crate::shell::clock::Clock;
 use crate::shell::config::{ConnectConfig, Env, Secret};
 use crate::shell::connect::{Retry, connect_subscriber};
 use crate::shell::daemon::log;
-use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::failure::Failure;
 use crate::shell::listen::overdue;
 use crate::shell::state_file::StateLocation;
+use crate::stamp::Stamp;
 use feed::Feed;
-use receiver::{Header, Outcome, Receiver, trust};
+use format::receivers;
+use receiver::{Outcome, Receiver};
 use saver::Saver;
 
 /// How long it may take to post what is left after the command was stopped.
@@ -52,6 +55,18 @@ pub struct ForwardOptions {
     pub state: Option<StateLocation>,
 }
 
+/// Further receivers, and templates.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ForwardExtras {
+    /// Addresses of incoming webhooks of Slack, or pointers to them.
+    pub(crate) slack: Vec<Secret>,
+    /// Routing keys of PagerDuty, or pointers to them.
+    pub(crate) pagerduty: Vec<Secret>,
+    pub(crate) pagerduty_url: Option<Secret>,
+    /// One for all webhooks, or one for each.
+    pub(crate) templates: Vec<PathBuf>,
+}
+
 /// Forwards until `shutdown` is ready. Waits for a connection without a time limit.
 ///
 /// # Errors
@@ -64,22 +79,30 @@ pub async fn forward(
     env: &Env,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
+    forward_with(config, options, &ForwardExtras::default(), env, shutdown).await
+}
+
+pub(crate) async fn forward_with(
+    config: &ConnectConfig,
+    options: ForwardOptions,
+    extras: &ForwardExtras,
+    env: &Env,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), Failure> {
     tokio::pin!(shutdown);
-    let receivers = receivers(&options, env)?;
+    let receivers = receivers(&options, extras, env)?;
     let clock = Clock::new();
-    let names: Vec<_> = receivers.iter().map(|(kind, receiver)| (*kind, receiver.name.clone())).collect();
     let usual = || {
-        saver::inherit(&names, |names| StateLocation::usual_of_forward(env, config, &options.prefix, names))
+        saver::inherit(&names(&receivers), |names| {
+            StateLocation::usual_of_forward(env, config, &options.prefix, names)
+        })
     };
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
-    let mut forward = Forward::new(names, options.rules.clone(), clock.now());
-    for (number, (_, receiver)) in receivers.iter().enumerate() {
-        forward.identify(number, &receiver.fingerprint());
-    }
+    let mut forward = forwarder(&receivers, &options, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
     }
-    let receivers = receivers.into_iter().map(|(_, receiver)| Arc::new(receiver)).collect();
+    let receivers = receivers.into_iter().map(Arc::new).collect();
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new() };
     // Even without a connection, receivers must learn that no heartbeat arrives.
     let link = tokio::select! {
@@ -117,24 +140,32 @@ pub async fn forward(
 ///
 /// Fails if there is no receiver or an invalid one.
 pub async fn test_receivers(options: &ForwardOptions, env: &Env) -> Result<Vec<(String, Answer)>, Failure> {
-    Ok(test_with(options, env).await?.into_iter().map(|(name, answer, _)| (name, answer)).collect())
+    Ok(test_with(options, &ForwardExtras::default(), env)
+        .await?
+        .into_iter()
+        .map(|(name, answer, _)| (name, answer))
+        .collect())
 }
 
 /// The same, with what each receiver that does not accept the test says about it.
 pub(crate) async fn test_with(
     options: &ForwardOptions,
+    extras: &ForwardExtras,
     env: &Env,
 ) -> Result<Vec<(String, Answer, String)>, Failure> {
-    let receivers = receivers(options, env)?;
+    let receivers = receivers(options, extras, env)?;
     let now = Clock::new().now();
-    let names = receivers.iter().map(|(kind, receiver)| (*kind, receiver.name.clone())).collect();
-    let mut forward = Forward::new(names, options.rules.clone(), now);
+    let mut forward = forwarder(&receivers, options, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
-        let Some((_, receiver)) = receivers.get(post.receiver) else { continue };
+        let Some(receiver) = receivers.get(post.receiver) else { continue };
         let outcome = receiver.post(post.key.as_deref(), &post.body, now).await;
-        let answer = outcome.answer.clone();
+        let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
+            Answer::None("its template writes nothing for a test".to_owned())
+        } else {
+            outcome.answer.clone()
+        };
         let says = if answer.meaning() == Meaning::Taken {
             String::new()
         } else {
@@ -145,31 +176,19 @@ pub(crate) async fn test_with(
     Ok(answers)
 }
 
-fn receivers(options: &ForwardOptions, env: &Env) -> Result<Vec<(ReceiverKind, Receiver)>, Failure> {
-    let tls = trust(options.tls_ca.as_deref())?;
-    let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
-        given.iter().map(|text| Header::parse(flag, text, env)).collect()
-    };
-    let mut receivers = Vec::new();
-    for (kind, addresses, flag, given) in [
-        (
-            ReceiverKind::Alertmanager,
-            &options.alertmanagers,
-            "--alertmanager-header",
-            &options.alertmanager_headers,
-        ),
-        (ReceiverKind::Webhook, &options.webhooks, "--webhook-header", &options.webhook_headers),
-    ] {
-        for address in addresses {
-            let headers = headers(flag, given)?;
-            receivers.push((kind, Receiver::parse(kind, address, headers, &tls, env)?));
+fn names(receivers: &[Receiver]) -> Vec<(ReceiverKind, String)> {
+    receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
+}
+
+fn forwarder(receivers: &[Receiver], options: &ForwardOptions, now: Stamp) -> Forward {
+    let mut forward = Forward::new(names(receivers), options.rules.clone(), now);
+    for (number, receiver) in receivers.iter().enumerate() {
+        forward.identify(number, &receiver.fingerprint());
+        if receiver.format.routing_key().is_some() {
+            forward.make_pager(number);
         }
     }
-    if receivers.is_empty() {
-        let hint = "give --alertmanager http://HOST:9093 or --webhook https://HOST/PATH, or several of both";
-        return Err(Failure::new(FailureKind::Config, "no receiver is given", hint));
-    }
-    Ok(receivers)
+    forward
 }
 
 /// The state machine, and the tasks that send its posts.

@@ -13,9 +13,11 @@ pub mod alertmanager;
 pub mod answer;
 mod book;
 mod catch_up;
+pub(crate) mod message;
 mod notice;
 mod receiver;
 mod saved;
+pub(crate) mod template;
 pub mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +35,7 @@ use alertmanager::{Annotations, Labels};
 use answer::Answer;
 use catch_up::CatchUp;
 use notice::{Notice, QUIET, Silence};
-use receiver::{Backlog, Receiver};
+use receiver::{Backlog, Paged, Receiver};
 pub use saved::SavedForward;
 use webhook::Delivery;
 
@@ -111,6 +113,7 @@ pub struct Forward {
     /// The time in the last heartbeat of each system, in milliseconds. All forwarders name a silence by it.
     last_beats: BTreeMap<Option<String>, i64>,
     catch_up: CatchUp,
+    paged: Paged,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -134,9 +137,17 @@ impl Forward {
             unheard: BTreeSet::new(),
             last_beats: BTreeMap::new(),
             catch_up: CatchUp::default(),
+            paged: Paged::default(),
             changes: 0,
             revision: 0,
             logged_full: false,
+        }
+    }
+
+    /// Lets a receiver get only critical alerts and their ends.
+    pub(crate) fn make_pager(&mut self, receiver: usize) {
+        if let Some(receiver) = self.receivers.get_mut(receiver) {
+            receiver.is_pager = true;
         }
     }
 
@@ -405,18 +416,18 @@ impl Forward {
         let was_forwarded = before == Some(State::Firing) || self.followed.contains_key(&notice.incident);
         let unwanted =
             self.rules.only_firing && (notice.state == State::Suspected || (is_end && !was_forwarded));
-        if !unwanted {
-            for receiver in &mut self.receivers {
-                if let Backlog::Events(queue) = &mut receiver.backlog {
-                    let delivery = Delivery {
-                        id: notice.id.clone(),
-                        lane: notice.incident.clone(),
-                        is_end,
-                        is_warning: !is_critical(&notice.labels),
-                        body: notice.body.clone(),
-                    };
-                    queue.push(delivery, now);
-                }
+        let delivery = Delivery {
+            id: notice.id.clone(),
+            lane: notice.incident.clone(),
+            is_end,
+            is_warning: !is_critical(&notice.labels),
+            body: notice.body.clone(),
+        };
+        let pages = self.paged.admits(&delivery);
+        for receiver in &mut self.receivers {
+            let is_wanted = if receiver.is_pager { pages } else { !unwanted };
+            if is_wanted && let Backlog::Events(queue) = &mut receiver.backlog {
+                queue.push(delivery.clone(), now);
             }
         }
         if is_end {

@@ -1,6 +1,7 @@
 //! `metawatch forward` with a real Alertmanager, and with receivers that fail in every way.
 
 mod history;
+mod receivers;
 
 use std::path::Path;
 use std::process::Stdio;
@@ -92,6 +93,8 @@ impl Forwarder {
 pub(super) struct Mock {
     requests: Arc<Mutex<Vec<String>>>,
     answers: Arc<Mutex<Vec<&'static str>>>,
+    /// Whether it accepts a body. A refusal repeats the request.
+    accepts: Option<fn(&Value) -> bool>,
 }
 
 const TAKEN: &str = "204 No Content";
@@ -107,9 +110,14 @@ impl Mock {
             let Ok(length @ 1..) = stream.read(&mut buffer).await else { return };
             text += &String::from_utf8_lossy(&buffer[..length]);
         }
+        let body = text.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
+        if self.accepts.is_some_and(|accepts| !body.as_ref().is_some_and(accepts)) {
+            stream.write_all(format!("HTTP/1.1 400 No\r\n\r\ninvalid_payload {text}").as_bytes()).await.ok();
+            return;
+        }
         // These tests publish events without a watcher. On a slow machine, this is reported in between and
         // must be ignored.
-        if !text.contains("io.metawatch.forward.v1.quiet") {
+        if !text.contains("idempotency-key: quiet.") {
             self.requests.lock().unwrap().push(text);
         }
         let answer = {
@@ -291,6 +299,7 @@ async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_wai
     assert_eq!(mock.sent(1).await.len(), 1);
     untrusting.says("TLS: invalid peer certificate").await;
     trusting.says("no answer within 10 s").await;
+    receivers::check_proxy(&address.to_string(), &ca).await;
 }
 
 /// Returns the header and the body of an answer.

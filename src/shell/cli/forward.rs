@@ -57,14 +57,19 @@ pub struct ForwardFlags {
 }
 
 impl ForwardFlags {
+    /// Returns the addresses in the values of a flag, without empty ones.
+    pub(crate) fn addresses(values: &[Secret]) -> Vec<Secret> {
+        addresses(values).into_iter().filter(|address| !address.expose().is_empty()).collect()
+    }
+
     /// Converts the flags into options.
     pub fn into_options(self) -> ForwardOptions {
         let given = |list: Vec<Secret>| list.into_iter().filter(|one| !one.expose().is_empty()).collect();
         ForwardOptions {
             prefix: self.prefix,
             rules: ForwardRules { only_firing: self.only_firing, keep: self.keep },
-            alertmanagers: given(addresses(&self.alertmanagers)),
-            webhooks: given(addresses(&self.webhooks)),
+            alertmanagers: Self::addresses(&self.alertmanagers),
+            webhooks: Self::addresses(&self.webhooks),
             alertmanager_headers: given(self.alertmanager_headers),
             webhook_headers: given(self.webhook_headers),
             tls_ca: self.receiver_tlsca,

@@ -1,32 +1,64 @@
 //! `metawatch forward`.
 
+use std::path::PathBuf;
+
 use super::place::Place;
 use super::runtime::{block_on, stop_signal};
 use crate::forward::answer::Meaning;
 use crate::shell::cli::ForwardFlags;
-use crate::shell::config::Env;
+use crate::shell::config::{Env, Secret};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::forward;
+use crate::shell::forward::{self, ForwardExtras};
 use crate::shell::report::{self, Out};
+
+#[derive(clap::Args, Default)]
+pub(super) struct ReceiverFlags {
+    /// Send to this incoming webhook of Slack; env://NAME and file://PATH keep it secret; may be repeated
+    #[arg(long, env = "METAWATCH_SLACK", hide_env_values = true, value_name = "URL")]
+    slack: Vec<Secret>,
+    /// Send critical alerts to the PagerDuty integration with this key, env://NAME or file://PATH; may be repeated
+    #[arg(long, env = "METAWATCH_PAGERDUTY", hide_env_values = true, value_name = "KEY")]
+    pagerduty: Vec<Secret>,
+    /// Events API of another PagerDuty region, such as that on events.eu.pagerduty.com
+    #[arg(long, env = "METAWATCH_PAGERDUTY_URL", hide_env_values = true, value_name = "URL")]
+    pagerduty_url: Option<Secret>,
+    /// Jinja template for the body: one for all webhooks, or one for each in the same order
+    #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", hide_env_values = true, value_name = "FILE|none")]
+    webhook_template: Vec<PathBuf>,
+}
 
 /// Posts alerts to receivers until SIGINT or SIGTERM.
 pub(super) fn run(flags: ForwardFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template } = place.flags()?;
+    let extras = ForwardExtras {
+        slack: ForwardFlags::addresses(&slack),
+        pagerduty: ForwardFlags::addresses(&pagerduty),
+        pagerduty_url: pagerduty_url.filter(|url| !url.expose().is_empty()),
+        templates: webhook_template,
+    };
     if flags.test {
-        return test_receivers(flags, place.env, out);
+        return test_receivers(flags, &extras, place.env, out);
     }
-    block_on(forward::forward(&place.config()?, flags.into_options(), place.env, stop_signal())).map(|()| 0)
+    block_on(forward::forward_with(&place.config()?, flags.into_options(), &extras, place.env, stop_signal()))
+        .map(|()| 0)
 }
 
 /// Posts a test alert to every receiver, and prints whether they accept it. Returns the exit code.
-fn test_receivers(flags: ForwardFlags, env: &Env, out: &mut Out) -> Result<u8, Failure> {
+fn test_receivers(
+    flags: ForwardFlags,
+    extras: &ForwardExtras,
+    env: &Env,
+    out: &mut Out,
+) -> Result<u8, Failure> {
     let mut code = 0;
-    for (name, answer) in block_on(forward::test_receivers(&flags.into_options(), env))? {
+    for (name, answer, says) in block_on(forward::test_with(&flags.into_options(), extras, env))? {
         if answer.meaning() == Meaning::Taken {
             out.write(&format!("{name} accepts alerts\n"))?;
             continue;
         }
         let (why, _) = answer.in_words();
-        let message = format!("{name} does not accept alerts: {why}");
+        let says = if says.is_empty() { says } else { format!("; it says: {says}") };
+        let message = format!("{name} does not accept alerts: {why}{says}");
         let hint = "check its address, the login in its header, and its own log";
         report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
         code = 1;

@@ -13,7 +13,7 @@ use reqwest::{Client, Response, redirect};
 use sha2::{Digest, Sha256};
 use url::{Host, Url};
 
-use crate::forward::ReceiverKind;
+use super::format::Format;
 use crate::forward::answer::Answer;
 use crate::name::{base62, printable, shortened};
 use crate::shell::config::{Env, Secret, pointed_to, reason};
@@ -36,6 +36,7 @@ const ALERTS_PATH: &str = "/api/v2/alerts";
 pub(super) struct Receiver {
     /// The name for messages. It contains neither the path nor a login, because both may be secrets.
     pub(super) name: String,
+    pub(super) format: Format,
     url: Url,
     client: Client,
     headers: Vec<Header>,
@@ -57,6 +58,12 @@ pub(super) struct Header {
     value: Secret,
 }
 
+impl Outcome {
+    pub(super) fn was_answered(&self) -> bool {
+        self.response.is_some()
+    }
+}
+
 impl Header {
     /// Parses `Name: value`. The value may be or end with a pointer, as in
     /// `Authorization: Bearer env://NAME`.
@@ -72,6 +79,11 @@ impl Header {
         let header = Self { name, value: Secret::from(value.trim()) };
         header.read(env)?;
         Ok(header)
+    }
+
+    /// Whether it names no other type of body than JSON.
+    pub(super) fn allows_json(&self) -> bool {
+        self.name != CONTENT_TYPE || self.value.expose().to_lowercase().contains("json")
     }
 
     fn read(&self, env: &Env) -> Result<HeaderValue, Failure> {
@@ -92,16 +104,13 @@ impl Header {
 impl Receiver {
     /// Parses an address. `given` may be a pointer to it.
     pub(super) fn parse(
-        kind: ReceiverKind,
+        format: Format,
         given: &Secret,
         headers: Vec<Header>,
         tls: &ClientConfig,
         env: &Env,
     ) -> Result<Self, Failure> {
-        let (flag, word) = match kind {
-            ReceiverKind::Alertmanager => ("--alertmanager", "alertmanager"),
-            ReceiverKind::Webhook => ("--webhook", "webhook"),
-        };
+        let (flag, word) = format.words();
         let bad = |what: &str, hint: &str| Failure::new(FailureKind::Config, format!("{flag} {what}"), hint);
         let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
         let text = pointed_to(flag, given.expose(), env)?;
@@ -122,25 +131,35 @@ impl Receiver {
         }
         // As it was written: saved queues and the default state file go by this name.
         let name = format!("{word} {scheme}://{}", printable(authority));
-        if kind == ReceiverKind::Alertmanager {
+        if format.routing_key().is_some() && url.path() == "/" {
+            url.set_path("/v2/enqueue");
+        }
+        if matches!(format, Format::Alertmanager) {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
         let client =
             client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
-        Ok(Self { name, url, client, headers, env: env.clone() })
+        Ok(Self { name, format, url, client, headers, env: env.clone() })
     }
 
     /// Returns what tells it from other receivers on its host, without giving its address away.
     pub(super) fn fingerprint(&self) -> String {
-        base62(&Sha256::digest(format!("{} {}", self.name, self.url))).take(8).map(char::from).collect()
+        base62(&Sha256::digest(format!("{} {}", self.url, self.format.routing_key().unwrap_or_default())))
+            .take(8)
+            .map(char::from)
+            .collect()
     }
 
     /// Sends one post.
-    pub(super) async fn post(&self, key: Option<&str>, body: &str, now: Stamp) -> Outcome {
+    pub(super) async fn post(&self, key: Option<&str>, document: &str, now: Stamp) -> Outcome {
+        let unanswered = |answer| Outcome { answer, clock_ns: None, response: None };
+        let Some(body) = self.format.body(document) else {
+            return unanswered(Answer::Status { code: 204, retry_after: None });
+        };
         let response = match self.send(key, body).await {
             Ok(response) => response,
-            Err(why) => return Outcome { answer: Answer::None(why), clock_ns: None, response: None },
+            Err(why) => return unanswered(Answer::None(why)),
         };
         let header = |name: HeaderName| Some(response.headers().get(name)?.to_str().ok()?.trim());
         let clock_ns = header(DATE).and_then(date_ns);
@@ -153,7 +172,7 @@ impl Receiver {
         Outcome { answer, clock_ns, response: Some(response) }
     }
 
-    async fn send(&self, key: Option<&str>, body: &str) -> Result<Response, String> {
+    async fn send(&self, key: Option<&str>, body: String) -> Result<Response, String> {
         let mut headers = HeaderMap::new();
         for header in &self.headers {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
@@ -163,10 +182,10 @@ impl Receiver {
             headers.entry("idempotency-key").or_insert(key);
         }
         let request = self.client.post(self.url.clone()).headers(headers);
-        request.body(body.to_owned()).send().await.map_err(in_words)
+        request.body(body).send().await.map_err(in_words)
     }
 
-    /// Returns the beginning of what the receiver wrote in its answer, without any secret that it repeats.
+    /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
     pub(super) async fn explanation(&self, outcome: Outcome) -> String {
         let Some(mut response) = outcome.response else { return String::new() };
         let mut body = Vec::new();
@@ -181,6 +200,7 @@ impl Receiver {
                 .query_pairs()
                 .map(|(name, value)| if value.is_empty() { name } else { value }.into_owned()),
         );
+        secrets.extend(self.format.routing_key().map(str::to_owned));
         let values = self.headers.iter().filter_map(|header| header.read(&self.env).ok());
         secrets.extend(values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()));
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
@@ -305,7 +325,7 @@ mod tests {
         });
         let (tls, env) = (trust(None).expect("authorities"), Env::default());
         let receiver =
-            Receiver::parse(ReceiverKind::Webhook, &Secret::from(address.as_str()), Vec::new(), &tls, &env);
+            Receiver::parse(Format::Webhook(None), &Secret::from(address.as_str()), Vec::new(), &tls, &env);
         receiver.expect("a receiver").post(None, "{}", Stamp::new(0, 0)).await.answer
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::alertmanager::{Annotations, Labels};
+use super::message::impact_of;
 use crate::advice::Advice;
 use crate::alert::State;
 use crate::check::Severity;
@@ -15,9 +16,10 @@ use crate::stamp::{Stamp, human_duration, parse_wall_ns};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";
+pub(super) const QUIET_ADVICE: &str = "check whether metawatch runs, and the server that it is connected to";
 /// The types of the documents that a webhook gets besides alert events.
 const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
-const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
+pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
 const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
 /// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
@@ -54,6 +56,7 @@ struct IncidentDocument<'a> {
     kind: &'static str,
     id: &'a str,
     timestamp: &'a str,
+    summary: &'a str,
     #[serde(flatten)]
     incident: &'a ActiveIncident,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,6 +88,9 @@ impl Notice {
         if !because.is_empty() {
             annotations.insert("because".into(), shortened(&because.join("; "), TEXT_MAX));
         }
+        if let Some(impact) = impact_of(&serde_json::from_str(raw).unwrap_or_default()) {
+            annotations.insert("impact".into(), shortened(&impact, TEXT_MAX));
+        }
         let advice: Vec<String> = event.advice.iter().map(advised).collect();
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
@@ -115,6 +121,7 @@ impl Notice {
             kind: INCIDENT_TYPE,
             id: &id,
             timestamp: &heartbeat.timestamp,
+            summary: &summary,
             incident,
             system: system.as_deref(),
         };
@@ -209,8 +216,7 @@ impl Notice {
         ]);
         labels.extend(system.iter().map(|system| ("system".into(), shortened(&printable(system), NAME_MAX))));
         let mut annotations = annotations(summary, "nobody watches the meta group", &incident);
-        let description = "check whether metawatch runs, and the server that it is connected to";
-        annotations.insert("description".into(), description.to_owned());
+        annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self {
             state,
             since,
@@ -248,7 +254,7 @@ fn moment(text: &str, now: Stamp) -> Stamp {
     parse_wall_ns(text).map_or(now, |wall_ns| Stamp::at_wall(wall_ns, now))
 }
 
-fn advised(advice: &Advice) -> String {
+pub(super) fn advised(advice: &Advice) -> String {
     let action = printable(&advice.action);
     advice
         .command

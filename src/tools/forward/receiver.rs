@@ -1,8 +1,10 @@
 //! A single receiver: what it still has to get, and how its answers change that.
 
+use std::collections::BTreeSet;
+
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning, pause};
-use super::webhook::{Queue, Refusal};
+use super::webhook::{Delivery, LANES_MAX, Queue, Refusal};
 use super::{ReceiverKind, line};
 use crate::daemon::{Level, Line};
 use crate::name::printable;
@@ -17,12 +19,31 @@ pub(super) enum Backlog {
     Events(Queue),
 }
 
+/// The open incidents that pagers were told of.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(super) struct Paged(BTreeSet<String>);
+
+impl Paged {
+    /// Returns whether pagers get this event. The end of a page can be a warning, if an earlier end was missed.
+    pub(super) fn admits(&mut self, delivery: &Delivery) -> bool {
+        if delivery.is_end {
+            return self.0.remove(&delivery.lane) || !delivery.is_warning;
+        }
+        if !delivery.is_warning && self.0.insert(delivery.lane.clone()) && self.0.len() > LANES_MAX {
+            self.0.pop_first();
+        }
+        !delivery.is_warning
+    }
+}
+
 /// A receiver.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
     pub(super) name: String,
     /// A digest of its whole address; empty if unknown.
     pub(super) fingerprint: String,
+    /// Whether everything that it gets wakes somebody.
+    pub(super) is_pager: bool,
     pub(super) backlog: Backlog,
     pub(super) on_the_way: bool,
     pub(super) failures: u32,
@@ -42,6 +63,7 @@ impl Receiver {
                 ReceiverKind::Alertmanager => Backlog::States(PostedStates::default()),
                 ReceiverKind::Webhook => Backlog::Events(Queue::default()),
             },
+            is_pager: false,
             on_the_way: false,
             failures: 0,
             again_at: None,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::alertmanager::{Annotations, Labels};
-use super::receiver::Backlog;
+use super::receiver::{Backlog, Paged};
 use super::webhook::Delivery;
 use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet, line};
 use crate::daemon::{Level, Line};
@@ -38,6 +38,8 @@ pub struct SavedForward {
     last_beats: Vec<(Option<String>, i64)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
+    #[serde(default)]
+    paged: Paged,
 }
 
 /// An alert in its current state.
@@ -102,6 +104,7 @@ impl Forward {
             fingerprints,
             receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
             known_until: self.catch_up.known_until.clone(),
+            paged: self.paged.clone(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
@@ -136,6 +139,7 @@ impl Forward {
         let systems = open.map(|followed| &followed.system);
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
         self.catch_up.known_until = saved.known_until;
+        self.paged = saved.paged;
         self.last_beats = saved.last_beats.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.
         let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));

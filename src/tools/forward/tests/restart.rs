@@ -162,3 +162,22 @@ fn that_nobody_watches_ends_after_a_restart_though_the_system_was_renamed() {
     let keys = stage.all_keys();
     assert!(keys.len() == 2 && keys[1].starts_with("quiet.sys.resolved."), "{keys:?}");
 }
+
+#[test]
+fn a_pager_gets_no_warning_but_the_end_of_every_page() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    for (incident, seq, state, severity) in [
+        ("planned", 1, State::Firing, Severity::Warning),
+        ("planned", 2, State::Resolved, Severity::Warning),
+        ("overdue", 1, State::Firing, Severity::Warning),
+        ("overdue", 2, State::Firing, Severity::Critical),
+        ("overdue", 4, State::Suspected, Severity::Warning),
+        ("overdue", 5, State::Resolved, Severity::Warning),
+    ] {
+        stage.restart(&[ReceiverKind::Webhook], 1);
+        stage.forward.make_pager(0);
+        stage.forward.event(&AlertEvent { severity, ..event(incident, seq, state) }, "{}", at(stage.now));
+    }
+    stage.post(|_| OK);
+    assert_eq!(stage.keys(), ["overdue.2", "overdue.5"]);
+}

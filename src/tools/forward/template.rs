@@ -1,0 +1,176 @@
+//! A template for the body of a webhook.
+
+use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use super::message::Message;
+use super::notice::{Notice, Silence};
+use crate::name::printable;
+use crate::stamp::Stamp;
+
+/// The largest template and the largest body, in bytes.
+pub(crate) const BYTES_MAX: usize = 256 << 10;
+/// How many instructions a template may run for one body.
+const FUEL: u64 = 100_000;
+const NAME: &str = "body";
+
+/// A template that has made a valid body of every kind of document.
+#[derive(Clone, Debug)]
+pub(crate) struct Template {
+    environment: Environment<'static>,
+    is_json: bool,
+}
+
+impl Template {
+    /// Compiles a template and tries it. The error names the place, but quotes nothing: it may hold a secret.
+    pub(crate) fn new(source: &str, is_json: bool) -> Result<Self, String> {
+        let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut environment = Environment::new();
+        environment.set_fuel(Some(FUEL));
+        environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
+        if is_json {
+            environment.set_auto_escape_callback(|_| AutoEscape::Json);
+            environment.set_formatter(write_inside_string);
+        }
+        environment.add_template_owned(NAME, source).map_err(|error| in_words(&error))?;
+        let mut template = Self { environment, is_json };
+        template.check_names()?;
+        let mut is_empty = true;
+        for (kind, document) in samples() {
+            let body = template.render(&Message::of(&document));
+            is_empty &= body.map_err(|why| format!("{why} (tried with {kind})"))?.is_none();
+        }
+        if is_empty {
+            return Err("it writes nothing, not even for a critical alert".to_owned());
+        }
+        // From now on, a field that some event lacks must not cost a page.
+        template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+        Ok(template)
+    }
+
+    /// Finds misspelled variables, which conditions and some filters would take for empty ones.
+    fn check_names(&self) -> Result<(), String> {
+        let template = self.environment.get_template(NAME).map_err(|error| in_words(&error))?;
+        let fields = json!(Message::of("{}"));
+        let is_assigned = |name: &str| template.source().contains(&format!("set {name}"));
+        let is_global = |name: &str| self.environment.globals().any(|(global, _)| global == name);
+        let unknown = template
+            .undeclared_variables(false)
+            .into_iter()
+            .filter(|name| fields.get(name).is_none() && !is_global(name) && !is_assigned(name));
+        let Some(name) = unknown.min() else { return Ok(()) };
+        let line = template.source().lines().position(|line| line.contains(&name)).unwrap_or(0) + 1;
+        Err(format!("line {line}: undefined value: there is no variable {name}"))
+    }
+
+    /// Returns the body; `None` if the template writes nothing for this message.
+    pub(crate) fn render(&self, message: &Message) -> Result<Option<String>, String> {
+        let template = self.environment.get_template(NAME).map_err(|error| in_words(&error))?;
+        let mut buffer = vec![0; BYTES_MAX];
+        let mut room = buffer.as_mut_slice();
+        let written = template.render_captured_to(message, &mut room).map(drop);
+        if room.is_empty() {
+            return Err(format!("it writes more than {BYTES_MAX} bytes"));
+        }
+        written.map_err(|error| in_words(&error))?;
+        let length = BYTES_MAX - room.len();
+        let body = String::from_utf8_lossy(&buffer[..length]);
+        if body.trim().is_empty() {
+            return Ok(None);
+        }
+        if self.is_json {
+            serde_json::from_str::<IgnoredAny>(&body)
+                .map_err(|error| format!("what it writes is no JSON: {error}"))?;
+        }
+        Ok(Some(body.trim().to_owned()))
+    }
+}
+
+/// Writes a value so that it cannot end the JSON string around it. The result of `tojson` stays as it is.
+fn write_inside_string(out: &mut Output<'_>, _: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+    let text = match value.as_str() {
+        Some(text) if value.is_safe() => return Ok(out.write_str(text)?),
+        Some(text) => text.to_owned(),
+        None if value.is_undefined() => return Ok(()),
+        None => serde_json::to_string(value).unwrap_or_default(),
+    };
+    let quoted = serde_json::Value::from(text).to_string();
+    Ok(out.write_str(&quoted[1..quoted.len() - 1])?)
+}
+
+fn in_words(error: &Error) -> String {
+    let detail = error.detail().map(|detail| format!(": {}", printable(detail))).unwrap_or_default();
+    format!("line {}: {}{detail}", error.line().unwrap_or(1), error.kind())
+}
+
+/// Returns documents with each status, and with names that need escaping.
+fn samples() -> [(&'static str, String); 6] {
+    let now = Stamp::new(0, 0);
+    let quiet = Notice::of_quiet(Silence { system: None, after_ms: 0 }, now, now);
+    let event = |state: &str, severity: &str| {
+        let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
+        let event = json!({
+            "type": crate::event::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
+            "since": now, "check": "META_001", "title": name, "category": "Health", "state": state,
+            "severity": severity, "reason": "observed", "summary": name, "system": "a",
+            "peer": {"id": "a", "name": name, "cluster": name, "last_heard": now},
+            "group": {
+                "name": name, "domain": name, "clusters": [name], "leader": name, "size": 3, "quorum": 2,
+                "online": 2, "failures_left": 0, "answering": 2,
+            },
+            "cause": {"kind": "crashed", "because": [name, name]},
+            "advice": [{"do": name, "command": name}, {"do": name}],
+            "impact": {"streams": counts, "consumers": counts, "complete": true, "age_ms": 0},
+        });
+        event.to_string()
+    };
+    [
+        ("a critical alert", event("firing", "critical")),
+        ("a warning", event("firing", "warning")),
+        ("a suspicion", event("suspected", "warning")),
+        ("the end of an alert", event("resolved", "critical")),
+        ("missing heartbeats", quiet.body.to_string()),
+        ("a test", Notice::of_test(now).body.to_string()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stay_text_however_they_are_written() {
+        let message = Message::of(r#"{"summary":"a\",\"b\\"}"#);
+        for source in [
+            r#"["{{ summary }}"]"#,
+            "\u{feff}[{{ summary | tojson }}]\r\n",
+            r#"{% set text %}{{ summary }}{% endset %}["{{ text }}"]"#,
+            r#"["{{ [summary] | join(", ") | replace("x", "y") }}"]"#,
+        ] {
+            let body = Template::new(source, true).unwrap().render(&message).unwrap().unwrap();
+            assert_eq!(serde_json::from_str::<[String; 1]>(&body).unwrap(), [r#"a","b\"#], "{source}");
+        }
+        let plain = Template::new("{% if state == 'firing' %}{{ summary }}{% endif %}", false).unwrap();
+        assert_eq!(plain.render(&message), Ok(Some(r#"a","b\"#.to_owned())));
+        assert_eq!(plain.render(&Message::of(r#"{"state":"resolved"}"#)), Ok(None));
+    }
+
+    #[test]
+    fn a_bad_template_is_refused_with_the_place() {
+        for (source, words) in [
+            ("[\n{% if %}]", "line 2: syntax error"),
+            ("[\n\n\"{{ sumary }}\"]", "line 3: undefined value"),
+            ("[\n{{ sumary | tojson }}]", "line 2: undefined value"),
+            ("[{% if state == 'resolved' %}\n{{ 1 | nope }}{% endif %}]", "line 2: unknown filter"),
+            ("[\"{{ event.peer.name }}\"]", "tried with missing heartbeats"),
+            ("[\n{{ summary }}]", "no JSON: expected value at line 2 column 1"),
+            ("", "writes nothing"),
+            ("{{ 'x' * 300000 }}", "more than"),
+            ("{% for a in range(999) %}{% for b in range(999) %}{% endfor %}{% endfor %}", "fuel"),
+        ] {
+            let why = Template::new(source, true).expect_err(source);
+            assert!(why.contains(words), "{source}: {why}");
+        }
+    }
+}

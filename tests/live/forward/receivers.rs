@@ -1,0 +1,174 @@
+//! Local receivers that refuse what the vendors document as invalid, and the HTTP that reaches them.
+
+use serde_json::json;
+
+use super::*;
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+const NAME: &str = "<!channel> @everyone [x](http://x.invalid) ``` \"}\\ \n&";
+
+fn is_text(value: &Value, most: usize) -> bool {
+    value.as_str().is_some_and(|text| (1..=most).contains(&text.chars().count()))
+}
+
+fn all(list: &Value, most: usize, is_valid: impl Fn(&Value) -> bool) -> bool {
+    list.as_array().is_some_and(|list| (1..=most).contains(&list.len()) && list.iter().all(is_valid))
+}
+
+fn slack(body: &Value) -> bool {
+    let is_plain = |text: &Value| text["type"] == "plain_text" && is_text(&text["text"], 3_000);
+    is_text(&body["text"], 4_000)
+        && all(&body["blocks"], 50, |block| block["type"] == "section" && is_plain(&block["text"]))
+}
+
+fn pagerduty(body: &Value) -> bool {
+    let payload = &body["payload"];
+    let triggers = body["event_action"] == "trigger"
+        && is_text(&payload["summary"], 1_024)
+        && is_text(&payload["source"], 255)
+        && ["critical", "error", "warning", "info"].iter().any(|known| payload["severity"] == *known);
+    body["routing_key"] == KEY
+        && is_text(&body["dedup_key"], 255)
+        && body.to_string().len() <= 512_000
+        && (triggers || body["event_action"] == "resolve")
+}
+
+fn discord(body: &Value) -> bool {
+    is_text(&body["content"], 2_000) && is_text(&body["username"], 80)
+}
+
+fn teams(body: &Value) -> bool {
+    let is_run = |run: &Value| run["type"] == "TextRun" && run["text"].is_string();
+    let is_card = |card: &Value| {
+        card["contentType"] == "application/vnd.microsoft.card.adaptive"
+            && card["content"]["type"] == "AdaptiveCard"
+            && all(&card["content"]["body"], usize::MAX, |block| all(&block["inlines"], usize::MAX, is_run))
+    };
+    body["type"] == "message" && body.to_string().len() <= 28_000 && all(&body["attachments"], 1, is_card)
+}
+
+async fn vendor(accepts: fn(&Value) -> bool) -> (Mock, String) {
+    let mock = Mock { accepts: Some(accepts), ..Mock::default() };
+    let url = format!("http://{}", mock.listen().await);
+    (mock, url)
+}
+
+/// Runs `metawatch forward --test`. Returns what it complains of.
+async fn try_out(flags: &[&str], variables: &[(&str, &str)]) -> Result<(), String> {
+    let mut command = Command::new(BINARY);
+    command.args(["forward", "--test"]).args(flags).env_clear().envs(variables.iter().copied());
+    let output = command.output().await.unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(!said.contains("s3cr3t") && !said.contains(KEY), "{said}");
+    if output.status.success() { Ok(()) } else { Err(said) }
+}
+
+#[tokio::test]
+async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_text() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let (slack, pagerduty) = (vendor(slack).await, vendor(pagerduty).await);
+    let (discord, teams) = (vendor(discord).await, vendor(teams).await);
+    let shipped = |name: &str| format!("{}/examples/deploy/{name}.json.j2", env!("CARGO_MANIFEST_DIR"));
+    let (state, templates) = (cluster.folder().join("forward"), ["discord", "teams"].map(shipped));
+    let flags = [
+        ["--slack", &slack.1, "--state", state.to_str().unwrap()],
+        ["--pagerduty", KEY, "--pagerduty-url", &pagerduty.1],
+        ["--webhook", &discord.1, "--webhook-template", &templates[0]],
+        ["--webhook", &teams.1, "--webhook-template", &templates[1]],
+    ]
+    .concat();
+    let forwarder = Forwarder::start(&cluster, &flags);
+    forwarder.says("forwarding to pagerduty").await;
+    let mut events = [event(1, "firing"), event(2, "firing"), event(3, "firing"), event(4, "resolved")];
+    let counts = json!({"unavailable": 5, "no_margin": 936});
+    events[0]["severity"] = "warning".into();
+    events[1]["impact"] = json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 1});
+    (events[2]["summary"], events[2]["peer"]["name"]) = (NAME.repeat(99).into(), NAME.repeat(99).into());
+    events[2]["advice"] = vec![json!({"do": NAME.repeat(99)}); 20].into();
+    for (before, event) in events.iter().enumerate() {
+        publish(&cluster, event).await;
+        slack.0.sent(before + 1).await;
+    }
+    for (chat, _) in [&slack, &discord, &teams] {
+        let sent: Vec<String> = chat.sent(4).await.iter().map(|(_, body)| body.to_string()).collect();
+        assert!(sent[0].contains("WARNING: s1") && sent[3].contains("RESOLVED: s1"), "{sent:#?}");
+        assert!(
+            ["CRITICAL: s1", "936", "start s1 again"].iter().all(|words| sent[1].contains(words)),
+            "{}",
+            sent[1]
+        );
+    }
+    let odd = slack.0.sent(4).await[2].1.to_string();
+    assert!(odd.contains("&lt;!channel&gt;") && !odd.contains('<'), "{odd}");
+    let odd = &discord.0.sent(4).await[2].1;
+    assert!(odd["allowed_mentions"] == json!({"parse": []}) && odd.to_string().matches('`').count() == 6);
+    let pages = pagerduty.0.sent(3).await;
+    assert!(pages.iter().map(|(_, page)| &page["event_action"]).eq(["trigger", "trigger", "resolve"]));
+    assert!(
+        pages.iter().all(|(head, page)| head.starts_with("post /v2/enqueue ")
+            && page["dedup_key"] == pages[0].1["dedup_key"])
+    );
+    assert!(pages[0].1["payload"]["custom_details"]["impact"].to_string().contains("936"));
+    assert!(!forwarder.stop().await.contains(KEY) && !std::fs::read_to_string(&state).unwrap().contains(KEY));
+    assert_eq!(try_out(&flags, &[]).await, Ok(()));
+}
+
+#[tokio::test]
+async fn what_is_wrong_is_told_without_secrets() {
+    let (_, url) = vendor(|_| false).await;
+    let (hook, header) = (format!("{url}/{SECRET}"), format!("X-Key: {KEY}"));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), format!("\n\"{SECRET}{{{{ summary | }}}}\"")).unwrap();
+    for (flags, words) in [
+        (["--webhook", &hook, "--webhook-header", &header], "it answers 400; it says: invalid_payload"),
+        (["--pagerduty-url", &url, "--pagerduty", KEY], "invalid_payload"),
+        (["--pagerduty-url", &url, "--pagerduty", SECRET], "12 characters instead of 32"),
+        (["--slack", &url, "--slack", &format!("{url}99/{SECRET}")], "invalid port number (address 2)"),
+        (["--slack", &url, "--slack", &format!("{hook} x")], "is a blank"),
+        (["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()], "line 2: syntax error"),
+        (["--slack", &url, "--webhook-template", "none"], "1 --webhook-template for 0 --webhook"),
+    ] {
+        let said = try_out(&flags, &[]).await.unwrap_err();
+        assert!(said.contains(words), "{words}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn a_given_header_replaces_ours() {
+    let (mock, url) = vendor(|_| true).await;
+    let names = ["host", "content-type", "user-agent", "idempotency-key"];
+    let headers = names.map(|name| format!("--webhook-header={name}: given"));
+    let flags: Vec<&str> = headers.iter().map(String::as_str).chain(["--webhook", &url]).collect();
+    try_out(&flags, &[]).await.unwrap();
+    let (head, _) = mock.sent(1).await.remove(0);
+    assert!(
+        names.iter().all(|name| head.matches(name).count() == 1) && head.matches(": given").count() == 4,
+        "{head}"
+    );
+}
+
+/// Checks that the HTTPS receiver at this address is reached through a proxy, unless it is exempt.
+pub(super) async fn check_proxy(address: &str, ca: &Path) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (proxy, hook) =
+        (format!("http://u:{SECRET}@{}", listener.local_addr().unwrap()), format!("https://{address}/"));
+    let flags = ["--webhook", &hook, "--receiver-tlsca", ca.to_str().unwrap()];
+    let variables = [("HTTPS_PROXY", proxy.as_str()), ("NO_PROXY", "127.0.0.1")];
+    let tunnel = async move {
+        let ((mut client, _), mut head) = (listener.accept().await.unwrap(), String::new());
+        while !is_whole(&head) {
+            head.push(client.read_u8().await.unwrap().into());
+        }
+        assert!(head.starts_with(&format!("CONNECT {address} ")), "{head}");
+        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(address).await.unwrap())
+            .await
+            .ok();
+    };
+    let both = tokio::join!(try_out(&flags, &variables[..1]), tokio::time::timeout(LONG, tunnel));
+    assert_eq!(both, (Ok(()), Ok(())));
+    // The proxy is gone now.
+    let said = try_out(&flags, &variables[..1]).await.unwrap_err();
+    assert!(said.contains("through the proxy"), "{said}");
+    assert_eq!(try_out(&flags, &variables).await, Ok(()));
+}
