@@ -350,7 +350,8 @@ impl Merge<'_> {
         };
         let others_answer: Vec<PeerId> =
             ids.iter().copied().filter(|id| counts(id) && lives(*id)).take(2).collect();
-        let quorum_answers = !view.quorum_gone() || self.reaches_quorum(group, &ids);
+        let may_be_cut_off =
+            view.quorum_gone() && !self.reaches_quorum(group, &ids) && !self.lost_one_by_one(group);
         let mut peers = Vec::with_capacity(ids.len());
         let mut servers = self.history.servers_in(&group.domain);
         for id in ids {
@@ -368,7 +369,7 @@ impl Merge<'_> {
                 member: group.members.contains(&id),
                 moved: self.moved.contains(&id),
                 others_answer: others_answer.iter().any(|peer| *peer != id),
-                quorum_answers,
+                may_be_cut_off,
             };
             let evidence =
                 PeerEvidence { seen, reply_index: self.reply_index, history: self.history, server };
@@ -397,6 +398,17 @@ impl Merge<'_> {
     fn reaches_quorum(&self, group: &GroupHistory, ids: &[PeerId]) -> bool {
         let lives = |id: &&PeerId| group.members.contains(*id) && self.answer_of(group, **id) != Answer::None;
         group.quorum.is_some_and(|quorum| ids.iter().filter(lives).count() as u64 >= quorum)
+    }
+
+    /// Whether some silent members are known to be down, and the rest are too few for a quorum elsewhere.
+    fn lost_one_by_one(&self, group: &GroupHistory) -> bool {
+        let is_down = |id: &PeerId| {
+            let trackers = group.peers.get(id).map(|peer| &peer.trackers);
+            trackers.is_some_and(|of| of.routes.lost().is_some() || of.announcement.get().is_some())
+        };
+        let silent = group.members.iter().filter(|id| self.answer_of(group, **id) == Answer::None);
+        let (down, others): (Vec<PeerId>, Vec<PeerId>) = silent.copied().partition(is_down);
+        !down.is_empty() && group.quorum.is_some_and(|quorum| (others.len() as u64) < quorum)
     }
 }
 

@@ -27,8 +27,8 @@ pub(crate) struct Sighting<'a> {
     pub(super) moved: bool,
     /// Whether another member of its group answered.
     pub(super) others_answer: bool,
-    /// Whether enough members for a quorum answer, even if their JetStream is off.
-    pub(super) quorum_answers: bool,
+    /// Whether too few members answer to tell that our side is not the one that is cut off.
+    pub(super) may_be_cut_off: bool,
 }
 
 impl Sighting<'_> {

@@ -85,8 +85,7 @@ impl Routes {
     pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &Silence) {
         let EpochData { opened, closed, .. } = *seen.gathered;
         self.closed_epochs = self.closed_epochs.saturating_add(1);
-        // If less than a quorum answers, our side may be the one that is cut off.
-        if !seen.quorum_answers {
+        if seen.may_be_cut_off {
             return;
         }
         let (since, epochs) = self.lost().unwrap_or((opened, 0));
@@ -105,7 +104,7 @@ impl Routes {
     }
 
     /// Returns since when and for how many epochs they have been lost. A brief loss is one epoch.
-    fn lost(&self) -> Option<(Stamp, u32)> {
+    pub(crate) fn lost(&self) -> Option<(Stamp, u32)> {
         match self.state {
             State::Open => None,
             State::BrieflyLost(since) => Some((since, 1)),
