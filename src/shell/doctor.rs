@@ -55,10 +55,10 @@ pub(crate) async fn examine_users(
     options: &RunOptions,
     tell: &mut dyn FnMut(Item),
 ) -> Result<UserInfos, Failure> {
-    let clock = Clock::new();
     let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
     let mut examination = Examination { options, config, tell };
-    examination.connected(Connection::Watching, config, &link);
+    examination.connected(Connection::Watching, config, &link).await;
+    let clock = Clock::new();
     let prefix = &options.settings.prefix;
     let mut others = Others::listen(&link.client, prefix).await;
     let mut watching = Probe::new(link, clock).await;
@@ -75,7 +75,7 @@ pub(crate) async fn examine_users(
                 (examination.tell)(Item::new("connection", Outcome::Failed, text).next(failure.hint()));
             }
             Ok(link) => {
-                examination.connected(Connection::Alerts, own, &link);
+                examination.connected(Connection::Alerts, own, &link).await;
                 others.listen_beside(&link.client, prefix).await;
                 let mut probe = Probe::new(link, clock).await;
                 let info = user_info(&mut probe).await;
@@ -129,7 +129,7 @@ struct Examination<'a> {
 }
 
 impl Examination<'_> {
-    fn connected(&mut self, connection: Connection, config: &ConnectConfig, link: &Link) {
+    async fn connected(&mut self, connection: Connection, config: &ConnectConfig, link: &Link) {
         let info = link.client.server_info();
         let address = config.servers.iter().find(|server| server.port() == info.port);
         let address = address.or(config.servers.first()).map_or("", ServerAddr::as_url_str);
@@ -137,6 +137,9 @@ impl Examination<'_> {
             config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
         (self.tell)(item);
+        if let Some(item) = link.roamer().failover().await {
+            (self.tell)(item);
+        }
     }
 
     /// Checks the watching connection: its account, its permissions, and what the servers report.

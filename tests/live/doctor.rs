@@ -34,7 +34,8 @@ async fn examine(cluster: &Cluster, server: &str, user: &str, more: &[&str]) -> 
     let state = cluster.folder().join("nobody.state");
     let mut command = Command::new(BINARY);
     command
-        .args(["doctor", "--format", "json", "--interval", "1s", "--server", &cluster.url(server)])
+        .args(["doctor", "--format", "json", "--interval", "1s", "--server"])
+        .arg(format!("{},{}", cluster.url(server), cluster.urls()))
         .args(["--user", user, "--password", user, "--inbox-prefix", "_METAWATCH"])
         .args(more)
         .env_clear()

@@ -69,6 +69,7 @@ impl Observer {
         let login = config.login();
         let config = config.watching_every(settings.rules.interval);
         let link = connect(&config, Retry::Once).await?;
+        link.tend();
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
         let collector = Collector::new(link, clock, options).await;
         let mut observer = Self {

@@ -98,3 +98,20 @@ async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscri
     assert!(log.contains("alerts: connection ended"), "{log}");
     assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
 }
+
+#[tokio::test]
+async fn doctor_warns_until_another_server_can_be_reached() {
+    let mut cluster = Cluster::prepare(advertised()).await.unwrap();
+    for (servers, name) in [(1, "s1"), (2, "s2")] {
+        cluster.boot(name).unwrap();
+        cluster.client_soon("admin").await;
+        cluster.wait_for_replies("s1", servers).await.unwrap();
+        let mut doctor = tokio::process::Command::new(BINARY);
+        doctor
+            .args("doctor --no-context --user admin --password admin --state none --interval 1s".split(' '));
+        let output = doctor.args(["--server", &cluster.url("s1")]).env_clear().output().await.unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(said.contains("s1"), "{said}");
+        assert_eq!(said.contains("no other address to go to"), servers == 1, "{said}");
+    }
+}
