@@ -51,6 +51,8 @@ pub struct Pipeline {
     learned: bool,
     /// Whether another watcher is active. This one then only follows the servers.
     standby: bool,
+    /// Whether recoveries wait, because another watcher may have published them.
+    pub(crate) holds_recoveries: bool,
     rejected_entries: u64,
     /// When members were last asked again whether they still see a leader that we cannot hear.
     leaders_asked_at: Option<Stamp>,
@@ -100,6 +102,7 @@ impl Pipeline {
             cadence: Cadence::default(),
             learned: false,
             standby: false,
+            holds_recoveries: false,
             rejected_entries: 0,
             leaders_asked_at: None,
         }
@@ -281,6 +284,8 @@ impl Pipeline {
         let whole = view.epoch.informative && proves_absence;
         let shown = EpochCoverage { whole, superseded: &view.superseded };
         let (now, life) = (view.epoch.closed, &self.settings.life);
+        let held = AlertRules { resolve_after: u32::MAX, ..*life };
+        let life = if self.holds_recoveries { &held } else { life };
         self.alert_table.step(findings, now, life, shown, |identity| about(view, identity))
     }
 

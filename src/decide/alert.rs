@@ -153,6 +153,8 @@ pub struct Alert {
     /// The causes about which questions have been asked.
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
+    /// Whether the last event is an end that a watcher published while another held the alert open.
+    end_is_told: bool,
     /// When an epoch last showed the subject of the alert.
     shown: Stamp,
     last_event_at: Stamp,
@@ -165,6 +167,12 @@ impl Alert {
     /// Whether it is suspected or firing, not resolved.
     pub fn is_open(&self) -> bool {
         self.state != State::Resolved
+    }
+
+    /// The number under which heartbeats list the open alert. Subscribers that have its end must not take
+    /// that for a relapse.
+    pub(crate) fn open_sequence(&self) -> u64 {
+        self.sequence - u64::from(self.end_is_told)
     }
 
     /// Whether the alert is still open and may change soon. Polling more often may then settle it.

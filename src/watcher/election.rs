@@ -33,6 +33,7 @@
 //! seconds. If two watchers are active, the one with the higher term stays active, as in Raft, and merges
 //! what the other announced. There is no vote: it would need a majority, and the few watchers on the small
 //! side of a partition would be silent. Here, duplicate alerts are better than none. JetStream is not used.
+//! `election::rivals` covers watchers that hear each other only in part.
 //!
 //! The membership protocol SWIM was considered. It finds the members at a constant cost per member, but not
 //! the leader. So terms, leases and states would still be needed, and every member would have to send, while
@@ -49,6 +50,7 @@ mod members;
 mod message;
 mod receive;
 mod replication;
+mod rivals;
 mod send;
 mod timing;
 
@@ -69,6 +71,7 @@ use claims::Claims;
 use members::Members;
 pub use message::{Audience, MESSAGE_VERSION, PeerMessage, StateRequest};
 use replication::Replication;
+use rivals::Rivals;
 use timing::{Chance, ISOLATED_UNITS, Timing};
 
 /// How many standbys an active watcher names.
@@ -181,6 +184,7 @@ pub struct Election {
     /// The highest term heard of so far.
     term: u64,
     claims: Claims,
+    rivals: Rivals,
     candidates: BTreeMap<String, (PeerMessage, Stamp)>,
     members: Members,
     standbys: Vec<String>,
@@ -221,6 +225,7 @@ impl Election {
             watchers: 1,
             term,
             claims: Claims::default(),
+            rivals: Rivals::default(),
             candidates: BTreeMap::new(),
             members: Members::default(),
             standbys: Vec::new(),
@@ -413,7 +418,10 @@ impl Election {
                     self.lead(now);
                 }
             }
-            Some(leader) => self.follow(&leader, now),
+            Some(leader) => {
+                self.follow(&leader, now);
+                self.bridge(now);
+            }
             None if self.role == Role::Active => self.lead(now),
             None => self.contend(now),
         }

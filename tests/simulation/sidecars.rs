@@ -11,6 +11,7 @@ mod many;
 mod node;
 mod published;
 mod reserves;
+mod routes;
 mod story;
 
 use std::collections::{BTreeMap, BTreeSet};

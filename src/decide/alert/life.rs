@@ -47,6 +47,7 @@ impl Alert {
             diagnosis: Vec::new(),
             followed_up: BTreeSet::new(),
             clear_epochs: 0,
+            end_is_told: false,
             shown: now,
             last_event_at: now,
             announced_causes: Vec::new(),
@@ -56,7 +57,10 @@ impl Alert {
 
     /// Counts one more event of the incident and returns it.
     pub(super) fn transition(&mut self, reason: Reason, finding: Option<usize>, now: Stamp) -> Transition {
-        self.sequence = self.sequence.saturating_add(1);
+        // The same end keeps its id, so it is news only to subscribers that missed it.
+        if !std::mem::take(&mut self.end_is_told) || self.is_open() {
+            self.sequence = self.sequence.saturating_add(1);
+        }
         self.last_event_at = now;
         Transition { alert: self.clone(), reason, finding }
     }
@@ -64,6 +68,10 @@ impl Alert {
     /// Applies the finding of an epoch. Returns the reason if the change is to be published.
     pub(super) fn take(&mut self, finding: &Finding, now: Stamp, rules: &AlertRules) -> Option<Reason> {
         self.verdict = finding.verdict;
+        if matches!((finding.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
+        {
+            self.end_is_told = false;
+        }
         self.drop_outdated_answers(finding);
         self.clear_epochs =
             if finding.verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };

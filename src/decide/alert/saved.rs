@@ -39,6 +39,8 @@ pub struct SavedAlert {
     severity: Option<Severity>,
     #[serde(default)]
     flaps: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    end_is_told: bool,
     /// Absent in files written by 0.1.0. The domain is then derived from the key of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     domain: Option<Name>,
@@ -96,6 +98,7 @@ impl SavedAlert {
             severity: Some(alert.worst)
                 .filter(|worst| alert.fired && usual_severity(alert.identity.check) != Some(*worst)),
             flaps: alert.flaps,
+            end_is_told: alert.end_is_told,
             domain: Some(alert.domain.clone()),
             size: alert.size,
             merged: alert.merged.clone(),
@@ -153,6 +156,7 @@ impl SavedAlert {
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
             clear_epochs: 0,
+            end_is_told: self.end_is_told && self.seq > 1,
             shown: now,
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
@@ -224,12 +228,15 @@ impl Alert {
             // of a partition may have missed an end that has a higher number than their last event.
             let flaps = self.flaps.max(other.flaps);
             let sequence = self.sequence.max(other.sequence);
+            let agrees = |side: &Self| side.sequence < sequence || !side.is_open() || side.end_is_told;
+            let end_is_told = agrees(self) && agrees(&other) && self.merged == other.merged;
             let behind = other.sequence > self.sequence || !self.is_open();
             let merged =
                 if behind && other.is_open() { std::mem::replace(self, other).merged } else { other.merged };
             merged.into_iter().for_each(|id| self.name_merged(id));
             self.sequence = sequence;
             self.flaps = flaps;
+            self.end_is_told = end_is_told && self.is_open();
             return;
         }
         match (self.is_open(), other.is_open()) {
@@ -244,6 +251,8 @@ impl Alert {
     fn name_merged(&mut self, id: String) {
         if id != self.incident && self.merged.len() < MERGED_MAX && !self.merged.contains(&id) {
             self.merged.push(id);
+            // The end of that incident is still news.
+            self.end_is_told = false;
         }
     }
 }

@@ -68,6 +68,25 @@ fn the_end_that_another_watcher_told_ends_nothing_here() {
     check_merge(Some(alert("A", 1, "firing")), alert("B", 2, "resolved"), ("A", 1, State::Firing, &[]));
 }
 
+#[test]
+fn an_end_that_another_watcher_told_keeps_its_number_unless_the_fault_was_seen_since() {
+    use Verdict::{Clear, Fault, Unknown};
+    for (open, first, listed, end) in [(2, Unknown, 3, 4), (2, Fault, 3, 6), (4, Unknown, 4, 5)] {
+        let sides = [alert("A", open, "firing"), alert("A", 4, "resolved")];
+        for own in 0..2 {
+            let mut table = AlertTable::default();
+            table.replace(vec![sides[own].clone()]);
+            table.merge(vec![sides[1 - own].clone()]);
+            assert_eq!(table.active().map(Alert::open_sequence).collect::<Vec<_>>(), [listed]);
+            let epoch = |verdict| {
+                step(&mut table, &[finding("default", "s3", verdict)], Stamp::new(10, 20), &BTreeSet::new())
+            };
+            let last = [first, Clear, Clear].map(epoch).concat().pop().expect("an end").alert;
+            assert_eq!((last.state, last.sequence), (State::Resolved, end), "{open} {first:?}");
+        }
+    }
+}
+
 fn finding(group: &str, peer: &str, verdict: Verdict) -> Finding {
     Finding {
         check: "META_001",

@@ -155,7 +155,7 @@ impl ActiveIncident {
             state: alert.state,
             severity: alert.severity(),
             incident: alert.incident.clone(),
-            seq: alert.sequence,
+            seq: alert.open_sequence(),
             since: alert.since.to_string(),
         }
     }

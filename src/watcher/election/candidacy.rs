@@ -49,7 +49,8 @@ impl Election {
         }
         let settled = self.candidate_since.is_some_and(|at| now.since(at) >= self.settle());
         let heard = isolated || (listened && self.is_leased(now));
-        if settled && heard && self.replication.asking().is_none() {
+        let defers = may_wait && self.is_led_unheard(now);
+        if settled && heard && !defers && self.replication.asking().is_none() {
             self.begin(now);
         }
     }

@@ -69,7 +69,8 @@ pub struct PeerMessage {
     /// Whether this is its last message.
     #[serde(default)]
     pub leaving: bool,
-    /// The instances that an active watcher names as its standbys.
+    /// The instances that an active watcher names as its standbys. A standby repeats them while it hears that
+    /// watcher.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<String>,
     /// How many watchers the sender counts, including itself.

@@ -41,8 +41,12 @@ impl Election {
                 self.candidates.remove(&message.instance);
             }
         }
+        self.note_rivals(&message, now);
+        let is_newer = |version: &StateVersion| version.term > self.term_of_own();
         match self.role {
             Role::Active if message.role == Role::Active => {}
+            // Those are the alerts of a watcher that is still active. We may not see the fault that it sees.
+            Role::Active if message.vouches() && message.version.as_ref().is_some_and(is_newer) => {}
             Role::Active | Role::Candidate => {
                 if message.lacks_state || message.role == Role::Joining {
                     self.replication.ask();

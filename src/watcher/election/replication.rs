@@ -79,6 +79,10 @@ impl Replication {
         self.state.version.as_ref()
     }
 
+    pub(super) fn includes(&self, version: &StateVersion) -> bool {
+        self.state.includes(version)
+    }
+
     pub(super) fn unmerged(&self) -> Option<&StateVersion> {
         self.unmerged.first().and_then(|state| state.version.as_ref())
     }
@@ -239,7 +243,12 @@ impl Replication {
         now: Stamp,
     ) -> (StateUpdate, bool) {
         let asked = self.asking().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
-        if !asked {
+        // Over a slow route, the answer comes after the request was given up.
+        let is_late = active
+            && self.asking.is_none()
+            && !self.includes(&chunk.version)
+            && self.in_vain.iter().any(|(version, _)| *version == chunk.version);
+        if !asked && !is_late {
             return (StateUpdate::Nothing, true);
         }
         match self.from_holder.take(sender, chunk, now) {

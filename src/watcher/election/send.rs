@@ -47,7 +47,11 @@ impl Election {
             lacks_state: follows && leader().is_some_and(|leader| lacks(&leader.message.version)),
             resigns: self.resigned,
             leaving: false,
-            standbys: if active { self.standbys.clone() } else { Vec::new() },
+            standbys: if active || self.leader_in_earshot(now).is_some() {
+                self.standbys.clone()
+            } else {
+                Vec::new()
+            },
             watchers: self.watchers().min(WATCHERS_MAX),
             asks: self.replication.asking().cloned(),
             chunk: None,

@@ -49,6 +49,10 @@ pub(super) struct Story {
     /// The longest delay of a message between watchers, and how many are lost: one in this many.
     pub(super) latency: i64,
     pub(super) loses: Option<usize>,
+    /// Two watchers whose servers have no route to each other.
+    pub(super) unrouted: Option<[usize; 2]>,
+    /// A watcher whose messages to and from others take this much longer.
+    pub(super) lagging: Option<(usize, i64)>,
     /// The log lines, with the watcher that wrote them.
     pub(super) lines: Vec<(usize, String)>,
 }
@@ -102,6 +106,8 @@ impl Story {
             rough: true,
             latency: 60,
             loses: None,
+            unrouted: None,
+            lagging: None,
             lines: Vec::new(),
         }
     }
@@ -364,13 +370,19 @@ impl Story {
         }
     }
 
-    /// Delivers a heartbeat to all watchers on the same side.
+    /// Returns the extra delay from one watcher to another; `None` if nothing arrives.
+    fn route(&self, from: usize, to: usize) -> Option<i64> {
+        let is_missing = self.unrouted.is_some_and(|ends| ends == [from, to] || ends == [to, from]);
+        let lag = self.lagging.filter(|(who, _)| (from == *who) != (to == *who)).map_or(0, |(_, lag)| lag);
+        (self.nodes[from].side == self.nodes[to].side && !is_missing).then_some(lag)
+    }
+
+    /// Delivers a heartbeat to all watchers that it reaches.
     fn spread_heartbeat(&mut self, from: usize, instance: &str) {
-        let side = self.nodes[from].side;
         for to in 0..self.nodes.len() {
             let node = &self.nodes[to];
-            if node.side == side && node.running && !node.deaf {
-                self.later(to, 0, Pending::Wake(Wake::Heartbeat(instance.to_owned())));
+            if let Some(lag) = self.route(from, to).filter(|_| node.running && !node.deaf) {
+                self.later(to, lag, Pending::Wake(Wake::Heartbeat(instance.to_owned())));
             }
         }
     }
@@ -386,9 +398,7 @@ impl Story {
             for to in 0..self.nodes.len() {
                 let node = &self.nodes[to];
                 let hears = message.audience == Audience::All || node.subscribes_to_all || to == from;
-                if !hears || node.side != self.nodes[from].side || !node.running {
-                    continue;
-                }
+                let Some(lag) = self.route(from, to).filter(|_| hears && node.running) else { continue };
                 if self.loses.is_some_and(|part| self.random.one_in(part)) {
                     continue;
                 }
@@ -402,7 +412,8 @@ impl Story {
                 };
                 let tasks = self.nodes[to].tasks.iter().rev();
                 let last = tasks.filter(|(_, pending)| from_same(pending)).map(|((at, _), _)| *at).next();
-                let at = (self.now + self.random.below(self.latency as usize) as i64).max(last.unwrap_or(0));
+                let at =
+                    (self.now + lag + self.random.below(self.latency as usize) as i64).max(last.unwrap_or(0));
                 self.later(to, at - self.now, Pending::Wake(Wake::Peers(vec![message.clone()])));
             }
         }
