@@ -174,15 +174,18 @@ pub struct Usage {
     pub snapshot_time: Reading,
 }
 
-/// A number in the report of a server; absent if it was not sent or is invalid. Unlike an `Option<u64>`, it
-/// takes no more memory than the number alone.
+/// A number in the report of a server; absent if it was not sent or is invalid.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reading(Option<NonZeroU64>);
+pub struct Reading {
+    number: Option<NonZeroU64>,
+    /// For a number about file storage, the same number about memory storage. [`Usage`] can get no further field.
+    of_memory: Option<NonZeroU64>,
+}
 
 impl Reading {
     /// Returns the number; `None` if it is absent.
     pub fn get(self) -> Option<u64> {
-        self.0.map(|above| above.get() - 1)
+        self.number.map(|above| above.get() - 1)
     }
 }
 
@@ -190,7 +193,7 @@ impl From<u64> for Reading {
     /// Stores one more than the number, because 0 stands for an absent one. Valid numbers are far below the
     /// greatest.
     fn from(number: u64) -> Self {
-        Self(NonZeroU64::new(number.saturating_add(1)))
+        Self { number: NonZeroU64::new(number.saturating_add(1)), of_memory: None }
     }
 }
 
@@ -227,30 +230,44 @@ enum UsageField {
     Storage,
     ReservedStorage,
     MaxStorage,
+    Memory,
+    ReservedMemory,
+    MaxMemory,
     Pending,
     Snapshot,
     SnapshotTime,
 }
 
 impl Usage {
+    /// Returns the load with `memory`, `reserved_memory` and `max_memory` in place of those of file storage.
+    pub(crate) fn of_memory(self) -> Self {
+        let [storage, reserved_storage, max_storage] =
+            [self.storage, self.reserved_storage, self.max_storage]
+                .map(|reading| Reading { number: reading.of_memory, of_memory: None });
+        Self { storage, reserved_storage, max_storage, ..self }
+    }
+
     /// Sets a number to the value that was sent. If that value is invalid, removes it and returns false.
     #[inline]
     fn set(&mut self, field: UsageField, number: i64) -> bool {
         let most = if field == UsageField::Snapshot { SNAPSHOT_NS_MAX } else { AMOUNT_MAX };
         let believed = Some(number).filter(|number| (0..=most).contains(number)).map(i64::unsigned_abs);
         let place = match field {
-            UsageField::Streams => &mut self.streams,
-            UsageField::Consumers => &mut self.consumers,
-            UsageField::Storage => &mut self.storage,
-            UsageField::ReservedStorage => &mut self.reserved_storage,
-            UsageField::MaxStorage => &mut self.max_storage,
-            UsageField::Pending => &mut self.pending,
-            UsageField::Snapshot => &mut self.snapshot_ns,
-            UsageField::SnapshotTime => &mut self.snapshot_time,
+            UsageField::Streams => &mut self.streams.number,
+            UsageField::Consumers => &mut self.consumers.number,
+            UsageField::Storage => &mut self.storage.number,
+            UsageField::ReservedStorage => &mut self.reserved_storage.number,
+            UsageField::MaxStorage => &mut self.max_storage.number,
+            UsageField::Memory => &mut self.storage.of_memory,
+            UsageField::ReservedMemory => &mut self.reserved_storage.of_memory,
+            UsageField::MaxMemory => &mut self.max_storage.of_memory,
+            UsageField::Pending => &mut self.pending.number,
+            UsageField::Snapshot => &mut self.snapshot_ns.number,
+            UsageField::SnapshotTime => &mut self.snapshot_time.number,
         };
-        *place = believed.map(Reading::from).unwrap_or_default();
+        *place = believed.and_then(|number| Reading::from(number).number);
         // A server without a limit sends a negative number. It counts as absent and is not an error.
-        believed.is_some() || (field == UsageField::MaxStorage && number < 0)
+        believed.is_some() || (matches!(field, UsageField::MaxStorage | UsageField::MaxMemory) && number < 0)
     }
 }
 

@@ -178,7 +178,7 @@ impl Group {
                 for (field, reported) in &server.tells {
                     match field.as_str() {
                         "pending" | "snapshot" | "snapshot_time" => {}
-                        "max_storage" => data["config"]["max_storage"] = reported.clone(),
+                        "max_storage" | "max_memory" => data["config"][field] = reported.clone(),
                         field => data[field] = reported.clone(),
                     }
                 }

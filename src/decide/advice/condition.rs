@@ -19,7 +19,9 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             raft(),
         ],
         CauseKind::SnapshotSlow => vec![
-            say(format!("check the disk of {shown}: its latency, and what else writes to it")),
+            say(format!(
+                "check the CPU and the memory of {shown}, and their limits: the time went into encoding"
+            )),
             say("delete streams and consumers that are not needed: a snapshot contains all of them"),
         ],
         CauseKind::StateGrowth => vec![

@@ -1,5 +1,5 @@
-//! META_004: a member takes long to write the snapshot of the meta group. Meanwhile it applies nothing, so it
-//! falls behind; if it is the leader, the API waits.
+//! META_004: a member takes long to encode the snapshot of the meta group. The figure covers JSON and
+//! compression in memory, not the disk (`encodeMetaSnapshot`): the state is large, or the server lacks CPU.
 //!
 //! Source: `meta_cluster.snapshot` of each member's own reply, since nats-server 2.11.11 and 2.12.2. The
 //! values stay until the next snapshot. A server writes one every minute, but only if streams or consumers

@@ -1,6 +1,6 @@
-//! SERVER_019: a member has nearly used up the disk space that its JetStream may use. Beyond that limit every
-//! publish fails, and on a full disk the server switches JetStream off. This is the most preventable cause of
-//! META_001.
+//! SERVER_019: a member has nearly used up the disk space or the memory that its JetStream may use. Beyond
+//! that limit every publish fails, and on a full disk the server switches JetStream off. This is the most
+//! preventable cause of META_001.
 //!
 //! Source: `storage` and `config.max_storage` of the member's own reply. The server compares the same numbers
 //! before it stores anything. The usage can be far above the limit: without `max_file_store`, the limit is
@@ -8,11 +8,12 @@
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
 use super::level::{compare, each_member};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit};
+use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::name::bytes;
 use crate::rules::STORAGE_BELIEVED_MAX;
 use crate::stamp::human_duration;
 use crate::view::{GroupView, Load, PeerView};
+use crate::wire::Usage;
 
 pub(super) const CHECK: Check = Check {
     code: "SERVER_019",
@@ -26,6 +27,10 @@ pub(super) const CHECK: Check = Check {
     run,
 };
 
+/// The default `max_payload`. The server needs room for a message before a full stream drops an old one.
+const MESSAGE_BYTES: u64 = 1 << 20;
+const OF_MEMORY: &str = "at max_memory_store, its memory streams refuse every publish";
+
 /// The space that the usage is compared with.
 pub(super) struct Room {
     pub(super) bytes: u64,
@@ -38,14 +43,60 @@ pub(super) struct Room {
 fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
     each_member(check, group, context, findings, |finding, peer| {
         let load = peer.load.as_ref()?;
-        let room = Room {
-            bytes: load.usage.max_storage.get()?,
-            called: "its JetStream storage limit",
-            critical: Some(context.rules.limits.storage_critical),
-            share_max: u64::MAX,
+        let on_disk = judge(finding.clone(), peer, load, "its JetStream storage limit", context);
+        let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
+        let in_memory = judge(finding, peer, &memory, "its JetStream memory limit", context);
+        let fault = |finding: &Finding| {
+            finding.measure.filter(|_| finding.verdict.is_bad()).map(|measure| measure.value)
         };
-        share(finding, peer, load, &room, context, CauseKind::StorageFilling)
+        if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
+            // A server may have no file storage at all.
+            return on_disk.or(in_memory.filter(|_| load.usage.storage.get() == Some(0)));
+        }
+        let mut worse = in_memory?;
+        worse.problem.change(|problem| {
+            problem.cause.iter_mut().for_each(|cause| cause.because.push(OF_MEMORY.to_owned()))
+        });
+        Some(worse)
     });
+}
+
+/// Whether a finding is about memory storage, not about the disk.
+pub(crate) fn is_about_memory(finding: &Finding) -> bool {
+    finding.problem.cause.iter().flat_map(|cause| &cause.because).any(|reason| reason == OF_MEMORY)
+}
+
+fn judge(
+    finding: Finding,
+    peer: &PeerView,
+    load: &Load,
+    called: &'static str,
+    context: &Context<'_>,
+) -> Option<Finding> {
+    let limits = &context.rules.limits;
+    let room = Room {
+        bytes: load.usage.max_storage.get()?,
+        called,
+        critical: Some(limits.storage_critical),
+        share_max: u64::MAX,
+    };
+    let judged = share(finding.clone(), peer, load, &room, context, CauseKind::StorageFilling)?;
+    if judged.verdict.is_bad() && is_bounded(&load.usage, room.bytes, limits.storage_warning) {
+        return Some(Finding { verdict: Verdict::Clear, measure: judged.measure, ..finding });
+    }
+    Some(judged)
+}
+
+/// Whether streams with `max_bytes` explain a share above `warning` percent. They stop growing at what they
+/// reserve. Streams without a limit show only beyond that, and may take half of the rest.
+fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
+    let (Some(stored), Some(reserved)) = (usage.storage.get(), usage.reserved_storage.get()) else {
+        return false;
+    };
+    let rest = limit.saturating_sub(reserved);
+    u128::from(reserved) * 100 >= u128::from(limit) * u128::from(warning)
+        && rest >= MESSAGE_BYTES.min(limit.div_ceil(100))
+        && stored <= reserved + rest / 2
 }
 
 /// Compares the usage of a member with the available space. Returns `None` if the share is not known.

@@ -96,6 +96,8 @@ pub(super) struct JszData<'a> {
     pub(super) disabled: Option<bool>,
     pub(super) storage: Option<Amount>,
     pub(super) reserved_storage: Option<Amount>,
+    pub(super) memory: Option<Amount>,
+    pub(super) reserved_memory: Option<Amount>,
     pub(super) streams: Option<Amount>,
     pub(super) consumers: Option<Amount>,
     #[serde(borrow)]
@@ -109,6 +111,7 @@ pub(super) struct Config<'a> {
     #[serde(borrow, default)]
     pub(super) domain: Cow<'a, str>,
     pub(super) max_storage: Option<Amount>,
+    pub(super) max_memory: Option<Amount>,
 }
 
 #[derive(Default, Deserialize)]
@@ -178,6 +181,7 @@ impl JszData<'_> {
             (Some(true), _) => JetStream::Disabled,
             (_, Some(Object(meta))) => {
                 let max_storage = self.config.as_ref().and_then(|Object(config)| config.max_storage);
+                let max_memory = self.config.as_ref().and_then(|Object(config)| config.max_memory);
                 let mut usage = Usage::default();
                 let reported = [
                     ("streams", UsageField::Streams, self.streams),
@@ -185,6 +189,9 @@ impl JszData<'_> {
                     ("storage", UsageField::Storage, self.storage),
                     ("reserved_storage", UsageField::ReservedStorage, self.reserved_storage),
                     ("max_storage", UsageField::MaxStorage, max_storage),
+                    ("memory", UsageField::Memory, self.memory),
+                    ("reserved_memory", UsageField::ReservedMemory, self.reserved_memory),
+                    ("max_memory", UsageField::MaxMemory, max_memory),
                 ];
                 reported.into_iter().for_each(|reported| take(reported, &mut usage, &mut flaws));
                 let meta = meta.into_meta(&server, usage, &mut flaws);

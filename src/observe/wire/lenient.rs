@@ -71,11 +71,14 @@ impl<'a> Text<'a> {
         let config = data.object("config", &mut flaws).map(|config| Config {
             domain: config.text("domain", &mut flaws).into(),
             max_storage: amount(&config, "max_storage", &mut flaws),
+            max_memory: amount(&config, "max_memory", &mut flaws),
         });
         let data = JszData {
             disabled,
             storage: amount(&data, "storage", &mut flaws),
             reserved_storage: amount(&data, "reserved_storage", &mut flaws),
+            memory: amount(&data, "memory", &mut flaws),
+            reserved_memory: amount(&data, "reserved_memory", &mut flaws),
             streams: amount(&data, "streams", &mut flaws),
             consumers: amount(&data, "consumers", &mut flaws),
             config: config.map(Object),

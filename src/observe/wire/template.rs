@@ -343,7 +343,7 @@ mod tests {
     use super::*;
     use crate::wire::decode_jsz;
 
-    const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1","seq":41,"time":"2026-11-23T05:03:30.055Z"},"data":{"memory":7,"now":"2026-11-23T05:03:30.055Z","api":{"total":9,"rate":1.5},"config":{"domain":"d","max_storage":100,"store_dir":"/data"},"meta_cluster":{"name":"c1","leader":"s1","peer":"k2My6qdB","replicas":[{"name":"s2","current":true,"active":706500,"peer":"noC8kOtg","lag":3},{"name":"s3","current":true,"active":-12,"peer":"3ahZoO2Q"}],"cluster_size":3,"quorum_needed":2,"pending":0,"snapshot":{"pending_size":1,"last_time":"2026-11-23T05:03:30.055Z","last_duration":5}},"storage":8,"streams":2}}"#;
+    const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1","seq":41,"time":"2026-11-23T05:03:30.055Z"},"data":{"messages":7,"now":"2026-11-23T05:03:30.055Z","api":{"total":9,"rate":1.5},"config":{"domain":"d","max_storage":100,"store_dir":"/data"},"meta_cluster":{"name":"c1","leader":"s1","peer":"k2My6qdB","replicas":[{"name":"s2","current":true,"active":706500,"peer":"noC8kOtg","lag":3},{"name":"s3","current":true,"active":-12,"peer":"3ahZoO2Q"}],"cluster_size":3,"quorum_needed":2,"pending":0,"snapshot":{"pending_size":1,"last_time":"2026-11-23T05:03:30.055Z","last_duration":5}},"storage":8,"streams":2}}"#;
 
     fn template(text: &str) -> Option<Template> {
         Template::new(text.as_bytes(), &decode_jsz(text.as_bytes()).ok()?)
@@ -378,7 +378,7 @@ mod tests {
         for (from, to) in [
             ("\"seq\":41", "\"seq\":4294967296"),
             ("\"time\":\"2026-11-23T05:03:30.055Z\"", "\"time\":\"2026-11-24T05:03:30.0557+02:00\""),
-            ("\"memory\":7", "\"memory\":-70000"),
+            ("\"messages\":7", "\"messages\":-70000"),
             ("\"total\":9", "\"total\":0"),
             ("706500", "1"),
             ("-12", "9223372036854775807"),
@@ -516,9 +516,9 @@ mod tests {
         for (from, to) in [
             ("\"seq\"", "\"s\\u0065q\""),
             ("\"s2\"", "\"s\\u0032\""),
-            ("\"memory\":7", "\"memory\": 7"),
+            ("\"messages\":7", "\"messages\": 7"),
             ("\"storage\":8", "\"storage\":8e1"),
-            ("\"memory\":7", &format!("\"memory\":{}{}", "[".repeat(40), "]".repeat(40))),
+            ("\"messages\":7", &format!("\"messages\":{}{}", "[".repeat(40), "]".repeat(40))),
             ("\"cluster_size\":3", "\"cluster_size\":\"3\""),
             ("\"lag\":3", "\"lag\":3,\"lag\":3"),
         ] {
