@@ -7,6 +7,7 @@
 mod condition;
 mod group;
 mod peer;
+mod store;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use crate::name::printable;
 
 pub use group::{GroupCase, for_disagreement, for_group};
 pub use peer::{PeerCase, for_peer};
+pub(crate) use store::{for_full_memory, for_lost_streams, for_stuck_election};
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -18,6 +18,7 @@ mod meta_007;
 mod meta_008;
 mod meta_101;
 mod meta_102;
+mod meta_105;
 mod server_002;
 mod server_008;
 mod server_017;
@@ -39,6 +40,7 @@ pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
 pub use finding::{Finding, Measure, Problem, Unit};
+pub(crate) use server_019::is_about_memory;
 
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]
@@ -86,6 +88,7 @@ pub const CHECKS: &[Check] = &[
     meta_007::CHECK,
     meta_008::CHECK,
     meta_102::CHECK,
+    meta_105::CHECK,
     server_002::CHECK,
     server_008::CHECK,
     server_017::CHECK,

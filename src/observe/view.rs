@@ -21,6 +21,7 @@ mod opinions;
 mod peer;
 mod reply_index;
 mod sighting;
+mod stores;
 mod streak;
 mod trackers;
 mod types;
@@ -41,6 +42,7 @@ pub use healthy::healthy_group;
 pub(crate) use history::is_possible_size;
 pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub use load::{Growth, Load, Restart, Run};
+pub(crate) use stores::Stored;
 pub use streak::Streak;
 pub(crate) use types::label;
 pub use types::{
@@ -61,6 +63,7 @@ pub fn merge_after(
     rules: &Rules,
     last: Option<ClusterView>,
 ) -> (ClusterView, Vec<bool>) {
+    let gathered = &*history.follow_domains(gathered);
     let mut inconsistent = Inconsistencies::default();
     gathered.conflicts.iter().for_each(|conflict| inconsistent.warn(conflict.to_string()));
     let last = last.filter(|last| history.last_closed(gathered) == Some(last.epoch.closed));
@@ -73,7 +76,8 @@ pub fn merge_after(
     history.mixed_domains = strays;
     let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut inconsistent, kept);
     history.end(gathered);
-    let unchanged: Vec<bool> = groups.iter().map(|group| same.binary_search(&group.key).is_ok()).collect();
+    let mut unchanged: Vec<bool> =
+        groups.iter().map(|group| same.binary_search(&group.key).is_ok()).collect();
     groups.iter().for_each(|group| inconsistent.sizes_of(group));
     note_strange_elections(gathered, &groups, &mut inconsistent);
     let changed = gathered.changed();
@@ -83,7 +87,8 @@ pub fn merge_after(
         last_servers.filter(|(last, _)| changed.is_empty() && last.len() == gathered.replies.len());
     let (servers, smallest_run) = same_servers.unwrap_or_else(|| servers(gathered));
     let epoch = facts(gathered, history);
-    let notes = notes::of_epoch(gathered, &groups, &unchanged, rules);
+    let mut notes = notes::of_epoch(gathered, &groups, &unchanged, rules);
+    notes.extend(history.notes_on_domains());
     let answering_groups = groups.iter().filter(|group| group.answering > 0).count();
     let inconsistent = all;
     let view = ClusterView {
@@ -97,6 +102,7 @@ pub fn merge_after(
         warnings,
         notes,
     };
+    history.stores.update(&view, &mut unchanged);
     (view, unchanged)
 }
 

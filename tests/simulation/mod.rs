@@ -1,5 +1,6 @@
 //! Seeded random histories of servers and watchers, in virtual time.
 
+mod domains;
 pub(crate) mod election;
 pub(crate) mod model;
 pub(crate) mod schedules;

@@ -21,7 +21,7 @@ pub struct GroupCase<'a> {
 }
 
 impl GroupCase<'_> {
-    fn is_diagnosed(&self, kind: DiagnosisKind) -> bool {
+    pub(super) fn is_diagnosed(&self, kind: DiagnosisKind) -> bool {
         self.diagnosis.iter().any(|diagnosis| diagnosis.kind == Some(kind))
     }
 
@@ -33,7 +33,7 @@ impl GroupCase<'_> {
 
     /// Returns how to bring back the missing members. `back` creates the advice for those that do not answer.
     /// `nobody` is used in place of their names if those are unknown.
-    fn bring_back(&self, nobody: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
+    pub(super) fn bring_back(&self, nobody: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
             say(format!("restart {off} with JetStream enabled; after a removal it stays off until a restart"))

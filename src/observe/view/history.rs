@@ -1,6 +1,7 @@
 //! What is remembered between epochs: the servers, their groups, and since when each condition has lasted.
 
 mod answers;
+mod domains;
 mod plan;
 mod saved;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 use super::changes::Changes;
 use super::contact::Tenure;
 use super::load::{RunHistory, StorageHistory};
+use super::stores::Stores;
 use super::trackers::Trackers;
 use super::{Streak, UnagreedRemoval};
 use crate::epoch::{Ended, EpochData, Respondent, ServerKey};
@@ -63,6 +65,8 @@ pub struct History {
     pub(super) mixed_domains: BTreeSet<Name>,
     /// The clusters to which servers have reported gateway connections.
     gateways: BTreeSet<Name>,
+    moves: domains::DomainMoves,
+    pub(crate) stores: Stores,
 }
 
 /// One server, whether it is a member or not.

@@ -265,6 +265,9 @@ fn advice_for(
 ) -> Vec<Advice> {
     let cause = finding.cause().unwrap_or(check::CauseKind::Unknown);
     if let Some(peer) = finding.peer.and_then(|id| group.peer(id)) {
+        if check::is_about_memory(finding) {
+            return advice::for_full_memory(&peer.label());
+        }
         let answers = |peer: &&PeerView| peer.answer == Answer::Member;
         let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
         let others = view.answering_groups > usize::from(group.answering > 0);
@@ -286,6 +289,9 @@ fn advice_for(
     if finding.check == "META_002" {
         return advice::for_disagreement();
     }
+    if finding.check == "META_105" {
+        return advice::for_lost_streams();
+    }
     let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());
     let down = down.filter_map(|other| other.peer.and_then(|id| group.peer(id)));
     let down =
@@ -295,7 +301,8 @@ fn advice_for(
     let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
     let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
     let together = together.into_iter().collect();
-    advice::for_group(cause, &advice::GroupCase { missing, off, together, diagnosis })
+    let case = advice::GroupCase { missing, off, together, diagnosis };
+    advice::for_stuck_election(cause, group, &case).unwrap_or_else(|| advice::for_group(cause, &case))
 }
 
 /// Whether the server of a group with this name answers that its JetStream is off. It may have no domain then.

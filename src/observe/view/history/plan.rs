@@ -36,7 +36,7 @@ impl History {
         let settle = slowest(false) * 2;
         let silent = self.domains_with_silent_members();
         let (ask_statsz, statsz_domains) = (!silent.is_empty(), self.statsz_domains(silent));
-        Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle }
+        self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 
     /// Returns the domains in which a member of a group has missed the last epoch.

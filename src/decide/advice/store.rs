@@ -1,0 +1,67 @@
+//! Advice on stores that are empty, broken or full. The cause alone does not tell these cases from others.
+
+use super::{Advice, GroupCase, raft, run, say};
+use crate::check::CauseKind;
+use crate::diagnosis::DiagnosisKind;
+use crate::name::join_some;
+use crate::view::{GroupView, Stored};
+
+/// Returns the advice for servers that came back without their streams.
+pub(crate) fn for_lost_streams() -> Vec<Advice> {
+    vec![
+        say("check that `store_dir` of each server is on the persistent volume that it had before"),
+        say(
+            "if the old stores still exist, copy them first; then stop all servers and start all with their old \
+             stores: a single one that joins the empty group deletes its streams",
+        ),
+        say(
+            "if they are gone, restore the streams from a backup or create them again; this alert ends when the \
+             group has streams",
+        ),
+    ]
+}
+
+/// Returns the advice for a member whose memory storage is nearly full.
+pub(crate) fn for_full_memory(name: &str) -> Vec<Advice> {
+    vec![
+        run("see how much memory each server uses", "nats server report jetstream --sort mem"),
+        say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age)"),
+        say(format!(
+            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica"
+        )),
+    ]
+}
+
+/// Returns the advice for a group that has worked before and elects no leader although a quorum answers; `None`
+/// for any other.
+pub(crate) fn for_stuck_election(
+    cause: CauseKind,
+    group: &GroupView,
+    case: &GroupCase<'_>,
+) -> Option<Vec<Advice>> {
+    let has_had_a_leader = !case.diagnosis.is_empty() && !case.is_diagnosed(DiagnosisKind::NeverHadLeader);
+    let has_worked = has_had_a_leader
+        || Stored::of_group(group).streams > 0
+        || group.peers.iter().any(|peer| peer.known_to_leader);
+    if cause != CauseKind::NoLeaderElected || !has_worked || case.is_diagnosed(DiagnosisKind::Observer) {
+        return None;
+    }
+    let mut advice = Vec::new();
+    if group.size.is_some_and(|size| group.answering < size) {
+        // From 2.12 on, the vote of a server with an empty log counts only if all vote (`server/raft.go`).
+        advice = case.bring_back("the missing servers", |who| {
+            format!(
+                "start {who} with the old store: if a member has lost its own, the election waits for all"
+            )
+        });
+    }
+    let names = join_some(group.named_leaders.keys().map(ToString::to_string));
+    advice.extend([
+        say(format!(
+            "look at the logs and disks of {names}: a member cannot vote if its store was deleted, is full or is read-only"
+        )),
+        say("do not empty a store or remove a peer now: it may hold the last copy of the streams"),
+        raft(),
+    ]);
+    Some(advice)
+}

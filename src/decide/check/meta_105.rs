@@ -1,0 +1,50 @@
+//! META_105: the servers of a group came back without their streams. They elect a leader and look healthy, so
+//! no other check shows it.
+//!
+//! Source: `streams` and `storage` of each member's own reply, before and after its restart.
+
+use std::collections::BTreeSet;
+
+use super::level::fault;
+use super::{CauseKind, Check, Context, Finding, Problem, Severity, Subject, Verdict};
+use crate::name::{bytes, join_some, thousands};
+use crate::view::{GroupView, Stored};
+
+pub(super) const CHECK: Check = Check {
+    code: "META_105",
+    title: "NATS Streams Lost",
+    category: "Change",
+    severity: Severity::Warning,
+    event: "streams_lost",
+    usual: true,
+    about: Subject::Condition,
+    well: "{} has streams",
+    run,
+};
+
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+    let finding = Finding::new(check, group, None, Verdict::Unknown);
+    if let Some(loss) = context.history.stores.loss(&group.key) {
+        let names = join_some(loss.members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
+        let words = format!("the servers of meta group {} came back without their streams", group.key);
+        let because = vec![
+            format!("{names} had no stream after a restart"),
+            format!("before it they held {}", in_words(loss.before)),
+        ];
+        findings.push(fault(finding, CauseKind::Restarted, words, because).since(Some(loss.since)));
+    } else if context.is_open(&finding) {
+        let stored = Stored::of_group(group);
+        let words = format!("meta group {} has streams again: {}", group.key, in_words(stored));
+        let problem = Problem { words: Some(words), ..Problem::default() }.into();
+        findings.push(if stored.streams > 0 {
+            Finding { verdict: Verdict::Clear, problem, ..finding }
+        } else {
+            finding
+        });
+    }
+}
+
+fn in_words(stored: Stored) -> String {
+    let plural = if stored.streams == 1 { "" } else { "s" };
+    format!("{} stream replica{plural} with {} on disk", thousands(stored.streams), bytes(stored.bytes))
+}

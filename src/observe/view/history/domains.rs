@@ -1,0 +1,184 @@
+//! A rolling restart that gives a group another JetStream domain.
+//!
+//! Servers are told apart by domain and name, so a restarted member would be a stranger beside a missing one.
+//! Its messages are therefore filed under the old domain until all members have moved and the group has
+//! been well for a while. Each incident thus ends under the name under which it began.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::History;
+use crate::epoch::{EpochData, Plan, ServerKey};
+use crate::name::{Name, PeerId};
+use crate::view::Streak;
+use crate::wire::{Reply, Server};
+
+/// At most this many groups are followed into another domain at once.
+const MOVES_MAX: usize = 16;
+/// All members answer under the new domain for so many epochs and for so long before the group takes its name.
+const ARRIVED_MIN: (u32, Duration) = (5, Duration::from_secs(10));
+
+/// The groups that are changing their domain, by key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DomainMoves(BTreeMap<Name, Move>);
+
+#[derive(Clone, Debug, Default)]
+struct Move {
+    old: Name,
+    new: Name,
+    members: BTreeSet<PeerId>,
+    /// The members that last answered under the new domain.
+    moved: BTreeSet<PeerId>,
+    /// Since when all of them do.
+    arrived: Option<Streak>,
+}
+
+fn key(domain: &Name, peer: PeerId) -> ServerKey {
+    ServerKey { domain: domain.clone(), peer }
+}
+
+impl Move {
+    /// Whether a name answers under both domains. These are two sites from one template, not one group.
+    fn has_namesakes(&self, gathered: &EpochData) -> bool {
+        self.members
+            .iter()
+            .any(|peer| gathered.heard(&key(&self.old, *peer)) && gathered.heard(&key(&self.new, *peer)))
+    }
+
+    fn has_arrived(&mut self, gathered: &EpochData) -> bool {
+        let all_answer = self.members.iter().all(|peer| gathered.heard(&key(&self.new, *peer)));
+        self.arrived = all_answer.then(|| Streak::again(self.arrived, gathered));
+        self.arrived
+            .is_some_and(|streak| streak.epochs >= ARRIVED_MIN.0 && streak.duration() >= ARRIVED_MIN.1)
+    }
+
+    fn follow(&mut self, gathered: &EpochData, history: &mut History) {
+        for peer in &self.members {
+            if gathered.heard(&key(&self.new, *peer)) {
+                self.moved.insert(*peer);
+                history.servers.remove(&key(&self.new, *peer));
+            } else if gathered.heard(&key(&self.old, *peer)) {
+                self.moved.remove(peer);
+            }
+        }
+    }
+}
+
+impl DomainMoves {
+    /// Makes a plan wait for the members under the domain that they have now.
+    pub(super) fn redirect(&self, mut plan: Plan) -> Plan {
+        for Move { old, new, moved, .. } in self.0.values() {
+            let keys = plan.expected.iter_mut().map(|(key, _)| key);
+            keys.filter(|key| key.domain == *old && moved.contains(&key.peer))
+                .for_each(|key| key.domain = new.clone());
+            plan.expected.sort_by(|(one, _), (other, _)| one.cmp(other));
+            plan.expected.dedup_by(|(one, _), (other, _)| one == other);
+            plan.statsz_domains.clear();
+        }
+        plan
+    }
+
+    /// Returns the epoch with each moving group under one domain. It is borrowed if no group is moving or has
+    /// just arrived.
+    fn apply<'a>(&mut self, gathered: &'a EpochData, history: &mut History) -> Cow<'a, EpochData> {
+        let phantoms = self.detect(gathered, history);
+        if self.0.is_empty() && phantoms.is_empty() {
+            return Cow::Borrowed(gathered);
+        }
+        self.0.retain(|key, change| {
+            let Some(group) = history.group(key) else { return false };
+            change.members.clone_from(&group.members);
+            change.moved.retain(|peer| group.members.contains(peer));
+            if change.has_namesakes(gathered) || (change.has_arrived(gathered) && group.settled) {
+                return false;
+            }
+            change.follow(gathered, history);
+            !change.moved.is_empty()
+        });
+        let mut gathered = gathered.clone();
+        gathered.respondents.retain(|respondent| !phantoms.contains(&respondent.key));
+        self.refile(&mut gathered);
+        Cow::Owned(gathered)
+    }
+
+    /// Finds members that are missing while their name answers from their cluster under another domain. Returns
+    /// those whose group is not known yet: only their leader's list made the epoch expect them.
+    fn detect(&mut self, gathered: &EpochData, history: &History) -> BTreeSet<ServerKey> {
+        let missing: BTreeMap<PeerId, &ServerKey> =
+            gathered.missing().map(|server| (server.key.peer, &server.key)).collect();
+        let mut phantoms = BTreeSet::new();
+        for reply in gathered.replies.iter().take_while(|_| !missing.is_empty()) {
+            let (server, is_member) = (&reply.server, reply.jetstream.meta().is_some());
+            let is_stranger = || is_member && history.group_of(&ServerKey::of(server)).is_none();
+            let Some(before) = missing.get(&server.peer).filter(|_| is_stranger()) else { continue };
+            let Some((key, group)) =
+                history.group_of(before).and_then(|key| Some((key, history.group(key)?)))
+            else {
+                phantoms.extend(follows_into(&before.domain, reply, gathered).then(|| (*before).clone()));
+                continue;
+            };
+            if group.clusters.contains(&server.cluster) && self.0.len() < MOVES_MAX {
+                let (old, new) = (before.domain.clone(), server.domain.clone());
+                self.0.entry(key.clone()).or_insert(Move { old, new, ..Move::default() });
+            }
+        }
+        phantoms
+    }
+
+    fn refile(&self, gathered: &mut EpochData) {
+        let refile = |domain: &mut Name, peer: PeerId| {
+            if let Some(change) =
+                self.0.values().find(|change| change.new == *domain && change.members.contains(&peer))
+            {
+                *domain = change.old.clone();
+            }
+        };
+        let replies = gathered.replies.iter_mut().map(|reply| &mut Arc::make_mut(reply).server);
+        replies
+            .chain(gathered.statsz.iter_mut().map(|statsz| &mut statsz.server))
+            .chain(gathered.announcements.iter_mut().map(|(_, announcement)| &mut announcement.server))
+            .chain(gathered.late.iter_mut().map(|late| &mut late.server))
+            .for_each(|Server { domain, peer, .. }| refile(domain, *peer));
+        gathered.advisories.iter_mut().for_each(|(_, advisory)| refile(&mut advisory.domain, advisory.peer));
+        let keys = gathered.respondents.iter_mut().map(|respondent| &mut respondent.key);
+        keys.chain(gathered.conflicts.iter_mut().map(|conflict| &mut conflict.server))
+            .for_each(|ServerKey { domain, peer }| refile(domain, *peer));
+        gathered.replies.sort_by_cached_key(|reply| ServerKey::of(&reply.server));
+        gathered.statsz.sort_by_cached_key(|statsz| ServerKey::of(&statsz.server));
+        gathered
+            .respondents
+            .sort_by_cached_key(|respondent| (respondent.key.clone(), respondent.delay.is_none()));
+        gathered.respondents.dedup_by(|later, first| later.key == first.key);
+        // Nothing is taken from the last view, which may have filed them otherwise.
+        gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
+    }
+}
+
+impl History {
+    /// See [`DomainMoves::apply`].
+    pub(crate) fn follow_domains<'a>(&mut self, gathered: &'a EpochData) -> Cow<'a, EpochData> {
+        let mut moves = std::mem::take(&mut self.moves);
+        let gathered = moves.apply(gathered, self);
+        self.moves = moves;
+        gathered
+    }
+
+    /// Returns a note about each moving group.
+    pub(crate) fn notes_on_domains(&self) -> impl Iterator<Item = String> {
+        self.moves.0.iter().map(|(key, Move { new, moved, members, .. })| {
+            let domain = if new.is_empty() { "no domain".to_owned() } else { format!("the domain `{new}`") };
+            format!("{} of {} members of meta group {key} answer with {domain}", moved.len(), members.len())
+        })
+    }
+}
+
+/// Whether a member follows a leader in its own cluster that answers only under this other domain.
+fn follows_into(domain: &Name, reply: &Reply, gathered: &EpochData) -> bool {
+    let Some(leader) = reply.jetstream.meta().and_then(|meta| meta.leader_id) else { return false };
+    !gathered.heard(&key(&reply.server.domain, leader))
+        && gathered
+            .replies_of(&key(domain, leader))
+            .any(|leader| leader.server.cluster == reply.server.cluster)
+}

@@ -1,0 +1,131 @@
+//! Whether the members of a group still have their streams after a restart.
+//!
+//! A server loads its file streams before it joins the meta group (nats-server, `server/jetstream.go`,
+//! `enableJetStream`). So a member that answers without them has an empty store. Memory streams are created
+//! again a moment later, from the log of the meta group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{ClusterView, GroupView, PeerView};
+use crate::name::{Name, PeerId};
+use crate::rules::CHANGE_SHOWN;
+use crate::stamp::Stamp;
+
+/// How long a group with a leader may take to create its memory streams again.
+const RECREATED_WITHIN: Duration = Duration::from_secs(10);
+
+/// What one or more members store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Stored {
+    /// Replicas of streams.
+    pub(crate) streams: u64,
+    /// Bytes on disk.
+    pub(crate) bytes: u64,
+}
+
+impl Stored {
+    fn of(peer: &PeerView) -> Option<Self> {
+        let usage = &peer.load.as_ref()?.usage;
+        Some(Self { streams: usage.streams.get()?, bytes: usage.storage.get().unwrap_or(0) })
+    }
+
+    /// Returns the sum over the members that answer.
+    pub(crate) fn of_group(group: &GroupView) -> Self {
+        group.peers.iter().filter_map(Self::of).fold(Self::default(), Self::plus)
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            streams: self.streams.saturating_add(other.streams),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+}
+
+/// The loss of all streams of a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Loss {
+    pub(crate) since: Stamp,
+    /// The members that came back empty.
+    pub(crate) members: Vec<PeerId>,
+    /// What they stored before.
+    pub(crate) before: Stored,
+}
+
+#[derive(Clone, Debug)]
+struct Member {
+    run: Name,
+    /// What it stored last, or before the restart if it `is_emptied`.
+    stored: Stored,
+    /// Whether it was restarted and has had no stream since.
+    is_emptied: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Group {
+    members: BTreeMap<PeerId, Member>,
+    /// Since when a quorum of emptied members has had a leader.
+    empty_since: Option<Stamp>,
+    loss: Option<Loss>,
+}
+
+/// The stores of all groups, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stores(BTreeMap<Name, Group>);
+
+impl Stores {
+    /// Takes in a view. A group that may have lost its streams does not stay `unchanged`.
+    pub(crate) fn update(&mut self, view: &ClusterView, unchanged: &mut [bool]) {
+        if self.0.len() > view.groups.len() {
+            self.0.retain(|key, _| view.group(key).is_some());
+        }
+        for (group, unchanged) in view.groups.iter().zip(unchanged) {
+            let known = self.0.entry(group.key.clone()).or_default();
+            *unchanged &= known.empty_since.is_none() && known.loss.is_none();
+            if !*unchanged {
+                known.follow_members(group);
+                known.follow_loss(group, view.epoch.closed);
+            }
+        }
+    }
+
+    pub(crate) fn loss(&self, group: &Name) -> Option<&Loss> {
+        self.0.get(group)?.loss.as_ref()
+    }
+}
+
+impl Group {
+    fn follow_members(&mut self, group: &GroupView) {
+        self.members.retain(|id, _| group.peer(*id).is_some());
+        for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, Stored::of(peer)?))) {
+            let was_restarted = |last: &&Member| last.is_emptied || last.run != peer.server_id;
+            let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
+            let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
+            self.members.insert(peer.id, Member { run: peer.server_id.clone(), stored, is_emptied });
+        }
+    }
+
+    fn follow_loss(&mut self, group: &GroupView, now: Stamp) {
+        let stored = Stored::of_group(group);
+        if stored.streams > 0 {
+            // Applications create their streams again, without the messages.
+            self.loss.take_if(|loss| {
+                stored.bytes >= loss.before.bytes / 2 || now.since(loss.since) >= CHANGE_SHOWN
+            });
+            self.empty_since = None;
+            return;
+        }
+        let emptied = || self.members.iter().filter(|(_, member)| member.is_emptied);
+        let before = emptied().map(|(_, member)| member.stored).fold(Stored::default(), Stored::plus);
+        // Without a leader, a member that is still away may bring the streams back.
+        let needed = if group.led { group.quorum } else { group.size };
+        let is_empty = before.streams > 0 && needed.is_some_and(|needed| emptied().count() as u64 >= needed);
+        self.empty_since = (is_empty && group.led).then(|| self.empty_since.unwrap_or(now));
+        let has_lasted = self.empty_since.is_some_and(|since| now.since(since) >= RECREATED_WITHIN);
+        if is_empty && (before.bytes > 0 || has_lasted) {
+            let since = self.loss.as_ref().map_or(now, |loss| loss.since);
+            self.loss = Some(Loss { since, members: emptied().map(|(id, _)| *id).collect(), before });
+        }
+    }
+}
