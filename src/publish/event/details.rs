@@ -7,7 +7,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AlertEvent, Outgoing, truncate};
+use super::{AlertEvent, Outgoing};
 
 /// The entry of [`Outgoing::headers`] that holds the details, as JSON.
 pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
@@ -63,16 +63,6 @@ impl Outgoing {
     pub(crate) fn details(&self) -> Details {
         let entry = self.headers.iter().find(|(name, _)| *name == DETAILS_HEADER);
         entry.map(|(_, json)| Details::of_payload(json.as_bytes())).unwrap_or_default()
-    }
-
-    /// Changes the details, and cuts lists if the event has grown too large.
-    pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
-        let mut details = self.details();
-        change(&mut details);
-        if details != Details::default() {
-            truncate::fit_with(&mut self.event, &mut details);
-        }
-        self.set_details(&details);
     }
 
     pub(super) fn set_details(&mut self, details: &Details) {

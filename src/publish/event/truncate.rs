@@ -8,12 +8,19 @@ use super::{AlertEvent, Details, EVENT_BYTES_MAX, Extended, Heartbeat, Outgoing}
 /// Removes entries from the longest list until the event has at most [`EVENT_BYTES_MAX`] bytes or all lists
 /// are empty. The state, the names, the numbers and the summary stay complete.
 pub(super) fn fit(event: &mut AlertEvent) {
-    fit_with(event, &mut Details::default());
+    cut_to(event, &mut Details::default(), EVENT_BYTES_MAX);
 }
 
-/// Does the same as [`fit`] for an event with details.
-pub(super) fn fit_with(event: &mut AlertEvent, details: &mut Details) {
-    cut_to(event, details, EVENT_BYTES_MAX);
+impl Outgoing {
+    /// Changes the details, and cuts lists if the event has grown too large.
+    pub(crate) fn update_details(&mut self, change: impl FnOnce(&mut Details)) {
+        let mut details = self.details();
+        change(&mut details);
+        if details != Details::default() {
+            cut_to(&mut self.event, &mut details, EVENT_BYTES_MAX);
+        }
+        self.set_details(&details);
+    }
 }
 
 /// Cuts lists until the payload has at most `limit` bytes, first those of the details.
