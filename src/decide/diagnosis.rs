@@ -47,7 +47,7 @@ pub struct Diagnosis {
     /// The answer, as a sentence without a period.
     pub says: String,
     /// What the answer means, if it decides what to do.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
     pub kind: Option<DiagnosisKind>,
     /// The names of members that the answer expects but that do not answer; only the first ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -82,6 +82,7 @@ pub enum CauseKind {
     /// Its storage is nearly full.
     StorageFilling,
     /// Not known.
+    #[serde(other)]
     Unknown,
 }
 

@@ -545,5 +545,10 @@ impl Order {
     }
 }
 
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `Novelty`")]
+pub type Heard = Novelty;
+
 #[cfg(test)]
 mod tests;

@@ -38,3 +38,8 @@ pub fn replay(
 ) -> Result<Replayed, Failure> {
     Ok(Reader::new(path, Purpose::Events, settings, interval, sink).read()?.counts)
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `ReplaySink`")]
+pub use ReplaySink as Audience;

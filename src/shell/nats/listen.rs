@@ -303,5 +303,10 @@ pub(in crate::shell) fn read<T: serde::de::DeserializeOwned>(payload: &[u8]) -> 
     serde_json::from_slice(payload).map_err(|error| printable(&error.to_string()).into_owned())
 }
 
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `ListenEvent`")]
+pub type Told<'a> = ListenEvent<'a>;
+
 #[cfg(test)]
 mod tests;

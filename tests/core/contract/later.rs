@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use metawatch::alert::Reason;
+use metawatch::check::CauseKind;
 use metawatch::event::AlertEvent;
 use metawatch::stamp::Stamp;
 use serde_json::{Value, json};
@@ -20,6 +21,8 @@ fn later_event() -> Value {
     let mut event: Value = serde_json::from_slice(&text).unwrap();
     event["measure"] = json!({"value": 2, "limit": 1, "unit": "later"});
     event["evidence"]["witnesses"] = json!(["later"]);
+    event["cause"]["kind"] = json!("later");
+    event["diagnosis"][0]["kind"] = json!("later");
     for field in ["check", "reason", "basis", "a_later_field"] {
         event[field] = json!("later");
     }
@@ -32,6 +35,7 @@ fn an_event_with_unknown_words_is_read_and_valid() {
     assert!(SCHEMA.is_valid(&later));
     let event: AlertEvent = serde_json::from_value(later.clone()).unwrap();
     assert_eq!((event.reason, event.measure), (Reason::Updated, None));
+    assert_eq!((event.cause.unwrap().kind, event.diagnosis[0].kind), (CauseKind::Unknown, None));
     assert_eq!(event.summary, later["summary"]);
     later["state"] = json!("later");
     assert!(!SCHEMA.is_valid(&later) && serde_json::from_value::<AlertEvent>(later).is_err());
@@ -42,7 +46,7 @@ fn a_state_with_unknown_words_loses_nothing() {
     let alert = |check: &str| {
         json!({"check": check, "group": "default", "peer": "3ahZoO2Q", "name": "s3", "incident": "Ab3",
             "seq": 2, "state": "firing", "since_ns": BEGIN_NS, "told_ns": BEGIN_NS, "fired": true,
-            "basis": "later", "asked": ["unknown"], "told_of": [["later", "unknown"]]})
+            "basis": "later", "asked": ["later"], "told_of": [["later", "later"]]})
     };
     let waiting = json!({"subject": "alert.later.default.s3.firing", "event": later_event()});
     let state = json!({"alerts": [alert("META_001"), alert("META_999")], "waiting": [waiting]});

@@ -314,3 +314,14 @@ fn switch(written: ConfigValue<'_>) -> Result<bool, Failure> {
         _ => Err(broken(written.name, "is neither true nor false", "set it to true or false, or unset it")),
     }
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `SecretSource`")]
+pub type Material = SecretSource;
+#[doc(hidden)]
+#[deprecated(note = "use `ConnectionRole`")]
+pub type Purpose = ConnectionRole;
+#[doc(hidden)]
+#[deprecated(note = "use `Env`")]
+pub type Surroundings = Env;
