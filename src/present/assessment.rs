@@ -1,5 +1,223 @@
-//! What an epoch and the open alerts mean together.
+//! What an epoch and the open alerts mean together: the verdicts, the status, the counts and the order.
+//!
+//! **Invariant:** every output copies from an [`Assessment`] and judges nothing itself, so all say the same.
 
+pub(super) mod reasons;
+pub(super) mod remarks;
 mod status;
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::alert::{Alert, AlertTable, Identity, State};
+use crate::check::{self, Finding, Impact, Severity, Subject, Verdict};
+use crate::event::heartbeat::worst_first;
+use crate::name::Name;
+use crate::pipeline::Step;
+use crate::view::{EpochFacts, GroupView, Part, PeerView};
 pub use status::Status;
+
+/// The assessment of a system.
+pub(super) struct Assessment<'a> {
+    pub(super) step: &'a Step,
+    /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
+    /// information is unknown, whatever is remembered.
+    pub(super) status: Status,
+    /// The groups, ordered by key.
+    pub(super) groups: Vec<Group<'a>>,
+    /// The open alerts, the worst first.
+    pub(super) incidents: Vec<&'a Alert>,
+    /// Why it is unknown for some peers or groups whether they are well.
+    pub(super) unknown: Vec<String>,
+}
+
+/// The assessment of a meta group.
+pub(super) struct Group<'a> {
+    pub(super) view: &'a GroupView,
+    pub(super) epoch: &'a EpochFacts,
+    pub(super) found: &'a [Finding],
+    /// The worst of its findings, its open alerts and the warnings about it.
+    pub(super) status: Status,
+    /// `None` if no alert about the group is open.
+    alerts: Option<&'a AlertTable>,
+}
+
+/// A finding with its open alert applied.
+#[derive(Clone, Copy)]
+pub(super) struct Judged<'a> {
+    pub(super) finding: &'a Finding,
+    pub(super) alert: Option<&'a Alert>,
+    /// The state of the alert, if that is worse than what this epoch shows.
+    pub(super) held: Option<State>,
+    /// A known fault or suspicion holds until there is evidence against it.
+    pub(super) verdict: Verdict,
+    pub(super) severity: Severity,
+    /// It is not OK before the alert is resolved.
+    pub(super) status: Status,
+}
+
+/// The total counts of a system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Counts {
+    /// Meta groups.
+    pub groups: u64,
+    /// Meta groups that are not `OK`.
+    pub groups_not_ok: u64,
+    /// Peers of all groups.
+    pub peers: u64,
+    /// Peers that are offline.
+    pub offline: u64,
+    /// Peers that are suspected to be offline.
+    pub suspected: u64,
+    /// Servers that answered.
+    pub servers: u64,
+    /// Servers that answered and are in no meta group.
+    pub servers_without_group: u64,
+    /// Open incidents.
+    pub incidents: u64,
+}
+
+impl<'a> Assessment<'a> {
+    pub(super) fn new(step: &'a Step, alerts: &'a AlertTable) -> Self {
+        let Step { view, findings, heartbeat, .. } = step;
+        let mut incidents = worst_first(alerts);
+        // A selection removes groups from the view and from the heartbeat, but not from the alerts.
+        incidents.retain(|Alert { identity: Identity { group, .. }, .. }| {
+            view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
+        });
+        let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
+        let warned: BTreeSet<&Name> =
+            view.warnings.iter().flat_map(|text| remarks::groups_of(text, view)).collect();
+        let groups = check::by_group(view, findings).map(|(group, found)| {
+            // If the list lacks a row, the missing peer may be offline.
+            let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
+            let is_known = view.epoch.informative && is_listed && !found.is_empty();
+            let status = least(warned.contains(&group.key), is_known);
+            let group = Group {
+                view: group,
+                epoch: &view.epoch,
+                found,
+                status,
+                alerts: alerted.contains(&group.key).then_some(alerts),
+            };
+            Group { status: group.judged().map(|judged| judged.status).fold(status, Ord::max), ..group }
+        });
+        let mut groups: Vec<Group<'a>> = groups.collect();
+        let status = least(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
+        let mut status = groups.iter().map(|group| group.status).fold(status, Ord::max);
+        // An alert counts even if this epoch does not show its subject.
+        for alert in &incidents {
+            let open = Status::of_incident(alert.state, alert.severity());
+            status = status.max(open);
+            if let Ok(index) = groups.binary_search_by_key(&&alert.identity.group, |group| &group.view.key) {
+                groups[index].status = groups[index].status.max(open);
+            }
+        }
+        let status = if view.epoch.informative { status } else { Status::Unknown };
+        let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
+        Self { step, status, groups, incidents, unknown }
+    }
+
+    pub(super) fn group(&self, key: &Name) -> Option<&Group<'a>> {
+        self.groups.get(self.groups.binary_search_by_key(&key, |group| &group.view.key).ok()?)
+    }
+
+    /// Returns what this epoch shows of the subject of an alert.
+    pub(super) fn of_alert(&self, alert: &Alert) -> Option<(&Group<'a>, Judged<'a>)> {
+        let Identity { check, group, peer } = &alert.identity;
+        let group = self.group(group)?;
+        let finding = group.found.iter().find(|finding| finding.peer == *peer && finding.check == *check)?;
+        Some((group, group.judge(finding)))
+    }
+
+    /// Returns the groups, the worst first. Among equals, one that fails as a whole comes first, and then the
+    /// one with the fewest failures left.
+    pub(super) fn ranked(&self) -> Vec<&Group<'a>> {
+        let mut ranked: Vec<&Group<'a>> = self.groups.iter().collect();
+        ranked.sort_by_cached_key(|group| {
+            let fails = |judged: Judged<'_>| judged.status == group.status && judged.is_about_the_group();
+            let margin = || (!group.judged().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
+            (Reverse(group.status), (group.status != Status::Ok).then(margin))
+        });
+        ranked
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        let sum = |of: fn(&Group<'_>) -> u64| self.groups.iter().map(of).sum();
+        let servers = &self.step.view.servers;
+        Counts {
+            groups: self.groups.len() as u64,
+            groups_not_ok: sum(|group| (group.status != Status::Ok).into()),
+            peers: sum(|group| group.view.peers.len() as u64),
+            offline: sum(|group| group.count(Verdict::Fault)),
+            suspected: sum(|group| group.count(Verdict::Suspect)),
+            servers: servers.len() as u64,
+            servers_without_group: servers.iter().filter(|server| server.part != Part::Member).count() as u64,
+            incidents: self.incidents.len() as u64,
+        }
+    }
+}
+
+/// Returns the status before any finding is looked at.
+fn least(is_warned: bool, is_known: bool) -> Status {
+    match (is_warned, is_known) {
+        (true, _) => Status::Warning,
+        (false, false) => Status::Unknown,
+        (false, true) => Status::Ok,
+    }
+}
+
+impl<'a> Group<'a> {
+    pub(super) fn judge(&self, finding: &'a Finding) -> Judged<'a> {
+        let alert =
+            self.alerts.and_then(|alerts| alerts.get(&Identity::of(finding))).filter(|alert| alert.is_open());
+        let firing = alert.filter(|alert| alert.state == State::Firing);
+        let known = if firing.is_some() { Verdict::Fault } else { Verdict::Suspect };
+        let held = alert.filter(|_| known > finding.verdict).map(|alert| alert.state);
+        let verdict = if held.is_some() && !finding.verdict.is_well() { known } else { finding.verdict };
+        let severity = held.and(alert).or(firing).map_or(finding.severity, Alert::severity);
+        Judged {
+            finding,
+            alert,
+            held,
+            verdict,
+            severity,
+            status: Status::of_verdict(verdict, severity, held),
+        }
+    }
+
+    pub(super) fn judged(&self) -> impl Iterator<Item = Judged<'a>> {
+        self.found.iter().map(|finding| self.judge(finding))
+    }
+
+    /// Returns the peers, the worst first, then the leader, then by name. Those that META_001 judges come with it.
+    pub(super) fn peers(&self) -> Vec<(&'a PeerView, Option<Judged<'a>>)> {
+        let judged: BTreeMap<_, _> =
+            check::peers_of(self.found).map(|finding| (finding.peer, self.judge(finding))).collect();
+        let mut peers: Vec<_> =
+            self.view.peers.iter().map(|peer| (peer, judged.get(&Some(peer.id)).copied())).collect();
+        peers.sort_by_key(|&(peer, judged)| {
+            let status = judged.map_or(Status::Unknown, |judged| judged.status);
+            (Reverse(status), !peer.leader, peer.name.is_none(), &peer.name, peer.id)
+        });
+        peers
+    }
+
+    /// Returns how many peers have this verdict.
+    pub(super) fn count(&self, verdict: Verdict) -> u64 {
+        check::peers_of(self.found).filter(|finding| self.judge(finding).verdict == verdict).count() as u64
+    }
+
+    pub(super) fn impact(&self) -> Impact {
+        check::impact(self.view, self.found)
+    }
+}
+
+impl Judged<'_> {
+    /// Whether it tells if the group as a whole can work.
+    pub(super) fn is_about_the_group(&self) -> bool {
+        self.finding.peer.is_none() && self.finding.about() == Subject::Membership
+    }
+}

@@ -2,6 +2,7 @@
 
 mod assessment;
 pub mod page;
+mod peers;
 pub mod report;
 pub mod screen;
 pub mod status;

@@ -6,7 +6,6 @@
 
 mod keys;
 mod layout;
-mod table;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! serves, and in `metawatch view --watch`.
 //!
 //! A [`SystemStatus`] is created from the result of each epoch. Its size is bounded: the worst groups come
-//! first, and what is left out is counted. **Invariant:** it judges nothing itself. Verdicts come from
-//! [`crate::check`], incidents from [`crate::alert`], and without evidence nothing counts as healthy.
+//! first, and what is left out is counted. **Invariant:** it judges nothing itself, and copies from the same
+//! assessment as [`crate::report`].
 
 pub mod access;
 mod build;
@@ -23,8 +23,10 @@ use crate::event::heartbeat::ActiveIncident;
 use crate::event::{Evidence, Monitor};
 use crate::report::Status;
 
+pub use super::assessment::Counts;
 pub use super::page;
 pub use build::StatusContext;
+pub(super) use build::group_status;
 pub use recent::{RECENT_MAX, RecentEvent, RecentEvents, Totals};
 
 /// The status of a system, from the last epoch and what is remembered. Unknown values are `null`. Fields are
@@ -81,27 +83,6 @@ pub struct EpochStatus {
     pub missing: Vec<String>,
     /// How long it took, in milliseconds.
     pub elapsed_ms: u64,
-}
-
-/// The total counts of a system.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
-    /// Meta groups.
-    pub groups: u64,
-    /// Meta groups that are not `OK`.
-    pub groups_not_ok: u64,
-    /// Peers of all groups.
-    pub peers: u64,
-    /// Peers that are offline.
-    pub offline: u64,
-    /// Peers that are suspected to be offline.
-    pub suspected: u64,
-    /// Servers that answered.
-    pub servers: u64,
-    /// Servers that answered and are in no meta group.
-    pub servers_without_group: u64,
-    /// Open incidents.
-    pub incidents: u64,
 }
 
 /// The status of a meta group.

@@ -1,17 +1,20 @@
-//! The output of `metawatch view` for people: the peers of each group as a table, and what went wrong.
+//! The output of `metawatch view`: the peers of each group as a table, and what went wrong; or the same as JSON.
 
-mod overview;
+use serde::Serialize;
 
-use std::cmp::Reverse;
-
-use super::report::words::{contact, no_answer, opinions, state};
+use super::assessment::{Assessment, Group, Status, reasons};
+use super::peers;
+use super::report::words::no_answer;
+use super::report::{CheckReport, FindingReport, lines};
+use super::status::{PeerStatus, group_status};
 use super::text::style::{Cell, Style, Tone, ago, columns};
-use crate::check::{self, Finding, Severity, Verdict};
-use crate::event;
+use crate::alert::AlertTable;
+use crate::check::{Finding, Verdict};
 use crate::event::snapshot::part;
-use crate::name::printable;
+use crate::event::{self, Snapshot};
+use crate::name::{join_some, printable, thousands};
 use crate::pipeline::Step;
-use crate::view::{ClusterView, GroupView, Part, PeerView};
+use crate::view::{ClusterView, GroupView, Part};
 
 /// The largest number of servers, opinions or problems in a list.
 const LISTED_MAX: usize = 200;
@@ -25,76 +28,108 @@ pub enum Shown {
     Problems,
 }
 
+impl Shown {
+    fn includes(self, group: &Group<'_>) -> bool {
+        self == Self::All || group.status != Status::Ok
+    }
+}
+
+/// The view as JSON, with the verdict and the problems as `check` gives them.
+#[derive(Serialize)]
+pub(crate) struct Document {
+    #[serde(flatten)]
+    snapshot: Snapshot,
+    status: Status,
+    summary: String,
+    findings: Vec<FindingReport>,
+    warnings: Vec<String>,
+    notes: Vec<String>,
+}
+
+#[cfg_attr(not(feature = "shell"), expect(dead_code))]
+pub(crate) fn document(step: &Step, alerts: &AlertTable, shown: Shown) -> Document {
+    let assessment = Assessment::new(step, alerts);
+    let groups = assessment.groups.iter().filter(|group| shown.includes(group)).map(|group| group.view);
+    let verdict = |finding: &Finding| {
+        assessment.group(&finding.group).map_or(finding.verdict, |group| group.judge(finding).verdict)
+    };
+    let snapshot = Snapshot::of_groups(groups, &step.view, &step.findings, &step.heartbeat.monitor, verdict);
+    let CheckReport { status, summary, findings, warnings, notes, .. } =
+        CheckReport::from_status(Status::Warning, &assessment, 0);
+    Document { snapshot, status, summary, findings, warnings, notes }
+}
+
 /// Returns the table. If there are more than a few groups, each gets one line.
 pub fn report(step: &Step, shown: Shown, style: Style) -> String {
-    let Step { view, findings, .. } = step;
-    let mut text = String::new();
-    if view.groups.len() > event::GROUPS_NAMED_MAX {
-        text.push_str(&overview::table(step, style));
-        text.push('\n');
-    } else {
-        for group in &view.groups {
-            text.push_str(&group_table(group, findings, shown, style));
-            text.push('\n');
+    report_with(step, &AlertTable::default(), shown, style)
+}
+
+/// The same with the open alerts applied.
+pub(crate) fn report_with(step: &Step, alerts: &AlertTable, shown: Shown, style: Style) -> String {
+    let assessment = Assessment::new(step, alerts);
+    let report = CheckReport::from_status(Status::Warning, &assessment, 0);
+    let mut groups = assessment.ranked();
+    groups.retain(|group| shown.includes(group));
+    let body = match groups.len() {
+        0 if assessment.groups.is_empty() => "no meta group\n\n".to_owned(),
+        0 => "no meta group has a problem\n\n".to_owned(),
+        ..=event::GROUPS_NAMED_MAX => {
+            groups.iter().map(|group| group_table(group, &report, shown, style) + "\n").collect()
         }
+        _ => overview(&groups, &assessment, style),
+    };
+    let (status, summary) = (style.paint(report.status, report.status.as_str()), printable(&report.summary));
+    format!("{status}  {summary}\n\n{body}{}{}", outsiders(&step.view, style), trouble(&step.view, style))
+}
+
+fn group_table(group: &Group<'_>, report: &CheckReport, shown: Shown, style: Style) -> String {
+    let mut text = format!("{}\n  {}\n", style.paint(Tone::Strong, &heading(group.view)), numbers(group));
+    let all = group_status(group, usize::MAX, 0).peers;
+    let listed: Vec<&PeerStatus> =
+        all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
+    text.extend(peers::table(&listed, None).iter().map(|line| lines::of_screen(line, style)));
+    if listed.len() < all.len() {
+        text.push_str(&format!("  {} peers are healthy\n", all.len() - listed.len()));
     }
-    if view.groups.is_empty() {
-        text.push_str(if shown == Shown::Problems {
-            "no meta group has a problem\n\n"
-        } else {
-            "no meta group\n\n"
-        });
+    let mut bad = report.bad().filter(|finding| finding.group == group.view.key.as_str());
+    for finding in bad.by_ref().take(LISTED_MAX) {
+        let check = style.paint(finding.status(), finding.check);
+        text.push_str(&format!("  {check}  {}\n", printable(&finding.summary)));
     }
-    text.push_str(&outsiders(view, style));
-    text.push_str(&trouble(view, style));
+    if let more @ 1.. = bad.count() {
+        text.push_str(&format!("  and {more} more findings\n"));
+    }
     text
 }
 
-fn group_table(group: &GroupView, findings: &[Finding], shown: Shown, style: Style) -> String {
-    let mut text =
-        format!("{}\n  {}\n", style.paint(Tone::Strong, &heading(group)), numbers(group, findings));
-    let heads = ["PEER", "ID", "CLUSTER", "STATE", "CONTACT", "LAG", "VERDICT", "OPINIONS"];
-    let mut rows: Vec<Vec<Cell>> = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
-    let mut peers: Vec<&PeerView> = group.peers.iter().collect();
-    peers.sort_by(|a, b| {
-        (!a.leader, a.name.is_none(), &a.name, a.id).cmp(&(!b.leader, b.name.is_none(), &b.name, b.id))
-    });
-    let all = peers.len();
-    let is_well =
-        |peer: &PeerView| verdict_of(group, peer, findings).is_some_and(|finding| finding.verdict.is_well());
-    peers.retain(|peer| shown == Shown::All || !is_well(peer));
-    let left_out = all - peers.len();
-    if !peers.is_empty() {
-        rows.extend(peers.into_iter().map(|peer| peer_row(group, peer, findings)));
-        text.push_str(&columns(&rows, "  ", style));
+/// Returns one line for each group, with a hint how to see one of them.
+fn overview(groups: &[&Group<'_>], assessment: &Assessment<'_>, style: Style) -> String {
+    let well = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
+    let head = style.paint(Tone::Strong, &format!("{} of the groups are healthy", thousands(well as u64)));
+    let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "LEFT", "ANSWER", "VERDICT"];
+    let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
+    for group in groups {
+        let (view, impact) = (group.view, group.impact());
+        let unwell = || group.judged().filter(|judged| judged.status != Status::Ok);
+        let otherwise = if group.status == Status::Ok { Verdict::Clear } else { Verdict::Unknown };
+        let verdict = unwell().map(|judged| judged.verdict).max().unwrap_or(otherwise);
+        let worst = unwell().filter(|judged| judged.verdict == verdict).map(|judged| judged.finding);
+        let names = join_some(
+            worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
+        );
+        let names = if names.is_empty() { names } else { format!(": {names}") };
+        let leader = view.authority.as_ref().map_or_else(|| "–".to_owned(), |leader| leader.name.to_string());
+        let numbers =
+            [known(view.size), known(impact.online), known(impact.failures_left), view.answering.to_string()];
+        let cells = [view.key.to_string(), leader].into_iter().chain(numbers).map(Cell::plain);
+        rows.push(cells.chain([Cell::toned(group.status, format!("{verdict}{names}"))]).collect());
     }
-    if left_out > 0 {
-        text.push_str(&format!("  {left_out} peers are healthy\n"));
-    }
-    text.push_str(&conditions(group, findings, style));
-    text
+    let hint = "--group NAME shows one group in full, --problems only groups with problems";
+    format!("{head}\n{}{hint}\n\n", columns(&rows, "  ", style))
 }
 
-/// Returns the problems of the group and its members, the worst first.
-fn conditions(group: &GroupView, findings: &[Finding], style: Style) -> String {
-    let found = check::of_group(findings, &group.key).iter();
-    let mut bad: Vec<(&Finding, &String)> = found
-        .filter(|finding| finding.verdict == Verdict::Fault)
-        .filter_map(|finding| Some((finding, finding.problem.words.as_ref()?)))
-        .collect();
-    bad.sort_by_key(|(finding, _)| Reverse(finding.severity));
-    let mut text = String::new();
-    for (finding, words) in bad.iter().take(LISTED_MAX) {
-        let tone = match finding.severity {
-            Severity::Critical => Tone::Bad,
-            Severity::Warning => Tone::Warning,
-        };
-        text.push_str(&format!("  {}  {}\n", style.paint(tone, finding.check), printable(words)));
-    }
-    if bad.len() > LISTED_MAX {
-        text.push_str(&format!("  and {} more findings\n", bad.len() - LISTED_MAX));
-    }
-    text
+fn known(number: Option<impl ToString>) -> String {
+    number.map_or_else(|| "?".to_owned(), |number| number.to_string())
 }
 
 fn heading(group: &GroupView) -> String {
@@ -116,47 +151,24 @@ fn heading(group: &GroupView) -> String {
     format!("meta group {}{domain}{clusters}{leader}", group.key)
 }
 
-fn numbers(group: &GroupView, findings: &[Finding]) -> String {
-    let impact = check::impact(group, findings);
-    let or_unknown = |number: Option<String>| number.unwrap_or_else(|| "?".to_owned());
+fn numbers(group: &Group<'_>) -> String {
+    let asked = if group.view.peers.iter().any(|peer| reasons::was_not_asked(group.epoch, peer)) {
+        "asked"
+    } else {
+        "answering"
+    };
+    let (impact, group) = (group.impact(), group.view);
     let complete = match &group.authority {
         Some(authority) if !authority.complete => ", the leader's list is not complete",
         _ => "",
     };
     let rescue = if group.rescue { ", quorum lowered by an operator (rescue)" } else { "" };
-    let size = or_unknown(group.size.map(|size| size.to_string()));
+    let [size, online, quorum] = [group.size, impact.online, group.quorum].map(known);
+    let (left, answering) = (known(impact.failures_left), group.answering);
     format!(
-        "{} peers, {} online, quorum {}, failures left: {}, {} of {} answering{complete}{rescue}",
-        &size,
-        or_unknown(impact.online.map(|online| online.to_string())),
-        or_unknown(group.quorum.map(|quorum| quorum.to_string())),
-        or_unknown(impact.failures_left.map(|left| left.to_string())),
-        group.answering,
-        size,
+        "{size} peers, {online} online, quorum {quorum}, failures left: {left}, {answering} of {size} \
+         {asked}{complete}{rescue}"
     )
-}
-
-/// Returns the finding about a peer.
-fn verdict_of<'a>(group: &GroupView, peer: &PeerView, findings: &'a [Finding]) -> Option<&'a Finding> {
-    check::peers_of(check::of_group(findings, &group.key)).find(|finding| finding.peer == Some(peer.id))
-}
-
-fn peer_row(group: &GroupView, peer: &PeerView, findings: &[Finding]) -> Vec<Cell> {
-    let finding = verdict_of(group, peer, findings);
-    let verdict = finding.map_or(Verdict::Unknown, |finding| finding.verdict);
-    let cause = finding.and_then(Finding::cause).map_or_else(String::new, |cause| format!(" ({cause})"));
-    let tone = Tone::from(verdict);
-    let lag = peer.row.as_ref().map_or_else(|| "–".to_owned(), |row| row.lag.to_string());
-    vec![
-        Cell::toned(tone, peer.name.as_ref().map_or_else(|| "?".to_owned(), ToString::to_string)),
-        Cell::plain(peer.id.to_string()),
-        Cell::plain(if peer.cluster.is_empty() { "–".to_owned() } else { peer.cluster.to_string() }),
-        Cell::plain(state(peer)),
-        Cell::plain(contact(peer)),
-        Cell::plain(lag),
-        Cell::toned(tone, format!("{verdict}{cause}")),
-        Cell::plain(opinions(peer)),
-    ]
 }
 
 fn outsiders(view: &ClusterView, style: Style) -> String {

@@ -1,5 +1,7 @@
 //! The output formats.
 
+mod agreement;
+
 use serde_json::{Value, json};
 
 use super::{check, healthy, lines, member, one_offline, row, server};

@@ -74,9 +74,9 @@ fn what_is_contradictory_or_unreadable_is_said_and_accuses_nobody() {
             3,
             with(&|meta| meta["cluster_size"] = json!(-3)),
             [
-                "UNKNOWN metawatch the list of the leader s1 is not complete, inconsistent: the leader s1 \
-                 lists 2 peers",
-                "; the leader's list is not complete, 3 of 3 meta peers answering",
+                "UNKNOWN metawatch the list of the leader s1 is not complete; the leader's list is not \
+                 complete, 3 of 3 meta peers answering",
+                "\nnot known: inconsistent: the leader s1 lists 2 peers",
                 "online=U",
             ],
         ),

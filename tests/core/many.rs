@@ -192,10 +192,9 @@ fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_lea
     let report = CheckReport::new(&step, 5, watch.pipeline.alert_table());
     assert_eq!(report.findings[0].check, "META_006");
     let line = nagios::page(&report).lines().next().expect("a line").to_owned();
-    let start =
-        "CRITICAL metawatch meta group default has lost its quorum, the JetStream API does not work: ";
+    let start = "CRITICAL metawatch meta group default has lost its quorum, the JetStream API does not work (and 25 more problems) | ";
     assert!(line.starts_with(start), "{line}");
-    assert!(line.contains("; s02 is offline") && line.contains(", and 21 more | "), "{line}");
+    assert!(report.findings[1].summary.starts_with("s02 is offline"), "{line}");
 
     // Without a leader, nobody reports on them any more. Every alert holds, in the heartbeat or not.
     group.leader = None;
@@ -292,11 +291,12 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
     let report = CheckReport::new(&step, 8, &AlertTable::default());
     let line = nagios::page(&report).lines().next().expect("a line").to_owned();
     assert!(line.len() <= 1_024, "{} bytes: {line}", line.len());
-    let start = "CRITICAL metawatch 120 groups, 1,070 of 1,080 servers answered; d7: ";
+    let start = "CRITICAL metawatch meta group d7 has lost its quorum";
     assert!(line.starts_with(start), "{line}");
-    for part in
-        ["; d5: ", "; 2 more have problems", "groups=120 groups_bad=5 peers=1080 online=1070;;;0;1080"]
-    {
+    for part in [
+        "(and 10 more problems); 120 groups, 1,070 of 1,080 servers answered",
+        "groups=120 groups_bad=5 peers=1080 online=1070;;;0;1080",
+    ] {
         assert!(line.contains(part), "{part} in {line}");
     }
     assert!(step.heartbeat.summary.len() <= 600, "{}", step.heartbeat.summary);
@@ -305,7 +305,7 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
 
     let overview = table::report(&step, Shown::All, Style::new(false));
     assert!(overview.lines().count() < 130, "one line a group: {overview}");
-    let first = overview.lines().nth(2).expect("a row");
+    let first = overview.lines().nth(4).expect("a row");
     assert!(first.trim_start().starts_with("d7 "), "{first}");
 
     let mut one = step.clone();

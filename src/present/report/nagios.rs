@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::event::GROUPS_NAMED_MAX;
 use crate::name::{printable, shortened};
-use crate::report::{CheckReport, GroupNumbers};
+use crate::report::{CheckReport, FINDINGS_MAX, GroupNumbers};
 
-/// How many findings are printed with details.
-pub(super) const FINDINGS_MAX: usize = 20;
 /// The largest size of the summary, and of performance data without sums, in bytes: some monitoring systems
 /// keep only 1 kB of a line.
 const LINE_PART_MAX: usize = 500;

@@ -2,8 +2,9 @@
 
 use serde::Serialize;
 
-use crate::check::{self, Check, Finding, Impact, Verdict};
+use crate::check::{self, Check, Verdict};
 use crate::event::{self, EventGroup};
+use crate::present::assessment::{Group, reasons};
 use crate::view::{Answer, GroupView, PeerView};
 use crate::wire::Row;
 
@@ -26,24 +27,15 @@ pub struct GroupNumbers {
 }
 
 impl GroupNumbers {
-    /// Counts the peers of a group. `found` are the findings about it, and `verdict` returns the verdict to
-    /// count for each.
-    pub(crate) fn new(
-        group: &GroupView,
-        impact: Impact,
-        found: &[Finding],
-        verdict: impl Fn(&Finding) -> Verdict,
-    ) -> Self {
-        let count = |wanted: Verdict| {
-            check::peers_of(found).filter(|finding| verdict(finding) == wanted).count() as u64
-        };
+    pub(in crate::present) fn new(assessed: &Group<'_>) -> Self {
+        let group = assessed.view;
         let silent =
             group.peers.iter().filter(|peer| peer.answer == Answer::None && peer.symptoms.absent_epochs == 0);
         Self {
-            numbers: event::event_group(group, impact),
-            offline: count(Verdict::Fault),
-            suspected: count(Verdict::Suspect),
-            silent: silent.count() as u64,
+            numbers: event::event_group(group, assessed.impact()),
+            offline: assessed.count(Verdict::Fault),
+            suspected: assessed.count(Verdict::Suspect),
+            silent: silent.filter(|peer| !reasons::was_not_asked(assessed.epoch, peer)).count() as u64,
             not_current: group.peers.iter().filter(|peer| peer.symptoms.behind.is_some()).count() as u64,
             lag: group.peers.iter().filter_map(|peer| peer.row.as_ref()).map(|row| row.lag).max(),
         }
@@ -102,15 +94,11 @@ pub struct CheckNumbers {
 
 impl CheckNumbers {
     /// Returns the results of these checks for a group, except META_001, which has numbers of its own.
-    /// `found` are the findings about the group, and `verdict` returns the verdict to count for each.
-    pub(crate) fn of_group(
-        group: &GroupView,
-        found: &[Finding],
-        checks: &[&'static Check],
-        verdict: impl Fn(&Finding) -> Verdict,
-    ) -> Vec<Self> {
+    pub(in crate::present) fn of_group(assessed: &Group<'_>, checks: &[&'static Check]) -> Vec<Self> {
+        let group = assessed.view;
         let worst = |check: &Check| {
-            let verdicts = found.iter().filter(|finding| finding.check == check.code).map(&verdict);
+            let own = assessed.found.iter().filter(|finding| finding.check == check.code);
+            let verdicts = own.map(|finding| assessed.judge(finding).verdict);
             // The verdicts are ordered from good to fault.
             verdicts.filter(|verdict| *verdict != Verdict::Gone).max().unwrap_or(Verdict::Unknown)
         };

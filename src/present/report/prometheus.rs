@@ -36,9 +36,7 @@ pub fn page(report: &CheckReport) -> String {
 fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
     let of_peers = findings.iter().filter(|finding| finding.check == "META_001");
     let mut peers: Vec<PeerNumbers> = of_peers
-        .filter_map(|finding| {
-            Some(PeerNumbers { verdict: finding.verdict, ..finding.peer.as_ref()?.numbers.clone() })
-        })
+        .filter_map(|finding| Some(finding.peer.as_ref()?.numbers.clone()))
         .filter(|peer| peer.verdict != Verdict::Gone)
         .collect();
     peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::check;
+use crate::alert::AlertTable;
 use crate::name::{Name, join_some};
 use crate::pipeline::Step;
+use crate::present::assessment::{Assessment, Status, remarks};
 use crate::view::GroupView;
 
 /// How many existing names are suggested for a name that does not exist.
@@ -69,9 +70,17 @@ impl ChosenGroups {
             || self.keys.iter().any(|known| known.as_str() == key)
     }
 
-    /// Removes all groups that are not selected, and the findings about them.
+    /// Removes all groups that are not selected, and the findings and remarks about them.
     pub fn narrow(&self, step: &mut Step) {
         if !self.names.is_empty() {
+            let view = &mut step.view;
+            let is_meant = |remark: &&String| {
+                let groups = remarks::groups_of(remark, view);
+                groups.is_empty() || groups.iter().any(|key| self.contains(key.as_str()))
+            };
+            [view.warnings, view.inconsistent, view.notes] =
+                [&view.warnings, &view.inconsistent, &view.notes]
+                    .map(|all| all.iter().filter(is_meant).cloned().collect());
             retain(step, |key| self.contains(key));
         }
     }
@@ -92,8 +101,9 @@ pub fn only_groups(step: &mut Step, names: &[String]) -> Result<(), UnknownGroup
 
 /// Removes the groups that have no problem and are fully known.
 pub fn only_problems(step: &mut Step) {
-    let groups = check::unhealthy_groups(&step.view, &step.findings);
-    let wanted: BTreeSet<String> = groups.into_iter().map(|group| group.key.as_str().to_owned()).collect();
+    let alerts = &AlertTable::default();
+    let groups = Assessment::new(step, alerts).groups.into_iter().filter(|group| group.status != Status::Ok);
+    let wanted: BTreeSet<String> = groups.map(|group| group.view.key.as_str().to_owned()).collect();
     retain(step, |key| wanted.contains(key));
 }
 

@@ -1,123 +1,84 @@
-//! The first line of a report. Monitoring systems cut long lines, so what matters most comes first.
+//! The first line of a report: one short sentence. The findings and their reasons follow below it.
 
-use super::{FindingReport, Status, TOLD_MAX, no_list};
-use crate::check::{self, Finding, Subject, Verdict};
+use super::finding::FindingReport;
+use crate::check::Verdict;
 use crate::event;
-use crate::name::shortened;
-use crate::view::{ClusterView, GroupView};
+use crate::name::{shortened, thousands};
+use crate::present::assessment::{Assessment, Group, Status, reasons};
 
-/// A summary names this many peers. With more, it would have no room for the numbers of their group.
-const PEERS_NAMED_MAX: usize = 4;
-/// If there are many groups, a summary quotes this many findings of each ...
-const HEADS_MAX: usize = 2;
-/// ... and this many bytes of them.
-const HEAD_BYTES_MAX: usize = 150;
+/// The longest summary, in bytes.
+const SUMMARY_MAX: usize = 140;
 
-/// Returns what is wrong, followed by the numbers of the groups. If the check of a whole group fails, the
-/// finding already includes its numbers, and comes first: monitoring systems cut long lines.
-pub(super) fn of_system(
-    status: Status,
-    view: &ClusterView,
-    findings: &[Finding],
-    judged: &[FindingReport],
-    unknown: &[String],
-) -> String {
-    if view.groups.len() > event::GROUPS_NAMED_MAX {
-        return summary_of_many(view, findings, judged, unknown);
-    }
-    let heads = match status {
-        Status::Ok => String::new(),
-        Status::Unknown => {
-            // The numbers already say that there is no complete list.
-            let is_new = |why: &&String| !view.groups.iter().any(|group| no_list(group) == **why);
-            first_of(unknown.iter().filter(is_new).map(String::as_str), 3).join(", ")
-        }
-        Status::Critical | Status::Warning => {
-            let worst = judged.iter().filter(|judged| judged.is_bad()).map(FindingReport::status).max();
-            let worst: Vec<&FindingReport> =
-                judged.iter().filter(|judged| worst == Some(judged.status())).collect();
-            let peers = worst.iter().filter(|judged| judged.peer.is_some());
-            let groups = worst.iter().filter(|judged| judged.peer.is_none());
-            let groups = first_of(groups.map(|judged| judged.summary.as_str()), TOLD_MAX).join(", ");
-            let peers = first_of(peers.map(|judged| judged.summary.as_str()), PEERS_NAMED_MAX).join(", ");
-            match (groups.is_empty(), peers.is_empty()) {
-                (true, true) => first_of(view.warnings.iter().map(String::as_str), TOLD_MAX).join(", "),
-                (false, false) => format!("{groups}; {peers}"),
-                (_, _) => groups + &peers,
-            }
-        }
+/// Returns the worst problem with as much of the numbers as fits, and the numbers that have no room beside it.
+/// `findings` has the worst first.
+pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport]) -> (String, Vec<String>) {
+    let (problem, whole) = (problem(assessment, findings), numbers(assessment, false));
+    let fitting = |numbers: &[String]| {
+        Some([problem.as_slice(), numbers].concat().join("; ")).filter(|line| line.len() <= SUMMARY_MAX)
     };
-    let listed = |group: &&GroupView| !check::of_group(findings, &group.key).iter().any(cannot_work);
-    let several = view.groups.len() > 1;
-    let groups: Vec<String> = view
-        .groups
-        .iter()
-        .filter(listed)
-        .map(|group| {
-            let numbers = group_line(status, group, findings);
-            if several { format!("{}: {numbers}", group.key) } else { numbers }
-        })
-        .collect();
-    let groups = groups.join("; ");
-    let between = if heads.is_empty() || groups.is_empty() { "" } else { "; " };
-    format!("{heads}{between}{groups}")
+    if let Some(line) = fitting(&whole) {
+        return (line, Vec::new());
+    }
+    let sums = || event::sums(assessment.groups.len(), &assessment.step.view.epoch);
+    let line = fitting(&numbers(assessment, true)).or(problem).unwrap_or_else(sums);
+    (line, if assessment.status == Status::Ok { Vec::new() } else { whole })
 }
 
-/// Returns a summary such as
-/// `1,112 groups, 9,999 of 10,001 servers answered; d0: s1 is offline (crashed), 8 of 9 meta peers …`.
-fn summary_of_many(
-    view: &ClusterView,
-    findings: &[Finding],
-    judged: &[FindingReport],
-    unknown: &[String],
-) -> String {
-    let unwell = check::unhealthy_groups(view, findings);
-    let mut parts = vec![event::sums(view.groups.len(), &view.epoch)];
-    for group in unwell.iter().take(event::WORST_NAMED_MAX) {
-        let of_group = |judged: &&FindingReport| judged.group == group.key.as_str() && judged.is_bad();
-        let heads = first_of(judged.iter().filter(of_group).map(|bad| bad.summary.as_str()), HEADS_MAX);
-        let mut text = vec![shortened(&heads.join(", "), HEAD_BYTES_MAX)];
-        text.retain(|heads| !heads.is_empty());
-        if !check::of_group(findings, &group.key).iter().any(cannot_work) {
-            text.push(event::peers_online(group, check::impact(group, findings)));
+/// Returns what gives the system its status, and how many more findings are as bad.
+fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<String> {
+    let Assessment { step, status, groups, incidents, unknown } = assessment;
+    let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == *status);
+    let text = match (worst.next(), status) {
+        (Some(first), _) if first.peer.is_some() && groups.len() > 1 => {
+            format!("{}: {}", first.group, first.summary)
         }
-        parts.push(format!("{}: {}", group.key, text.join(", ")));
-    }
-    match unwell.len() {
-        0 if unknown.is_empty() => {}
-        0 => parts.extend(first_of(unknown.iter().map(String::as_str), 1)),
-        many if many > event::WORST_NAMED_MAX => {
-            let more = (many - event::WORST_NAMED_MAX) as u64;
-            parts.push(event::more_unwell(more));
+        (Some(first), _) => without_reasons(first).to_owned(),
+        (None, Status::Ok) => return None,
+        // The numbers of a single group already say that there is no complete list.
+        (None, Status::Unknown) => {
+            let is_told = |why: &String| groups.len() == 1 && reasons::no_list(groups[0].view) == *why;
+            unknown.iter().find(|why| !is_told(why))?.clone()
         }
-        _ => {}
-    }
-    parts.extend(view.warnings.first().map(|warning| shortened(warning, HEAD_BYTES_MAX)));
-    parts.join("; ")
+        (None, Status::Warning | Status::Critical) => match incidents.first() {
+            Some(alert) => reasons::unshown(alert),
+            None => step.view.warnings.first()?.clone(),
+        },
+    };
+    let more = match worst.count() {
+        0 => String::new(),
+        1 => " (and 1 more problem)".to_owned(),
+        more => format!(" (and {} more problems)", thousands(more as u64)),
+    };
+    Some(shortened(&text, SUMMARY_MAX - more.len()) + &more)
 }
 
-/// Whether a finding is a fault of the whole group, whose text includes the group's numbers.
-fn cannot_work(finding: &Finding) -> bool {
-    finding.peer.is_none() && finding.verdict == Verdict::Fault && finding.about() == Subject::Membership
+/// The summary of a fault of a whole group goes on with its reasons.
+fn without_reasons(finding: &FindingReport) -> &str {
+    let first = finding.cause.as_ref().and_then(|cause| cause.because.first());
+    let parts = first.and_then(|first| finding.summary.split_once(&format!(": {first}")));
+    parts.filter(|_| finding.held.is_none()).map_or(&finding.summary, |(headline, _)| headline)
 }
 
-fn group_line(status: Status, group: &GroupView, findings: &[Finding]) -> String {
-    let online = event::peers_online(group, check::impact(group, findings));
-    match (status, &group.authority) {
-        (Status::Ok, Some(leader)) => format!("{online}, led by {}", leader.name),
-        (Status::Unknown, Some(leader)) if leader.complete => {
-            format!("according to the leader {}: {online}", leader.name)
-        }
-        (Status::Ok | Status::Unknown | Status::Warning | Status::Critical, _) => online,
+/// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.
+fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
+    let Assessment { step, groups, .. } = assessment;
+    if groups.len() > event::GROUPS_NAMED_MAX {
+        return vec![event::sums(groups.len(), &step.view.epoch)];
     }
-}
-
-/// Returns the first texts, and how many more there are.
-fn first_of<'a>(texts: impl Iterator<Item = &'a str>, limit: usize) -> Vec<String> {
-    let texts: Vec<&str> = texts.collect();
-    let mut listed: Vec<String> = texts.iter().take(limit).map(|text| (*text).to_owned()).collect();
-    if texts.len() > limit {
-        listed.push(format!("and {} more", texts.len() - limit));
-    }
-    listed
+    let fails = |group: &Group<'_>| {
+        group.judged().any(|judged| judged.finding.verdict == Verdict::Fault && judged.is_about_the_group())
+    };
+    let numbers = |group: &Group<'_>| {
+        let online = event::peers_online(group.view, group.impact());
+        let online = if is_brief { online.split(", ").next().unwrap_or_default() } else { &online };
+        let numbers = match (assessment.status, &group.view.authority) {
+            (Status::Ok, Some(leader)) if !is_brief => format!("{online}, led by {}", leader.name),
+            (Status::Unknown, Some(leader)) if leader.complete => {
+                format!("according to the leader {}: {online}", leader.name)
+            }
+            _ => online.to_owned(),
+        };
+        if groups.len() > 1 { format!("{}: {numbers}", group.view.key) } else { numbers }
+    };
+    groups.iter().filter(|group| !fails(group)).map(numbers).collect()
 }

@@ -1,6 +1,6 @@
 //! The output of `metawatch check` for people: the verdict, the reasons and what to do next.
 
-use super::nagios::FINDINGS_MAX;
+use super::FINDINGS_MAX;
 use super::style::{Style, Tone};
 use crate::name::printable;
 use crate::report::CheckReport;
@@ -10,8 +10,10 @@ pub fn page(report: &CheckReport, style: Style) -> String {
     let status = style.paint(report.status, report.status.as_str());
     let mut text = format!("{status}  {}\n", printable(&report.summary));
     for finding in report.bad().take(FINDINGS_MAX) {
-        let head = format!("\n{}  {}\n", finding.check, printable(&finding.summary));
-        text.push_str(&style.paint(Tone::Strong, head.trim_end_matches('\n')));
+        let group =
+            if report.groups.len() > 1 { format!(" {}", printable(&finding.group)) } else { String::new() };
+        let head = format!("\n{}{group}  {}", finding.check, printable(&finding.summary));
+        text.push_str(&style.paint(Tone::Strong, &head));
         text.push('\n');
         if let Some(cause) = &finding.cause {
             for because in &cause.because {

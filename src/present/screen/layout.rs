@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::keys::{Controls, Sort};
-use super::{Size, since, table};
+use super::{Size, since};
 use crate::name::printable;
 use crate::present::text::line::{Line, filled, whole_parts};
 use crate::report::Status;
@@ -183,7 +183,7 @@ fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: 
     }
     lines.push(numbers);
     let peers = peers(group, controls);
-    lines.extend(table::peers(&peers, columns));
+    lines.extend(crate::present::peers::table(&peers, Some(columns)));
     let hidden = group.peers.len() - peers.len();
     let more = group.more_peers + hidden as u64;
     if more > 0 {

@@ -1,22 +1,22 @@
 //! Builds the status of a system from the result of an epoch.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::{
-    Counts, EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus,
-    RecentEvents, SystemStatus, Totals, WatcherStatus,
+    EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
+    SystemStatus, Totals, WatcherStatus,
 };
-use crate::alert::{Alert, AlertTable, Identity, State};
-use crate::check::{self, Finding, Verdict};
-use crate::event::heartbeat::{ActiveIncident, worst_first};
+use crate::alert::{Alert, AlertTable, Identity};
+use crate::check::{self, Verdict};
+use crate::event::heartbeat::ActiveIncident;
 use crate::event::{self, Monitor};
-use crate::name::{Name, PeerId};
+use crate::name::Name;
 use crate::pipeline::Step;
+use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
 use crate::report::selection::ChosenGroups;
-use crate::report::{self, Status, words};
+use crate::report::{FindingReport, words};
 use crate::stamp::Stamp;
-use crate::view::{GroupView, Part, PeerView, label};
+use crate::view::PeerView;
 
 /// What a status needs besides the result of the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub struct StatusContext<'a> {
 }
 
 impl SystemStatus {
-    /// Returns the status after an epoch for the selected groups. Servers, replies and notes still cover the
+    /// Returns the status after an epoch for the selected groups. Servers and replies still cover the
     /// whole system.
     pub fn of_groups(step: &Step, chosen: &ChosenGroups, context: &StatusContext<'_>) -> Self {
         if chosen.names().is_empty() {
@@ -48,9 +48,8 @@ impl SystemStatus {
         }
         let mut step = step.clone();
         chosen.narrow(&mut step);
-        let alerts = context.alerts.of_groups(|key| chosen.contains(key));
         let recent = context.recent.of_groups(|key| chosen.contains(key));
-        let context = StatusContext { alerts: &alerts, recent: &recent, ..*context };
+        let context = StatusContext { recent: &recent, ..*context };
         Self { only: chosen.names().to_vec(), ..Self::new(&step, None, &context) }
     }
 
@@ -66,21 +65,21 @@ impl SystemStatus {
     pub fn new(step: &Step, publishing: Option<PublishingStatus>, context: &StatusContext<'_>) -> Self {
         let Step { view, heartbeat, .. } = step;
         let StatusContext { alerts, recent, totals, monitor, since, system, limits, .. } = *context;
-        let statuses = group_statuses(step, alerts);
-        let counts = counts(step, &statuses, alerts);
+        let assessment = Assessment::new(step, alerts);
+        let (counts, incidents) = (assessment.counts(), assessment.incidents.iter().take(limits.incidents));
         let notes = view.remarks().take(NOTES_MAX).cloned().collect();
         let mut status = Self {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
-            status: overall(step, alerts),
+            status: assessment.status,
             summary: String::new(),
             system: system.map(str::to_owned),
             only: Vec::new(),
             interval_ms: heartbeat.interval_ms,
             epoch: epoch_status(step, monitor),
             counts,
-            groups: groups(step, &statuses, limits),
-            incidents: incidents(step, context),
+            groups: groups(&assessment, limits),
+            incidents: incidents.map(|alert| incident(alert, &assessment, context.login)).collect(),
             recent: recent.iter().cloned().collect(),
             notes,
             left_out: BTreeMap::new(),
@@ -100,59 +99,6 @@ impl SystemStatus {
         let lacks = lacks.into_iter().filter(|(_, lacks)| *lacks > 0);
         status.left_out = lacks.map(|(list, lacks)| (list.to_owned(), lacks)).collect();
         status
-    }
-}
-
-/// Combines the verdict of `check` with the open alerts. It is `Unknown` if the epoch showed nothing,
-/// whatever is remembered.
-pub(super) fn overall(step: &Step, alerts: &AlertTable) -> Status {
-    if !step.view.epoch.informative {
-        return Status::Unknown;
-    }
-    let open = alerts.active().map(of_alert).max().unwrap_or(Status::Ok);
-    report::verdict(step, alerts).max(open)
-}
-
-fn of_alert(alert: &Alert) -> Status {
-    Status::of_incident(alert.state, alert.severity())
-}
-
-fn of_finding(finding: &Finding) -> Status {
-    Status::of_verdict(finding.verdict, finding.severity, None)
-}
-
-/// Returns the worst status of each group, in the order of the view, from its findings and its open alerts.
-pub(super) fn group_statuses(step: &Step, alerts: &AlertTable) -> Vec<Status> {
-    let mut open: BTreeMap<&Name, Status> = BTreeMap::new();
-    for alert in alerts.active() {
-        let known = open.entry(&alert.identity.group).or_insert(Status::Ok);
-        *known = of_alert(alert).max(*known);
-    }
-    let least = if step.view.epoch.informative { Status::Ok } else { Status::Unknown };
-    let worst = |group: &GroupView| {
-        let found = check::of_group(&step.findings, &group.key).iter().map(of_finding).max();
-        // A group without findings is not known to be healthy.
-        let found = found.unwrap_or(Status::Unknown).max(least);
-        open.get(&group.key).map_or(found, |open| found.max(*open))
-    };
-    step.view.groups.iter().map(worst).collect()
-}
-
-pub(super) fn counts(step: &Step, statuses: &[Status], alerts: &AlertTable) -> Counts {
-    let Step { view, findings, .. } = step;
-    let of_peers = |verdict: Verdict| {
-        check::peers_of(findings).filter(|finding| finding.verdict == verdict).count() as u64
-    };
-    Counts {
-        groups: view.groups.len() as u64,
-        groups_not_ok: statuses.iter().filter(|status| **status != Status::Ok).count() as u64,
-        peers: view.groups.iter().map(|group| group.peers.len() as u64).sum(),
-        offline: of_peers(Verdict::Fault),
-        suspected: of_peers(Verdict::Suspect),
-        servers: view.servers.len() as u64,
-        servers_without_group: view.servers.iter().filter(|server| server.part != Part::Member).count()
-            as u64,
-        incidents: alerts.active().count() as u64,
     }
 }
 
@@ -189,37 +135,21 @@ fn epoch_status(step: &Step, monitor: &Monitor) -> EpochStatus {
     }
 }
 
-fn groups(step: &Step, statuses: &[Status], limits: Limits) -> Vec<GroupStatus> {
-    let mut order: Vec<(Status, &GroupView)> = statuses.iter().copied().zip(&step.view.groups).collect();
-    // The sort is stable: groups with the same status stay ordered by name.
-    order.sort_by_key(|(status, _)| Reverse(*status));
+fn groups(assessment: &Assessment<'_>, limits: Limits) -> Vec<GroupStatus> {
     let mut room = limits.peers;
-    let shown = order.into_iter().take(limits.groups).map(|(status, group)| {
-        let status = group_status(group, &step.findings, status, room, limits.reporters);
+    let shown = assessment.ranked().into_iter().take(limits.groups).map(|group| {
+        let status = group_status(group, room, limits.reporters);
         room -= status.peers.len();
         status
     });
     shown.collect()
 }
 
-fn group_status(
-    group: &GroupView,
-    findings: &[Finding],
-    status: Status,
-    room: usize,
-    reporters: usize,
-) -> GroupStatus {
-    let impact = check::impact(group, findings);
-    let of_peers = check::peers_of(check::of_group(findings, &group.key));
-    let of_peers: BTreeMap<PeerId, &Finding> =
-        of_peers.filter_map(|finding| Some((finding.peer?, finding))).collect();
-    let mut peers: Vec<(&PeerView, Option<&Finding>)> =
-        group.peers.iter().map(|peer| (peer, of_peers.get(&peer.id).copied())).collect();
-    peers.sort_by_key(|(peer, finding)| {
-        let status = finding.map_or(Status::Unknown, of_finding);
-        (Reverse(status), !peer.leader, peer.name.is_none(), &peer.name, peer.id)
-    });
-    let shown = peers.iter().take(room).map(|(peer, finding)| peer_status(peer, *finding, reporters));
+/// Returns the status of a group with at most `room` peers.
+pub(in crate::present) fn group_status(assessed: &Group<'_>, room: usize, reporters: usize) -> GroupStatus {
+    let Group { view: group, status, .. } = *assessed;
+    let (impact, peers) = (assessed.impact(), assessed.peers());
+    let shown = peers.iter().take(room).map(|(peer, judged)| peer_status(assessed, peer, *judged, reporters));
     GroupStatus {
         group: text(&group.key),
         domain: text(&group.domain),
@@ -240,8 +170,13 @@ fn group_status(
     }
 }
 
-fn peer_status(peer: &PeerView, finding: Option<&Finding>, reporters: usize) -> PeerStatus {
-    let evidence = event::evidence(peer, finding);
+fn peer_status(
+    group: &Group<'_>,
+    peer: &PeerView,
+    judged: Option<Judged<'_>>,
+    reporters: usize,
+) -> PeerStatus {
+    let evidence = event::evidence(peer, judged.map(|judged| judged.finding));
     let opinions = peer.opinions.iter().take(reporters);
     let more = (peer.opinions.len() + peer.more_opinions).saturating_sub(reporters);
     PeerStatus {
@@ -249,9 +184,13 @@ fn peer_status(peer: &PeerView, finding: Option<&Finding>, reporters: usize) -> 
         name: peer.name.as_ref().map(text),
         cluster: (!peer.cluster.is_empty()).then(|| text(&peer.cluster)),
         leader: peer.leader,
-        verdict: finding.map_or(Verdict::Unknown, |finding| finding.verdict),
-        cause: finding.and_then(Finding::cause),
-        state: words::state(peer),
+        verdict: judged.map_or(Verdict::Unknown, |judged| judged.verdict),
+        cause: judged.and_then(|judged| judged.finding.cause()),
+        state: if reasons::was_not_asked(group.epoch, peer) {
+            words::state(peer).replace("silent", "not asked")
+        } else {
+            words::state(peer)
+        },
         contact: words::contact(peer),
         active_ns: peer.row.as_ref().map(|row| row.active_ns),
         lag: peer.row.as_ref().map(|row| row.lag),
@@ -264,25 +203,14 @@ fn peer_status(peer: &PeerView, finding: Option<&Finding>, reporters: usize) -> 
     }
 }
 
-fn incidents(step: &Step, context: &StatusContext<'_>) -> Vec<IncidentStatus> {
-    let shown: Vec<&Alert> = worst_first(context.alerts).into_iter().take(context.limits.incidents).collect();
-    if shown.is_empty() {
-        return Vec::new();
-    }
-    let unknown = report::unknown_reasons(step);
-    shown.into_iter().map(|alert| incident(alert, step, context, &unknown)).collect()
-}
-
-fn incident(alert: &Alert, step: &Step, context: &StatusContext<'_>, unknown: &[String]) -> IncidentStatus {
+fn incident(alert: &Alert, assessment: &Assessment<'_>, login: &str) -> IncidentStatus {
     let Identity { check, group, peer } = &alert.identity;
-    let findings = check::of_group(&step.findings, group).iter();
-    let finding = findings.into_iter().find(|finding| finding.check == *check && finding.peer == *peer);
-    let reported = finding.and_then(|finding| report::of_finding(finding, step, context.alerts, unknown));
-    let view = peer.and_then(|id| step.view.group(group)?.peer(id));
-    let mut advice = reported.as_ref().map(|reported| reported.advice.clone()).unwrap_or_default();
-    for one in &mut advice {
-        *one = one.clone().with_login(context.login);
-    }
+    let shown = assessment.of_alert(alert);
+    let finding = shown.map(|(_, judged)| judged.finding);
+    let reported = shown.map(|(group, judged)| FindingReport::new(judged, group, group.impact(), assessment));
+    let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
+    let advice = reported.iter().flat_map(|reported| &reported.advice);
+    let advice = advice.map(|advice| advice.clone().with_login(login)).collect();
     let mut incident = ActiveIncident::of(alert);
     if let Some(name) = view.and_then(|peer| peer.name.as_ref()) {
         incident.name = text(name);
@@ -290,7 +218,9 @@ fn incident(alert: &Alert, step: &Step, context: &StatusContext<'_>, unknown: &[
     IncidentStatus {
         incident,
         title: check::by_code(check).map_or(*check, |check| check.title).to_owned(),
-        summary: reported.as_ref().map_or_else(|| unshown(alert), |reported| reported.summary.clone()),
+        summary: reported
+            .as_ref()
+            .map_or_else(|| reasons::unshown(alert), |reported| reported.summary.clone()),
         verdict: finding.map(|finding| finding.verdict),
         basis: reported.as_ref().and_then(|reported| reported.basis),
         cause: reported.and_then(|reported| reported.cause),
@@ -299,16 +229,6 @@ fn incident(alert: &Alert, step: &Step, context: &StatusContext<'_>, unknown: &[
         advice,
         flaps: alert.flaps,
     }
-}
-
-/// Returns the summary for an alert whose subject the epoch does not show.
-fn unshown(alert: &Alert) -> String {
-    let subject = match alert.identity.peer {
-        Some(id) => label(Some(&alert.subject_name), id),
-        None => format!("meta group {}", alert.identity.group),
-    };
-    let state = if alert.state == State::Firing { "fault" } else { "suspected" };
-    format!("last known state of {subject}: {state}; no server reports it now")
 }
 
 fn text(name: &Name) -> String {

@@ -4,21 +4,20 @@
 //! first, and what is left out is counted. **Invariant:** a watcher that does not collect epochs reports
 //! nothing about the system.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::build::{self, StatusContext};
+use super::build::StatusContext;
 use super::{Counts, PublishingStatus, Totals};
-use crate::alert::{AlertTable, Identity, State};
-use crate::check::{self, CHECKS, Finding, Severity, Subject, Verdict};
+use crate::alert::{Alert, State};
+use crate::check::{self, CHECKS, Severity, Subject, Verdict};
 use crate::event::Monitor;
-use crate::name::{Name, PeerId};
+use crate::name::Name;
 use crate::pipeline::Step;
-use crate::report::Status;
+use crate::present::assessment::{Assessment, Status};
 use crate::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 use crate::stamp::Stamp;
-use crate::view::{ClusterView, GroupView};
+use crate::view::ClusterView;
 
 /// How many groups have series of their own.
 pub const GROUPS_MAX: usize = 200;
@@ -100,115 +99,69 @@ pub struct GroupSeries {
 impl Seen {
     /// Returns the numbers of an epoch.
     pub fn new(step: &Step, leaders: &LeaderChanges, context: &StatusContext<'_>) -> Self {
-        let alerts = context.alerts;
-        let Step { view, findings, .. } = step;
-        let statuses = build::group_statuses(step, alerts);
-        let verdicts = Verdicts::new(alerts);
-        let of_peers = |wanted: Verdict| {
-            check::peers_of(findings).filter(|finding| verdicts.of(finding) == wanted).count() as u64
-        };
-        let counts = Counts {
-            offline: of_peers(Verdict::Fault),
-            suspected: of_peers(Verdict::Suspect),
-            ..build::counts(step, &statuses, alerts)
-        };
-        let mut order: Vec<(Status, &GroupView)> = statuses.into_iter().zip(&view.groups).collect();
-        order.sort_by_key(|(status, _)| Reverse(*status));
-        order.truncate(GROUPS_MAX);
-        let mut peers = peers(&order, findings, &verdicts);
+        let (assessment, view) = (Assessment::new(step, context.alerts), &step.view);
+        let mut shown = assessment.ranked();
+        shown.truncate(GROUPS_MAX);
+        let peers = shown.iter().flat_map(|group| {
+            let peers = group
+                .peers()
+                .into_iter()
+                .filter_map(|(peer, judged)| Some(PeerNumbers::new(group.view, peer, judged?.verdict)));
+            peers.filter(|peer| peer.verdict != Verdict::Gone)
+        });
+        let mut peers: Vec<PeerNumbers> = peers.take(PEERS_MAX).collect();
         peers.sort_by(|one, other| (&one.group, &one.id).cmp(&(&other.group, &other.id)));
-        let mut groups = Vec::with_capacity(order.len());
-        let mut checks = Vec::new();
-        order.sort_by_key(|(_, group)| &group.key);
-        for (status, group) in order {
-            let found = check::of_group(findings, &group.key);
-            let numbers =
-                GroupNumbers::new(group, check::impact(group, found), found, |finding| verdicts.of(finding));
-            checks.extend(CheckNumbers::of_group(group, found, &step.checks, |finding| verdicts.of(finding)));
-            groups.push(GroupSeries { numbers, status, leader_changes: leaders.of(&group.key) });
-        }
-        let all_peers = check::peers_of(findings).filter(|finding| finding.verdict != Verdict::Gone).count();
+        shown.sort_by_key(|group| &group.view.key);
+        let groups = shown.iter().map(|group| GroupSeries {
+            numbers: GroupNumbers::new(group),
+            status: group.status,
+            leader_changes: leaders.of(&group.view.key),
+        });
+        let all_peers =
+            check::peers_of(&step.findings).filter(|finding| finding.verdict != Verdict::Gone).count();
         Self {
-            status: build::overall(step, alerts),
-            counts,
+            status: assessment.status,
+            counts: assessment.counts(),
             heard: view.epoch.heard as u64,
             expected: view.epoch.expected as u64,
             took: view.epoch.closed.since(view.epoch.opened),
             closed: view.epoch.closed,
-            incidents: incidents(alerts),
+            incidents: incidents(&assessment.incidents),
             groups_left_out: (view.groups.len() - groups.len()) as u64,
             peers_left_out: all_peers.saturating_sub(peers.len()) as u64,
-            groups,
-            checks,
+            groups: groups.collect(),
+            checks: shown.iter().flat_map(|group| CheckNumbers::of_group(group, &step.checks)).collect(),
             peers,
         }
     }
 }
 
-/// Returns the peers that get series: in each group, those with problems first.
-fn peers(order: &[(Status, &GroupView)], findings: &[Finding], verdicts: &Verdicts<'_>) -> Vec<PeerNumbers> {
-    let mut shown = Vec::new();
-    for (_, group) in order {
-        let of_peers = check::peers_of(check::of_group(findings, &group.key));
-        let mut of_group: Vec<(Verdict, &Finding)> =
-            of_peers.map(|finding| (verdicts.of(finding), finding)).collect();
-        of_group.retain(|(verdict, _)| *verdict != Verdict::Gone);
-        // The verdicts are ordered from good to fault.
-        of_group.sort_by_key(|(verdict, finding)| (Reverse(*verdict), finding.peer));
-        let room = PEERS_MAX - shown.len();
-        let numbers = of_group.into_iter().take(room).filter_map(|(verdict, finding)| {
-            Some(PeerNumbers::new(group, group.peer(finding.peer?)?, verdict))
-        });
-        shown.extend(numbers);
-    }
-    shown
-}
-
-fn incidents(alerts: &AlertTable) -> Vec<(&'static str, Severity, State, u64)> {
+fn incidents(open: &[&Alert]) -> Vec<(&'static str, Severity, State, u64)> {
     let mut counts: BTreeMap<(&'static str, Severity, State), u64> = BTreeMap::new();
     for check in CHECKS {
         counts.insert((check.code, check.severity, State::Firing), 0);
         if check.about == Subject::Condition {
             counts.insert((check.code, Severity::Critical, State::Firing), 0);
         }
+        if check::is_about_peers_online(check) {
+            // A planned stop.
+            counts.insert((check.code, Severity::Warning, State::Firing), 0);
+        }
         if check.about == Subject::Membership {
             // An incident that has never fired is a warning, whatever the check.
             counts.insert((check.code, Severity::Warning, State::Suspected), 0);
         }
     }
-    for alert in alerts.active() {
+    for alert in open {
         *counts.entry((alert.identity.check, alert.severity(), alert.state)).or_default() += 1;
     }
     counts.into_iter().map(|((check, severity, state), count)| (check, severity, state, count)).collect()
 }
 
-/// Returns verdicts that take open incidents into account: a known fault holds until there is evidence
-/// against it.
-struct Verdicts<'a> {
-    open: BTreeMap<&'a Identity, State>,
-}
-
-impl<'a> Verdicts<'a> {
-    fn new(alerts: &'a AlertTable) -> Self {
-        Self { open: alerts.active().map(|alert| (&alert.identity, alert.state)).collect() }
-    }
-
-    fn of(&self, finding: &Finding) -> Verdict {
-        if self.open.is_empty() {
-            return finding.verdict;
-        }
-        match (finding.verdict, self.open.get(&Identity::of(finding))) {
-            (Verdict::Unknown | Verdict::Suspect, Some(State::Firing)) => Verdict::Fault,
-            (Verdict::Unknown, Some(State::Suspected)) => Verdict::Suspect,
-            (verdict, _) => verdict,
-        }
-    }
-}
-
 /// Counts how often the leader of each group has changed. A time without a leader does not count as a change.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderChanges {
-    last: BTreeMap<Name, (PeerId, u64)>,
+    counts: BTreeMap<Name, u64>,
 }
 
 impl LeaderChanges {
@@ -217,18 +170,14 @@ impl LeaderChanges {
         if !view.epoch.informative {
             return;
         }
-        let shown: BTreeSet<&Name> = view.groups.iter().map(|group| &group.key).collect();
-        self.last.retain(|key, _| shown.contains(key));
-        for group in &view.groups {
-            let Some(authority) = &group.authority else { continue };
-            let (leader, changes) = self.last.entry(group.key.clone()).or_insert((authority.peer, 0));
-            if *leader != authority.peer {
-                (*leader, *changes) = (authority.peer, changes.saturating_add(1));
-            }
+        self.counts.retain(|key, _| view.group(key).is_some());
+        for group in view.groups.iter().filter(|group| !group.leader_changes.is_empty()) {
+            let new = group.leader_changes.iter().filter(|change| change.at == view.epoch.closed);
+            *self.counts.entry(group.key.clone()).or_default() += new.count() as u64;
         }
     }
 
     fn of(&self, group: &Name) -> u64 {
-        self.last.get(group).map_or(0, |(_, changes)| *changes)
+        self.counts.get(group).copied().unwrap_or(0)
     }
 }

@@ -102,11 +102,25 @@ struct SnapshotServer {
 impl Snapshot {
     /// Creates the snapshot of a view and its findings.
     pub fn new(view: &ClusterView, findings: &[Finding], monitor: &Monitor) -> Self {
+        Self::of_groups(view.groups.iter(), view, findings, monitor, |finding| finding.verdict)
+    }
+
+    /// The same for some of the groups. `verdict` returns what to show for a finding.
+    pub(crate) fn of_groups<'a>(
+        groups: impl Iterator<Item = &'a GroupView>,
+        view: &ClusterView,
+        findings: &[Finding],
+        monitor: &Monitor,
+        verdict: impl Fn(&Finding) -> Verdict,
+    ) -> Self {
         let verdicts: BTreeMap<(&Name, PeerId), &Finding> = check::peers_of(findings)
             .filter_map(|finding| Some(((&finding.group, finding.peer?), finding)))
             .collect();
         let group = |group: &GroupView| {
-            let peer = |peer: &PeerView| snapshot_peer(peer, verdicts.get(&(&group.key, peer.id)).copied());
+            let peer = |peer: &PeerView| {
+                let finding = verdicts.get(&(&group.key, peer.id)).copied();
+                snapshot_peer(peer, finding, finding.map_or(Verdict::Unknown, &verdict))
+            };
             let impact = check::impact(group, findings);
             SnapshotGroup {
                 group: group.key.clone(),
@@ -129,7 +143,7 @@ impl Snapshot {
         Self {
             v: 1,
             epoch: snapshot_epoch(view, event_epoch(&view.epoch, monitor)),
-            groups: view.groups.iter().map(group).collect(),
+            groups: groups.map(group).collect(),
             servers: view
                 .servers
                 .iter()
@@ -191,7 +205,7 @@ fn snapshot_epoch(view: &ClusterView, epoch: EventEpoch) -> SnapshotEpoch {
     }
 }
 
-fn snapshot_peer(peer: &PeerView, finding: Option<&Finding>) -> SnapshotPeer {
+fn snapshot_peer(peer: &PeerView, finding: Option<&Finding>, verdict: Verdict) -> SnapshotPeer {
     let row = peer.row.as_ref();
     SnapshotPeer {
         id: peer.id,
@@ -205,7 +219,7 @@ fn snapshot_peer(peer: &PeerView, finding: Option<&Finding>) -> SnapshotPeer {
         current: row.map(|row| row.current),
         active_ns: row.map(|row| row.active_ns),
         lag: row.map(|row| row.lag),
-        verdict: finding.map_or(Verdict::Unknown, |finding| finding.verdict),
+        verdict,
         cause: finding.and_then(Finding::cause),
         last_heard: peer.last_heard,
         opinions: peer.opinions.iter().map(|(name, reported)| (name.clone(), opinion(*reported))).collect(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
+use crate::pipeline::Settings;
 use crate::shell::cli::RuleFlags;
 use crate::shell::failure::Failure;
 use crate::shell::one_shot::{self, Observation, ObserveUntil};
@@ -28,11 +29,11 @@ pub(super) fn observe(
     depth: Depth,
 ) -> Result<Observation, Failure> {
     if let Some(path) = path {
-        let settings = one_shot_settings(flags, monitor(place.name(), "file"));
+        let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
         return offline::observe(path, settings, &mut report::warn);
     }
     let config = place.config()?;
-    let settings = one_shot_settings(flags, monitor(config.name.clone(), instance()));
+    let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));
     let mut progress = |message: &str| {
         if !place.quiet {
             report::note(message);
@@ -43,4 +44,10 @@ pub(super) fn observe(
         Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
     block_on(one_shot::observe_within(&config, settings, how, deadline))
+}
+
+/// A look ends with the first good epoch, so its alerts do, too.
+fn ending_at_once(mut settings: Settings) -> Settings {
+    settings.life.resolve_after = 1;
+    settings
 }

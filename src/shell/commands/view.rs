@@ -4,7 +4,6 @@ use super::look::{Depth, observe};
 use super::place::Place;
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings};
-use crate::event::Snapshot;
 use crate::pipeline::Settings;
 use crate::report::selection::{self, ChosenGroups};
 use crate::report::table::{self, Shown};
@@ -26,18 +25,13 @@ pub(super) fn run(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result
         return watch(&config, settings, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
-    let Observation { mut step, .. } = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
+    let Observation { mut step, alerts, .. } = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut step, &flags.selection.groups)?;
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
-    if shown == Shown::Problems {
-        selection::only_problems(&mut step);
-    }
     match flags.format {
-        ViewFormat::Table => out.write(&table::report(&step, shown, out.style())),
+        ViewFormat::Table => out.write(&table::report_with(&step, &alerts, shown, out.style())),
         ViewFormat::Json => {
-            let monitor = &step.heartbeat.monitor;
-            let snapshot = Snapshot::new(&step.view, &step.findings, monitor);
-            let document = json::document(&snapshot, out.is_terminal())?;
+            let document = json::document(&table::document(&step, &alerts, shown), out.is_terminal())?;
             out.write(&document)
         }
     }

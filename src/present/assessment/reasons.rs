@@ -1,11 +1,14 @@
 //! Why a verdict is unknown, in words, for every part of a report.
 
-use super::{TOLD_MAX, no_list};
+use crate::alert::{Alert, State};
 use crate::check::{self, Finding, Subject, Verdict, by_group};
 use crate::epoch::Ended;
+use crate::event;
 use crate::name::join_some;
-use crate::view::{Answer, ClusterView, Contact, GroupView, Part, PeerView};
+use crate::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
 
+/// The largest number of reasons.
+const TOLD_MAX: usize = 16;
 /// How many unreadable replies, and how many contradictions, are quoted.
 const UNREADABLE_TOLD_MAX: usize = 3;
 
@@ -28,7 +31,7 @@ pub(super) fn reasons(view: &ClusterView, findings: &[Finding]) -> Vec<String> {
                 Some(id) => {
                     // Without a list, nothing is known about any peer. The group gives that reason once.
                     let has_leader = group.authority.is_some();
-                    group.peer(id).filter(|_| has_leader).map(|peer| why_peer(group, peer))
+                    group.peer(id).filter(|_| has_leader).map(|peer| why_peer(&view.epoch, group, peer))
                 }
                 None => why_group(group, finding.check),
             };
@@ -91,7 +94,7 @@ fn not_complete(group: &GroupView) -> Option<String> {
     Some(format!("the list of the leader {} is not complete", authority.name))
 }
 
-pub(super) fn why_group(group: &GroupView, check: &str) -> Option<String> {
+pub(crate) fn why_group(group: &GroupView, check: &str) -> Option<String> {
     let key = &group.key;
     if group.authority.is_none() {
         return Some(if group.answering == 0 {
@@ -113,11 +116,18 @@ pub(super) fn why_group(group: &GroupView, check: &str) -> Option<String> {
     })
 }
 
-pub(super) fn why_peer(group: &GroupView, peer: &PeerView) -> String {
+/// Whether no answer of a peer was due, as in a file with the reply of its leader alone.
+pub(crate) fn was_not_asked(epoch: &EpochFacts, peer: &PeerView) -> bool {
+    let is_unheard = peer.answer == Answer::None && peer.last_heard.is_none();
+    is_unheard && epoch.informative && epoch.heard == epoch.expected && peer.id.is_valid()
+}
+
+pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -> String {
     let name = peer.label();
     let flagged = peer.row.as_ref().is_some_and(|row| row.offline);
     match peer.answer {
         Answer::None if peer.last_heard.is_some() => format!("{name} did not answer in this epoch"),
+        Answer::None if was_not_asked(epoch, peer) => format!("{name} was not asked"),
         Answer::None => format!("{name} did not answer"),
         Answer::Unreadable => format!("the answer of {name} cannot be read"),
         Answer::Disabled => format!("{name} answers that its JetStream is off"),
@@ -130,4 +140,18 @@ pub(super) fn why_peer(group: &GroupView, peer: &PeerView) -> String {
         }
         Answer::Member => format!("nothing reliable is known about {name}"),
     }
+}
+
+pub(crate) fn no_list(group: &GroupView) -> String {
+    format!("{} (meta group {})", event::without_a_list(group), group.key)
+}
+
+/// Returns the summary for an alert whose subject the epoch does not show.
+pub(crate) fn unshown(alert: &Alert) -> String {
+    let subject = match alert.identity.peer {
+        Some(id) => label(Some(&alert.subject_name), id),
+        None => format!("meta group {}", alert.identity.group),
+    };
+    let state = if alert.state == State::Firing { "fault" } else { "suspected" };
+    format!("last known state of {subject}: {state}; no server reports it now")
 }

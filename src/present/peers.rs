@@ -1,4 +1,4 @@
-//! The peers of a group as a table that fits the screen.
+//! The peers of a group as a table, for `view` with and without `--watch`.
 
 use crate::name::printable;
 use crate::present::text::line::{Line, Span};
@@ -19,8 +19,9 @@ struct Column {
     cell: fn(&PeerStatus) -> String,
 }
 
-const COLUMNS: [Column; 6] = [
+const COLUMNS: [Column; 7] = [
     Column { head: "PEER", goes: 0, cell: PeerStatus::label },
+    Column { head: "ID", goes: 0, cell: |peer| peer.id.clone() },
     Column {
         head: "CLUSTER", goes: 3, cell: |peer| peer.cluster.clone().unwrap_or_else(|| "–".to_owned())
     },
@@ -39,13 +40,14 @@ fn verdict(peer: &PeerStatus) -> String {
     format!("{}{cause}", peer.verdict)
 }
 
-/// Returns the table.
-pub(super) fn peers(peers: &[&PeerStatus], columns: usize) -> Vec<Line> {
+/// Returns the table for a screen of this width. Without one, nothing is cut, and the ids are shown.
+pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
+    let (columns, cell_max) = screen.map_or((usize::MAX, usize::MAX), |columns| (columns, CELL_MAX));
     if peers.is_empty() {
         return Vec::new();
     }
     let cell = |column: &Column, peer: &PeerStatus| {
-        let mut text = Line::plain(&printable(&(column.cell)(peer))).cut(CELL_MAX).text();
+        let mut text = Line::plain(&printable(&(column.cell)(peer))).cut(cell_max).text();
         if text.is_empty() {
             text.push('–');
         }
@@ -56,6 +58,7 @@ pub(super) fn peers(peers: &[&PeerStatus], columns: usize) -> Vec<Line> {
         cells.max().unwrap_or(0).max(column.head.len())
     };
     let mut shown: Vec<(&Column, usize)> = COLUMNS.iter().map(|column| (column, widest(column))).collect();
+    shown.retain(|(column, _)| screen.is_none() || column.head != "ID");
     let total = |shown: &[(&Column, usize)]| shown.iter().map(|(_, wide)| wide + GAP).sum::<usize>();
     while total(&shown) > columns {
         let first = shown.iter().enumerate().filter(|(_, (column, _))| column.goes > 0);

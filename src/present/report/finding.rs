@@ -1,0 +1,149 @@
+//! One finding in words.
+
+use serde::Serialize;
+
+use super::numbers::PeerNumbers;
+use crate::advice::Advice;
+use crate::alert::State;
+use crate::check::{self, Cause, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
+use crate::diagnosis::Diagnosis;
+use crate::event;
+use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
+use crate::view::{GroupView, PeerView};
+
+/// A finding in words.
+#[derive(Clone, Debug, Serialize)]
+pub struct FindingReport {
+    /// The code of the check.
+    pub check: &'static str,
+    /// The name of the group.
+    pub group: String,
+    /// The domain of the group.
+    #[serde(skip)]
+    pub domain: String,
+    /// The peer; `null` for a finding about the whole group.
+    pub peer: Option<PeerReport>,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// The severity of a fault.
+    pub severity: Severity,
+    /// The measured value that the finding is based on; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub measure: Option<Measure>,
+    /// The state of an incident from earlier epochs, if this epoch does not settle it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<State>,
+    /// Why the fault is believed.
+    pub basis: Option<Grounds>,
+    /// The probable cause.
+    pub cause: Option<Cause>,
+    /// What servers answered to follow-up questions about it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub diagnosis: Vec<Diagnosis>,
+    /// What to do next.
+    pub advice: Vec<Advice>,
+    /// One line for people.
+    pub summary: String,
+}
+
+/// The peer of a finding.
+#[derive(Clone, Debug, Serialize)]
+pub struct PeerReport {
+    /// Its id.
+    pub id: String,
+    /// Its name; `null` if no server ever reported it.
+    pub name: Option<String>,
+    /// The numbers of the peer.
+    #[serde(skip)]
+    pub numbers: PeerNumbers,
+}
+
+impl FindingReport {
+    pub(in crate::present) fn new(
+        judged: Judged<'_>,
+        group: &Group<'_>,
+        impact: Impact,
+        assessment: &Assessment<'_>,
+    ) -> Self {
+        let Judged { finding, held, severity, .. } = judged;
+        let Group { view: group, found, .. } = *group;
+        let diagnosis = judged.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
+        let peer = finding.peer.and_then(|id| group.peer(id));
+        let explained = event::explain(finding, group, &assessment.step.view, found, impact, &diagnosis);
+        let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
+        let (summary, advice) = match explained {
+            Some(explained) => (explained.headline, explained.advice),
+            None => (settled(finding, group, peer, &subject, assessment), Vec::new()),
+        };
+        let summary = match held {
+            Some(_) if finding.verdict.is_well() => format!("{summary}, but its alert is not resolved yet"),
+            Some(State::Firing) if finding.check == "META_001" => {
+                format!("last known state of {subject}: offline ({summary})")
+            }
+            Some(State::Firing) if finding.about() == Subject::Condition => {
+                format!("{subject} still has an open alert: {}", title(finding))
+            }
+            Some(State::Firing) => format!("last known state of {subject}: fault ({summary})"),
+            Some(State::Suspected) => format!("last known state of {subject}: suspected ({summary})"),
+            Some(State::Resolved) | None => summary,
+        };
+        Self {
+            check: finding.check,
+            group: group.key.as_str().to_owned(),
+            domain: group.domain.as_str().to_owned(),
+            peer: peer.map(|peer| PeerReport {
+                id: peer.id.as_str().to_owned(),
+                name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
+                numbers: PeerNumbers::new(group, peer, judged.verdict),
+            }),
+            verdict: finding.verdict,
+            severity,
+            measure: finding.measure,
+            held,
+            basis: finding.problem.grounds,
+            cause: finding.problem.cause.clone(),
+            diagnosis,
+            advice,
+            summary,
+        }
+    }
+
+    /// Returns its status.
+    pub(crate) fn status(&self) -> Status {
+        Status::of_verdict(self.verdict, self.severity, self.held)
+    }
+
+    /// Whether it reports a problem.
+    pub fn is_bad(&self) -> bool {
+        self.status() >= Status::Warning
+    }
+}
+
+fn title(finding: &Finding) -> &'static str {
+    check::by_code(finding.check).map_or("", |check| check.title)
+}
+
+/// Returns the summary of a finding that reports no problem.
+fn settled(
+    finding: &Finding,
+    group: &GroupView,
+    peer: Option<&PeerView>,
+    subject: &str,
+    assessment: &Assessment<'_>,
+) -> String {
+    if let (Verdict::Clear, Some(words)) = (finding.verdict, &finding.problem.words) {
+        return words.clone();
+    }
+    let check = check::by_code(finding.check);
+    match (finding.verdict, peer) {
+        (Verdict::Gone, _) => format!("{subject} was removed from the meta group"),
+        (Verdict::Unknown, _) if finding.about() == Subject::Condition => {
+            format!("{subject} shows nothing definite at the moment: {}", title(finding))
+        }
+        (Verdict::Unknown, Some(peer)) => reasons::why_peer(&assessment.step.view.epoch, group, peer),
+        (Verdict::Unknown, None) => reasons::why_group(group, finding.check)
+            .or_else(|| assessment.unknown.first().cloned())
+            .unwrap_or_default(),
+        _ => check.map_or_else(|| subject.to_owned(), |check| event::well(check, subject)),
+    }
+}
