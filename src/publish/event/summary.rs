@@ -152,6 +152,9 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
 
 /// Returns a headline such as `s3 is offline (stopped)`.
 pub(super) fn offline(name: &str, finding: Option<&Finding>) -> String {
+    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
+        return words;
+    }
     let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
     match cause.map(|cause| cause.kind) {
         Some(CauseKind::FlagContradicted) => {
@@ -171,6 +174,9 @@ fn is_gone_for_good(finding: Option<&Finding>) -> bool {
 
 /// Returns a headline such as `s3 may be offline (it does not answer)`.
 pub(super) fn suspected(name: &str, finding: Option<&Finding>) -> String {
+    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
+        return words;
+    }
     match finding.and_then(Finding::cause) {
         Some(CauseKind::HiddenFromUs) => {
             format!("{name} does not answer metawatch, but the leader hears from it")
@@ -225,8 +231,14 @@ pub(super) fn group_fault(
             "has lost its quorum, and peers were removed without a majority: the JetStream API does not work"
         }
         Some(CauseKind::LeaderAlone) => "is down to one member, the JetStream API does not work",
-        Some(CauseKind::TooFewMembers) if is_new(diagnosis) && !group.had_list => {
+        Some(CauseKind::TooFewMembers | CauseKind::PartlyCutOff) if is_new(diagnosis) && !group.had_list => {
             "has not elected a leader yet, the JetStream API does not work"
+        }
+        Some(CauseKind::PartlyCutOff) => {
+            "is out of sight: metawatch's server has no routes and may be the one that is cut off"
+        }
+        Some(CauseKind::PendingHigh) => {
+            "has a leader that does not answer in time and is probably overloaded"
         }
         Some(CauseKind::GroupUnheard) => "does not answer at all",
         Some(CauseKind::HiddenFromUs) => "may have lost its leader, which does not answer metawatch",
