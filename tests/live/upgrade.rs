@@ -1,15 +1,17 @@
-//! A rolling upgrade from 0.1.0, with watchers of both versions side by side. The versions do not understand
-//! each other, so one watcher of each is active, and the new one reports this. When all are new, only one is
-//! active, and it continues the open incidents.
+//! A running watcher offers all that the releases did, and works beside theirs.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use metawatch::alert::State;
+use metawatch::event::heartbeat::Status;
 
 use super::three;
+use crate::cli::http::ask;
+use crate::cli::releases::{Surface, released_program};
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
@@ -35,11 +37,119 @@ async fn speakers(heartbeats: &mut async_nats::Subscriber) -> BTreeSet<String> {
     speakers
 }
 
-/// Run it with `METAWATCH_OLD=/path/to/metawatch-0.1.0 cargo test --test metawatch -- --ignored upgrade`.
+/// Stops a follower beside two watchers, and collects their messages, answers and pages until `is_enough`.
+async fn surface_of_watchers(
+    program: &Path,
+    with_page: bool,
+    is_enough: impl Fn(&Surface, u32) -> bool,
+) -> Surface {
+    let mut cluster = three().await;
+    let follower = cluster.follower("").await.unwrap();
+    let url = cluster.url(&cluster.follower(&follower).await.unwrap());
+    let login = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+    let client = login.connect(&url).await.unwrap();
+    let mut messages = client.subscribe("metawatch.>").await.unwrap();
+    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let watchers = ["a", "b"].map(|name| {
+        let page = free();
+        let listen = ["--listen", &page.to_string()];
+        (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)
+    });
+    let mut surface = Surface::default();
+    for second in 0..90 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for topic in ["view", "alerts", "check"] {
+            let Ok(reply) = client.request(format!("metawatch.{topic}"), "".into()).await else { continue };
+            surface.json(
+                &format!("service {topic} "),
+                &serde_json::from_slice(&reply.payload).unwrap_or_default(),
+            );
+        }
+        while let Some(Some(message)) = messages.next().now_or_never() {
+            let Ok(json) = serde_json::from_slice::<serde_json::Value>(&message.payload) else { continue };
+            if json["status"] == "ok" && json["watchers"] == 2 && cluster.runs(&follower) {
+                cluster.stop(&follower).await.unwrap();
+            }
+            let subject = match message.subject.starts_with("metawatch.watcher.") {
+                true => format!("protocol {}", json["v"]),
+                false => message.subject.replace(&follower, "PEER"),
+            };
+            surface.json(&format!("{subject} "), &json);
+            let headers = message.headers.iter().flat_map(async_nats::HeaderMap::iter);
+            surface.0.extend(headers.map(|(name, _)| format!("{subject} header {name}")));
+        }
+        if with_page && !cluster.runs(&follower) {
+            for (_, page) in &watchers {
+                add_pages(&mut surface, *page).await;
+            }
+        }
+        if is_enough(&surface, second) {
+            break;
+        }
+    }
+    surface
+}
+
+async fn add_pages(surface: &mut Surface, address: SocketAddr) {
+    for route in ["/", "/healthz", "/readyz", "/metrics", "/status.json"] {
+        let request = format!("GET {route} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+        let answer = ask(address, request.as_bytes()).await;
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        surface.0.extend(head.contains(" 200 ").then(|| route.to_owned()));
+        match route {
+            "/metrics" => surface.metrics(route, body),
+            _ => surface.json(&format!("{route} "), &serde_json::from_str(body).unwrap_or_default()),
+        }
+    }
+}
+
 #[tokio::test]
-#[ignore = "needs a binary of 0.1.0, named by METAWATCH_OLD"]
-async fn while_watchers_of_0_1_0_run_beside_new_ones_each_alert_comes_twice_at_most_and_that_is_said() {
-    let old = PathBuf::from(std::env::var("METAWATCH_OLD").expect("METAWATCH_OLD names a binary of 0.1.0"));
+async fn released_subjects_fields_routes_and_metrics_remain() {
+    let surface =
+        surface_of_watchers(Path::new(NEW), true, |surface, _| surface.lacks("watchers.txt").is_empty())
+            .await;
+    let lacks = surface.lacks("watchers.txt");
+    assert!(lacks.is_empty(), "{lacks:#?}");
+}
+
+#[tokio::test]
+#[ignore = "writes a list for a release: see tests/data/releases/README.md"]
+async fn list_the_surface_of_watchers() {
+    let with_page = std::env::var("RELEASE").unwrap() != "ae79cf5";
+    surface_of_watchers(&released_program(), with_page, |_, second| second == 12).await.write("watchers.txt");
+}
+
+#[tokio::test]
+#[ignore = "needs the program of 56180db, named by METAWATCH_OLD"]
+async fn an_incident_passes_from_56180db_to_this_version_and_back() {
+    let (old, mut cluster) = (released_program(), three().await);
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let mut active = start(&cluster, &old, 0);
+    watch.expect_status(Status::Ok).await;
+    let follower = cluster.follower("").await.unwrap();
+    cluster.kill(&follower).unwrap();
+    let incident = watch.expect_peer(&follower, State::Firing).await.event.incident;
+    for (number, program) in [(1, Path::new(NEW)), (2, old.as_path())] {
+        let next = start(&cluster, program, number);
+        watch.expect_heartbeat("two watchers", |beat| beat.watchers == 2).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        active.signal("TERM").unwrap();
+        assert_eq!(active.wait().unwrap(), Some(0), "{}", active.log());
+        active = next;
+        let name = format!("watcher-{number}");
+        let beat =
+            watch.expect_heartbeat(&name, |beat| beat.monitor.name == name && beat.watchers == 1).await;
+        assert_eq!((&beat.active[0].incident, beat.refused), (&incident, 0), "{}", active.log());
+    }
+    cluster.boot(&follower).unwrap();
+    assert_eq!(watch.expect_peer(&follower, State::Resolved).await.event.incident, incident);
+}
+
+/// The protocols differ, so one watcher of each is active until all are new.
+#[tokio::test]
+#[ignore = "needs the program of ae79cf5, named by METAWATCH_OLD"]
+async fn beside_watchers_of_ae79cf5_each_alert_comes_twice_at_most_and_that_is_said() {
+    let old = released_program();
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let admin = cluster.admin().await.unwrap();

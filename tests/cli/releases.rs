@@ -1,0 +1,217 @@
+//! The two promises, checked against what the releases left in `tests/data/releases`: programs written
+//! against them keep working, and what they stored opens whole.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use metawatch::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
+use metawatch::replicated_state::ReplicatedState;
+use metawatch::shell::state_file::{Persistent, StateFile, StateLocation};
+use metawatch::stamp::Stamp;
+use regex::Regex;
+use serde_json::Value;
+
+use super::{Said, finish, metawatch};
+use crate::core::recordings::read;
+use crate::support::{path, pipeline};
+
+pub(crate) const RELEASES: [&str; 2] = ["ae79cf5", "56180db"];
+
+/// The names that other programs can depend on, one a line.
+#[derive(Default)]
+pub(crate) struct Surface(pub(crate) BTreeSet<String>);
+
+impl Surface {
+    /// Adds the path and the type of every value.
+    pub(crate) fn json(&mut self, at: &str, value: &Value) {
+        let kind = match value {
+            Value::Object(fields) => {
+                let by_server = [".routes", ".reporters", ".opinions", ".named_leaders"];
+                let by_server = by_server.iter().any(|map| at.ends_with(map));
+                for (name, value) in fields {
+                    self.json(&format!("{at}.{}", if by_server { "*" } else { name }), value);
+                }
+                return;
+            }
+            Value::Array(all) => return all.iter().for_each(|value| self.json(&format!("{at}[]"), value)),
+            Value::Null => return,
+            Value::Bool(_) => "boolean",
+            Value::Number(_) => "number",
+            Value::String(_) => "string",
+        };
+        self.0.insert(format!("{at} {kind}"));
+    }
+
+    /// Adds every metric with its type and the names of its labels.
+    pub(crate) fn metrics(&mut self, at: &str, page: &str) {
+        let label = Regex::new(r#"(\w+)=""#).unwrap();
+        for line in page.lines() {
+            if let Some(family) = line.strip_prefix("# TYPE ") {
+                self.0.insert(format!("{at} {family}"));
+            } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+                self.0
+                    .extend(label.captures_iter(labels).map(|label| format!("{at} {name}{{{}}}", &label[1])));
+            }
+        }
+    }
+
+    /// Adds every flag with its letter, its variable, its default and its words.
+    fn flags(&mut self, command: &str, help: &str) {
+        let flag = Regex::new(r"^  (-\w,|   ) (--[\w-]+)").unwrap();
+        let detail = Regex::new(r"^ +(?:\[(env: \w+|default: \S+)\]$|- ([\w-]+):)").unwrap();
+        let mut at = command.to_owned();
+        for line in help.lines() {
+            if let Some(flag) = flag.captures(line) {
+                at = format!("{command} {}", &flag[2]);
+                self.0.extend([at.clone(), format!("{at} {}", &flag[1][..2]).trim_end().to_owned()]);
+            } else if let Some(detail) = detail.captures(line) {
+                self.0.insert(format!("{at} {}", detail.get(1).or(detail.get(2)).unwrap().as_str()));
+            }
+        }
+    }
+
+    /// Returns what the releases have in the list of this name, and this surface lacks.
+    pub(crate) fn lacks(&self, list: &str) -> Vec<String> {
+        let text = |release| std::fs::read_to_string(path(&format!("releases/{release}/{list}"))).unwrap();
+        let all = RELEASES.map(text).concat();
+        all.lines()
+            .filter(|line| !line.starts_with('#') && !self.0.contains(*line))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Writes the list of the release that `RELEASE` names.
+    pub(crate) fn write(&self, list: &str) {
+        let release = std::env::var("RELEASE").expect("RELEASE names a folder of tests/data/releases");
+        let text: String = self.0.iter().map(|line| format!("{line}\n")).collect();
+        std::fs::write(path(&format!("releases/{release}/{list}")), text).unwrap();
+    }
+}
+
+pub(crate) fn released_program() -> PathBuf {
+    std::env::var_os("METAWATCH_OLD").expect("METAWATCH_OLD names the program of a release").into()
+}
+
+/// Returns what a release recorded while a follower was paused for 15 s.
+fn pause(release: &str) -> String {
+    String::from_utf8(read(&path(&format!("releases/{release}/pause.ndjson.gz")))).unwrap()
+}
+
+fn surface_of_commands(program: &Path) -> Surface {
+    let run = |arguments: &[&str], input: &str| -> Said {
+        let mut command = Command::new(program);
+        command.args(arguments).env_clear().env("XDG_CONFIG_HOME", "/nowhere").env("COLUMNS", "100");
+        finish(command, input)
+    };
+    let mut surface = Surface::default();
+    let help = run(&["--help"], "").out;
+    let commands = help.split_once("Commands:\n").unwrap().1.split_once("\n\n").unwrap().0;
+    for command in Regex::new(r"(?m)^  ([\w-]+)").unwrap().captures_iter(commands) {
+        surface.flags(&command[1], &run(&[&command[1], "--help"], "").out);
+        let wrong = run(&[&command[1], "--no-such-flag"], "").code.unwrap();
+        surface.0.insert(format!("{} exits {wrong} on wrong usage", &command[1]));
+    }
+    let inputs = [
+        ("health", super::lines(&super::healthy())),
+        ("a fault", pause("ae79cf5")),
+        ("nothing", String::new()),
+    ];
+    let label = Regex::new(r"(\S+)=").unwrap();
+    for (name, input) in &inputs {
+        for command in [&["check", "--from", "-"][..], &["view", "--from", "-"], &["replay", "-"]] {
+            let said = run(&[command, &["--format", "json"]].concat(), input);
+            surface.0.insert(format!("{} exits {} on {name}", command[0], said.code.unwrap()));
+            for document in serde_json::Deserializer::from_str(&said.out).into_iter() {
+                surface.json(&format!("{} ", command[0]), &document.unwrap());
+            }
+        }
+        surface.metrics("check", &run(&["check", "--from", "-", "--format", "prometheus"], input).out);
+        let nagios = run(&["check", "--from", "-"], input).out;
+        let data = nagios.lines().next().and_then(|line| line.split_once('|')).unwrap_or_default().1;
+        surface.0.extend(label.captures_iter(data).map(|label| format!("check nagios {}", &label[1])));
+    }
+    surface
+}
+
+#[test]
+fn released_flags_exit_codes_fields_and_metrics_remain() {
+    let lacks = surface_of_commands(Path::new(env!("CARGO_BIN_EXE_metawatch"))).lacks("commands.txt");
+    assert!(lacks.is_empty(), "{lacks:#?}");
+}
+
+#[test]
+#[ignore = "writes a list for a release: see tests/data/releases/README.md"]
+fn list_the_surface_of_commands() {
+    surface_of_commands(&released_program()).write("commands.txt");
+}
+
+#[test]
+fn released_recordings_replay_and_lost_contact_alone_allows_a_pause() {
+    for input in RELEASES.map(pause) {
+        let fires = |flags: &[&str], variables: &[(&str, &str)]| {
+            let mut command = metawatch(&[&["replay", "-", "--format", "json", "--quiet"], flags].concat());
+            command.envs(variables.iter().copied());
+            let said = finish(command, &input);
+            assert_eq!((said.code, said.err.as_str()), (Some(0), ""));
+            said.out.contains(r#""severity":"critical""#)
+        };
+        assert!(fires(&[], &[]));
+        assert!(!fires(&["--lost-contact", "1m"], &[]));
+        assert!(!fires(&[], &[("METAWATCH_LOST_CONTACT", "1m")]));
+        assert!(fires(&["--lost-contact", "1m", "--lost-contact-silent", "4s"], &[]));
+    }
+}
+
+/// Opens a copy of a state file. Returns its state, and its JSON.
+fn open<T: Persistent>(file: &str) -> (T, Value) {
+    let (folder, text) = (tempfile::tempdir().unwrap(), std::fs::read_to_string(path(file)).unwrap());
+    let copy = folder.path().join("state");
+    std::fs::write(&copy, &text).unwrap();
+    let (_, state) = StateFile::open(&StateLocation::In(copy)).unwrap().unwrap();
+    (state.expect("it is not set aside"), serde_json::from_str(text.lines().nth(1).unwrap()).unwrap())
+}
+
+fn a_minute_after(wall_ns: &Value) -> Stamp {
+    Stamp::new(0, wall_ns.as_i64().unwrap()).plus(Duration::from_secs(60))
+}
+
+/// Whether `new` has every value of `old`. It may have more fields.
+fn holds(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+#[test]
+fn released_state_files_open_whole() {
+    for release in RELEASES {
+        let (state, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
+        let mut pipeline = pipeline(Duration::from_secs(1));
+        let (waiting, refused) = pipeline.adopt(state, a_minute_after(&stored["alerts"][0]["told_ns"]));
+        assert!(!waiting.is_empty() && refused == 0, "{release}");
+        let again = serde_json::to_value(pipeline.replicated_state(waiting.iter())).unwrap();
+        for part in ["alerts", "waiting", "system"] {
+            assert!(holds(&again[part], &stored[part]), "{release}:\n{}\n{}", again[part], stored[part]);
+        }
+    }
+}
+
+#[test]
+fn a_released_state_of_forward_opens_whole() {
+    let (saved, stored) = open::<SavedForward>("releases/56180db/forward.state");
+    let now = a_minute_after(&stored["standing"][0]["since_ns"]);
+    let (name, queue): (String, Vec<Value>) = serde_json::from_value(stored["waiting"][0].clone()).unwrap();
+    let rules = ForwardRules { keep: Duration::from_secs(3_600), only_firing: false };
+    let mut forward = Forward::new(vec![(ReceiverKind::Webhook, name)], rules, now);
+    forward.restore(saved, now);
+    assert_eq!(forward.waiting(), queue.len());
+    let again = serde_json::to_value(forward.save()).unwrap();
+    assert!(holds(&again["standing"], &stored["standing"]), "{again}\n{stored}");
+    assert!(holds(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
+}
