@@ -1,13 +1,15 @@
 //! Who is a member of a meta group, and how large the group is by the last agreement.
 //!
-//! A leader's complete list shows the members. If the list lacks a member, it counts only if enough members
-//! could have agreed on the removal. A leader that has lost its majority shrinks its own list anyway
-//! (measured: 2.10.25 down to itself, 2.12.8 and 2.15.1 by one peer), although no peer is really removed.
+//! A leader's complete list shows the members. If the list lacks a member, it counts only if a majority of
+//! the *remaining* members could have agreed: that is the quorum under which servers commit a removal.
+//!
+//! No smaller number proves a removal. A leader shrinks its list and its `quorum_needed` before the commit,
+//! and from 2.12.12 and 2.14.3 on so does each follower that has stored the entry (nats-server,
+//! `server/raft.go`, `sendMembershipChange`; measured on 2.10.25, 2.14.6 and 2.15.1).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use super::contact::{HEARD_LATER_MIN, leader_still_hears};
+use super::contact::HEARD_LATER_MIN;
 use super::history::{GroupHistory, History, PeerHistory};
 use super::leader::Members;
 use super::opinions::Opinions;
@@ -22,9 +24,6 @@ use crate::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 const PEERS_MAX: usize = 4_096;
 /// At most this many clusters of one group are remembered.
 pub(super) const CLUSTERS_MAX: usize = 256;
-/// A smaller list without an agreed removal is accepted after this long, if all its peers answer, follow its
-/// leader and report its size. They are then a group that works.
-const HELD_MAX: Duration = Duration::from_secs(600);
 
 /// What one epoch shows of the members of one group.
 pub(super) struct MembershipEvidence<'a> {
@@ -120,12 +119,13 @@ impl MembershipEvidence<'_> {
         group.knows_all = true;
         group.rescue = meta.rescue;
         let size = group.members.len() as u64;
-        let in_vain = size == 1
-            && self
-                .leader
-                .is_some_and(|(reply, _)| decides_alone(reply.server.version.as_str()) == Some(false));
-        let quorum = if in_vain { 2 } else { quorum_of(meta.quorum_needed, size) };
-        (group.size, group.quorum) = (Some(size), Some(quorum));
+        (group.size, group.quorum) = (Some(size), Some(self.quorum(meta, size)));
+    }
+
+    /// Returns how many servers the leader needs for a decision in a group of this size.
+    fn quorum(&self, meta: &Meta, size: u64) -> u64 {
+        let alone = || self.leader.and_then(|(reply, _)| decides_alone(reply.server.version.as_str()));
+        if size == 1 && alone() == Some(false) { 2 } else { quorum_of(meta.quorum_needed, size) }
     }
 
     /// Takes over the size from a list that does not name every peer. This never makes the group smaller.
@@ -138,9 +138,8 @@ impl MembershipEvidence<'_> {
         }
     }
 
-    /// Whether enough members of the previous group could have agreed on the smaller list. Listed members
-    /// count if they answer, or if the leader has heard them since they stopped answering us. Removed members
-    /// count if they have left. A smaller group that has shown that it works needs no such count.
+    /// Whether enough members could have agreed on the smaller list. Listed members count if they answer, or
+    /// if the leader has heard them since we first saw that list. Removed members count if they have left.
     fn is_agreed(
         &self,
         group: &GroupHistory,
@@ -148,17 +147,13 @@ impl MembershipEvidence<'_> {
         lacks: &BTreeSet<PeerId>,
         meta: &Meta,
     ) -> bool {
-        let old = group.size.unwrap_or(group.members.len() as u64);
-        let needed = match meta.quorum_needed {
-            // An operator lowered the quorum on purpose, to be able to remove dead peers.
-            Some(needed) if meta.rescue => u64::try_from(needed).unwrap_or(1),
-            _ => group.quorum.unwrap_or(old / 2 + 1),
+        let proposed_for =
+            group.unagreed_removal.as_ref().map(|held| self.gathered.opened.since(held.streak.since));
+        let heard = |row: &&Row| {
+            let is_later = row.last_contact().zip(proposed_for).is_some_and(|(ago, proposed)| ago < proposed);
+            is_later && !row.offline && !row.offline_unreadable
         };
         let agrees = |id: &&PeerId| {
-            let silent = group.peers.get(id).and_then(|peer| peer.trackers.silence.streak());
-            let heard = |row: &&Row| {
-                !row.offline && !row.offline_unreadable && leader_still_hears(row, silent, self.gathered)
-            };
             // After a restart, it is not known who else was a member.
             (group.members.contains(*id) || !group.knows_all)
                 && (self.may_have_voted(**id, meta)
@@ -167,13 +162,7 @@ impl MembershipEvidence<'_> {
         };
         let is_out = |id: &&PeerId| self.has_left(group, **id);
         let agreeing = listed.iter().filter(agrees).count() + lacks.iter().filter(is_out).count();
-        // The quorum that the leader reports shrinks only after an agreed removal (measured, 2.15.1).
-        let lowered = meta.quorum_needed.and_then(|reported| u64::try_from(reported).ok());
-        let lowered = lowered.is_some_and(|reported| reported > 0 && reported < needed && !meta.rescue);
-        lowered
-            || agreeing as u64 >= needed
-            || (lacks.len() == 1 && self.has_elected(group, listed, meta))
-            || self.works(group, listed, meta)
+        agreeing as u64 >= self.quorum(meta, listed.len() as u64)
     }
 
     /// Whether a member answers and may have agreed to the leader's list. One that has just come back cannot
@@ -203,28 +192,6 @@ impl MembershipEvidence<'_> {
             advisory.domain == group.domain && matches!(advisory.kind, AdvisoryKind::OutOfStorage { .. })
         });
         matches!(answer, Answer::Disabled | Answer::Standalone) && !was_off && !is_full
-    }
-
-    /// Whether a majority of the smaller group knows its size, and has just elected another leader. The removal
-    /// took effect then, even if some of those who agreed to it are out of sight.
-    fn has_elected(&self, group: &GroupHistory, listed: &BTreeSet<PeerId>, list: &Meta) -> bool {
-        let knows = |id: &&PeerId| self.members.get(id).is_some_and(|(_, own)| own.size == list.size);
-        group.changes.last_leader().is_some_and(|last| Some(last) != list.leader_id)
-            && group.unagreed_removal.is_none()
-            && listed.intersection(&group.members).filter(knows).count() > (listed.len() / 2).max(1)
-    }
-
-    /// Whether a smaller list without an agreed removal has been that of a working group for [`HELD_MAX`].
-    fn works(&self, group: &GroupHistory, listed: &BTreeSet<PeerId>, meta: &Meta) -> bool {
-        let stood = group.unagreed_removal.as_ref().is_some_and(|held| held.streak.duration() >= HELD_MAX);
-        let follows = |id: &PeerId| {
-            self.members.get(id).is_some_and(|(_, other)| {
-                other.leader_id == self.authority.map(|authority| authority.peer) && other.size == meta.size
-            })
-        };
-        let alone =
-            self.leader.is_some_and(|(reply, _)| decides_alone(reply.server.version.as_str()) == Some(true));
-        stood && (listed.len() >= 2 || alone) && listed.iter().all(follows)
     }
 
     /// Before the first complete list, every peer in any list is a member. If no server sends a list, every

@@ -23,7 +23,7 @@ pub(super) struct Raft {
     pub(super) members: u32,
     /// The number of agreed membership changes.
     config: u64,
-    /// Requested removals without a majority.
+    /// Removals that are stored, but not committed.
     proposed: u32,
     /// When it last heard from each server, in any term.
     contact: [Option<Ms>; SERVERS_MAX],
@@ -73,21 +73,18 @@ impl Raft {
         self.members & (1 << who) != 0
     }
 
-    /// Returns the quorum. A removal without a majority does not change it.
     pub(super) fn quorum(&self) -> u32 {
-        self.members.count_ones() / 2 + 1
+        self.listed().count_ones() / 2 + 1
     }
 
-    /// Returns the peers that the leader `who` lists. If a removal is requested without a majority, 2.10
-    /// reduces its list to itself, and later versions drop the removed peer (measured, 2.10.25, 2.12.8,
-    /// 2.15.1).
-    pub(super) fn listed(&self, who: usize, minor: u32) -> u32 {
-        match (self.proposed, minor) {
-            _ if !self.leads => self.members,
-            (0, _) => self.members,
-            (_, ..=11) => 1 << who,
-            (proposed, _) => self.members & !proposed,
-        }
+    /// Returns the peers that it lists and counts. A removal counts before it is committed (measured, 2.10.25,
+    /// 2.14.6 and 2.15.1).
+    pub(super) fn listed(&self) -> u32 {
+        self.members & !self.proposed
+    }
+
+    fn counts(&self, who: usize) -> bool {
+        self.listed() & (1 << who) != 0
     }
 
     /// Returns how long ago the leader heard from a peer, and whether that was in this term.
@@ -111,7 +108,7 @@ impl Raft {
             let (ago, in_term) = self.contact_of(*other, now);
             *other == who || (in_term && ago.is_some_and(|ago| ago <= within))
         };
-        (0..SERVERS_MAX).filter(|other| self.is_member(*other)).filter(lately).count() as u32
+        (0..SERVERS_MAX).filter(|other| self.counts(*other)).filter(lately).count() as u32
     }
 }
 
@@ -148,12 +145,10 @@ impl System {
             }
             self.change_members(who);
         }
-        let minor = self.servers[who].minor;
         let raft = &mut self.servers[who].raft;
         if self.now >= raft.looks_at {
             raft.looks_at = self.now + QUORUM_LOST_AFTER;
-            let alone = raft.proposed != 0 && minor < 12;
-            if raft.hears(who, QUORUM_LOST_AFTER, self.now) < raft.quorum() && !alone {
+            if raft.hears(who, QUORUM_LOST_AFTER, self.now) < raft.quorum() {
                 let timeout = self.election_timeout();
                 let raft = &mut self.servers[who].raft;
                 raft.lose_leader();
@@ -167,7 +162,9 @@ impl System {
         let (timeout, answers) = (self.election_timeout(), self.hears(leader, other));
         self.servers[other].received[leader] += 1;
         self.servers[leader].received[other] += u64::from(answers);
-        let Raft { term, log, members, config, .. } = self.servers[leader].raft;
+        let Raft { term, log, members, config, proposed, .. } = self.servers[leader].raft;
+        // From 2.12.12 and 2.14.3 on, followers apply a removal when they store it. Trials run the first patch.
+        let stored = if self.servers[other].minor >= 15 { proposed & !(1 << other) } else { 0 };
         let follower = &mut self.servers[other].raft;
         if follower.term > term {
             let later = follower.term;
@@ -182,7 +179,7 @@ impl System {
         (follower.log, follower.election_at) = (log, self.now + timeout);
         follower.leader_heard = self.now;
         if config >= follower.config {
-            (follower.members, follower.config) = (members, config);
+            (follower.members, follower.config, follower.proposed) = (members, config, stored);
         }
         if answers {
             let raft = &mut self.servers[leader].raft;
@@ -196,8 +193,11 @@ impl System {
     fn change_members(&mut self, who: usize) {
         let now = self.now;
         let writes = self.busy && self.random.one_in(3);
+        let needs_an_answer = self.servers[who].minor <= 12;
         let raft = &mut self.servers[who].raft;
-        if raft.hears(who, HEARTBEAT, now) < raft.quorum() {
+        let answers = |other: usize| raft.contact[other] == Some(now);
+        let is_unanswered = needs_an_answer && !(0..SERVERS_MAX).any(answers);
+        if raft.hears(who, 0, now) < raft.quorum() || is_unanswered {
             return;
         }
         raft.log += u64::from(writes);
@@ -230,8 +230,9 @@ impl System {
         let leads =
             |leader: &usize| *leader != who && self.takes_part(*leader) && self.servers[*leader].raft.leads;
         if let Some(leader) = (0..self.servers.len()).find(leads) {
+            let one_at_a_time = self.servers[leader].minor > 12;
             let raft = &mut self.servers[leader].raft;
-            if raft.is_member(who) {
+            if raft.is_member(who) && !(one_at_a_time && raft.proposed != 0) {
                 raft.proposed |= 1 << who;
                 raft.beats_at = self.now;
             }
@@ -335,9 +336,8 @@ impl System {
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |who: &usize| {
             let raft = &self.servers[*who].raft;
-            let follows = |other: &usize| {
-                raft.is_member(*other) && self.takes_part(*other) && self.is_open(*who, *other)
-            };
+            let follows =
+                |other: &usize| raft.counts(*other) && self.takes_part(*other) && self.is_open(*who, *other);
             // Before 2.12.4, the only member of a group decides nothing (measured, 2.10.25 and 2.11.11).
             raft.leads
                 && (raft.quorum() > 1 || self.servers[*who].minor > 12)

@@ -123,7 +123,7 @@ impl Replies {
         text.list("replicas", peers.filter(|peer| !rows[*peer].omitted), |text, peer| {
             text.row(&system.servers[peer].name, &system.servers[peer].id, rows[peer]);
         });
-        let size = real.raft.listed(who, real.minor).count_ones();
+        let size = real.raft.listed().count_ones();
         text.add(r#","cluster_size":"#).number(size);
         if real.minor >= 15 {
             text.add(r#","quorum_needed":"#).number(real.raft.quorum());
@@ -194,7 +194,7 @@ impl Replies {
         }
         let mut rows = [Said { omitted: true, ..Said::WELL }; SERVERS_MAX];
         let real = &system.servers[who];
-        let listed = real.raft.listed(who, real.minor);
+        let listed = real.raft.listed();
         let lists = real.jetstream && (real.raft.leads || real.minor >= 15);
         let told = &mut rows[..if lists { count } else { 0 }];
         for (peer, row) in told.iter_mut().enumerate() {
@@ -217,7 +217,7 @@ fn keep(group: &mut Group, system: &System, who: usize, rows: &[Said]) {
     server.run = real.run;
     server.answers = if real.jetstream { Answers::Member } else { Answers::Disabled };
     server.follows = Some(real.raft.leader.map(|leader| system.servers[leader].name.clone()));
-    server.size = Some(real.raft.listed(who, real.minor).count_ones().into());
+    server.size = Some(real.raft.listed().count_ones().into());
     group.quorum = Some(real.raft.quorum().into());
     for (peer, said) in system.servers.iter().zip(rows) {
         group.say(&real.name, &peer.name, |before| *before = *said);
