@@ -14,6 +14,8 @@ const HEARD: (&str, &str) = ("leader_hears", "leader_heard_ms");
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Silence {
     streak: Option<Streak>,
+    /// Whether we were blind for so long during the streak that the peer may have been back.
+    interrupted: bool,
     statsz_until: Option<Stamp>,
     leader_heard_until: Option<Stamp>,
     stalled_since: Option<Stamp>,
@@ -40,7 +42,10 @@ impl Silence {
         if answers {
             *self = Self { down_since: self.down_since, ..Self::default() };
         } else if seen.is_missed() {
-            self.streak = Some(Streak::again(self.streak, seen.gathered));
+            let goes_on = !std::mem::take(&mut self.interrupted);
+            self.streak = Some(Streak::again(self.streak.filter(|_| goes_on), seen.gathered));
+        } else if heard == 0 && connected_to != Some(seen.id) {
+            self.interrupted = self.streak.is_some_and(|streak| opened.since(streak.until) > SILENCE_MIN);
         }
         self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
         // An epoch in which nobody answered counts only against the server that we asked through, which may be
