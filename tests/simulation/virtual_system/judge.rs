@@ -7,6 +7,8 @@ use metawatch::alert::{Reason, State};
 use metawatch::event::AlertEvent;
 use metawatch::pipeline::Pipeline;
 
+use super::explanations::{Past, wrong_advice};
+use super::limits::LIMITS;
 use super::raft::ELECTION_MAX;
 use super::system::{Ms, SERVERS_MAX, System, TICK};
 use super::trial::{Happening, Trial, What};
@@ -16,27 +18,13 @@ use super::watcher::{EpochEvents, LATE_MAX};
 const RETURNS_AFTER: Ms = 1_100;
 /// What an epoch shows may be this old: a flag remains for up to 0.8 s after a return.
 const OUTDATED_MAX: Ms = 1_500;
-/// A server may be reported as gone after this long if its connections were closed.
-const CRASH_MIN: Ms = 1_900;
-/// The same if its answers had already failed to arrive just before. Its silence then began earlier, and only
-/// the missing routes show when it went.
-const CRASH_OF_UNHEARD_MIN: Ms = 700;
-/// Any other absent server may be reported after this long: pauses of 3.5 s may page, pauses of 4 s and more
-/// do.
-const AWAY_MIN: Ms = 2_900;
-/// Contact to fewer peers than the quorum is a fault after this long.
-const LEADERLESS_MIN: Ms = 1_900;
-/// A lasting fault is critical within this time plus three epochs, while the leader stays the same.
-const TOLD_WITHIN: Ms = 7_000;
-/// The same may take up to this much longer if answers were late, because the core has learned to wait for
-/// them.
-const PATIENCE_MAX: Ms = 10_000;
+/// A fault is a single one if nothing else has happened for this long.
+const CALM_MIN: Ms = 60_000;
+/// A cause may tell of what happened this long before the alert: a leader calls a peer current for 10 s.
+const CAUSE_AGE_MAX: Ms = 10_000;
 /// In a group that has had no leader for this long, a silence needs no second witness besides the missing
 /// quorum.
 const LEADERLESS_CONVICTS: Ms = 9_000;
-/// The limit for a lost quorum: a leader gives up within 20 s, and 10 s without a leader are no longer an
-/// election.
-const QUORUM_TOLD_WITHIN: Ms = 33_000;
 
 /// The promises of metawatch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,6 +34,8 @@ pub(super) enum Rule {
     NothingEndsWithoutEvidence,
     EverythingEnds,
     EventsAreInOrder,
+    CausesAreTrue,
+    AdviceDoesNoHarm,
 }
 
 /// A broken promise.
@@ -83,7 +73,7 @@ impl Spell {
 
     /// Returns how long the condition had held when it last did, if that was after `since`.
     fn duration(self, since: Ms) -> Option<Ms> {
-        (self.until > 0 && self.until >= since).then(|| self.until - self.began)
+        (self.until > 0 && self.until >= since).then(|| self.until + TICK - self.began)
     }
 }
 
@@ -101,6 +91,9 @@ struct Truth {
     due: Ms,
     /// Whether its alert is critical.
     is_told: bool,
+    past: Past,
+    /// When it was last seen without an open alert; `None` unless there is one now.
+    alerted_after: Option<Ms>,
 }
 
 /// The last published state of one peer or group.
@@ -112,6 +105,10 @@ struct Alert {
 pub(super) struct Judge {
     interval: Ms,
     slowest: Ms,
+    /// Whether no answer is lost or slow, and no epoch is late.
+    is_prompt: bool,
+    /// When the last epoch opened.
+    looked_at: Ms,
     happenings: Vec<Happening>,
     servers: [Truth; SERVERS_MAX],
     leaderless: Spell,
@@ -157,6 +154,9 @@ impl Judge {
             } else {
                 trial.delay
             }),
+            is_prompt: trial.lossy == 0
+                && slowest(trial.happenings.iter(), None).max(trial.delay + trial.late) < TICK,
+            looked_at: 0,
             happenings: trial.happenings.clone(),
             servers: [Truth::default(); SERVERS_MAX],
             leaderless: Spell::default(),
@@ -192,6 +192,7 @@ impl Judge {
         let stays = sees_leader && self.stays == (leader, from);
         self.stays = (leader, from);
         self.tick_quorum(system, leader, from);
+        let told_within = self.told_within(now);
         for who in 0..system.servers.len() {
             let server = &system.servers[who];
             let truth = &mut self.servers[who];
@@ -199,17 +200,18 @@ impl Judge {
             let led = leader.is_some_and(|leader| system.is_open(leader, who));
             let lost = (leader.is_some() && !led) || (!heard && !sees_leader);
             let away = !system.takes_part(who) || lost;
+            truth.past.tick(system, who, (!heard || away) && is_disconnected(system, who, from), led);
             let before = truth.away;
             truth.away.take(away, now, RETURNS_AFTER);
             if away {
                 let least = if server.announced || (system.runs(who) && !server.jetstream) {
                     0
                 } else if is_disconnected(system, who, from) {
-                    if truth.unheard { CRASH_OF_UNHEARD_MIN } else { CRASH_MIN }
+                    if truth.unheard { LIMITS.crash_after_lost_answers } else { LIMITS.crash }
                 } else if unled {
-                    CRASH_MIN
+                    LIMITS.pause_without_a_leader
                 } else {
-                    AWAY_MIN
+                    LIMITS.pause
                 };
                 truth.least = if truth.away.began == before.began { truth.least.min(least) } else { least };
             } else if !heard || from.is_some_and(|from| !system.runs(from)) {
@@ -219,12 +221,20 @@ impl Judge {
             let member = leader.is_some_and(|leader| system.servers[leader].raft.is_member(who));
             let gone = !system.takes_part(who) || (!heard && !led);
             truth.due = if gone && member && stays { truth.due + TICK } else { 0 };
-            let told_within = TOLD_WITHIN + 3 * self.interval + (5 * self.slowest).min(PATIENCE_MAX);
             if truth.due > told_within && !truth.is_told {
                 let what = format!("{} has been away for {} ms, and is not critical", server.name, truth.due);
                 self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
             }
         }
+    }
+
+    /// Returns how long a fault may last now before it must be critical.
+    fn told_within(&self, now: Ms) -> Ms {
+        let is_recent = |one: &&Happening| one.at <= now && now <= one.at + one.lasts + CALM_MIN;
+        if self.is_prompt && self.happenings.iter().filter(is_recent).count() == 1 {
+            return LIMITS.single_fault + self.interval;
+        }
+        LIMITS.overlapping_faults + 3 * self.interval + (5 * self.slowest).min(LIMITS.slow_answers)
     }
 
     fn tick_quorum(&mut self, system: &System, leader: Option<usize>, from: Option<usize>) {
@@ -258,7 +268,7 @@ impl Judge {
         if (0..system.servers.len()).any(misleads) {
             self.misled_at = now;
         }
-        let is_due = self.quorum_due > QUORUM_TOLD_WITHIN + 3 * self.interval
+        let is_due = self.quorum_due > LIMITS.lost_quorum + 3 * self.interval
             && now > self.misled_at + ELECTION_MAX + 3 * self.interval + self.slowest;
         if is_due && !self.quorum_is_told {
             let what = format!("nobody has led for {} ms, and META_006 is not critical", self.quorum_due);
@@ -273,11 +283,12 @@ impl Judge {
             let event = &outgoing.event;
             self.take(system, event);
             let verdict = self.in_order(event).or_else(|| self.is_true(system, event, reported));
-            if let Some((rule, why)) = verdict {
+            if let Some((rule, why)) = verdict.or_else(|| self.is_explained(system, event, reported)) {
                 let broken = Broken { rule, at: reported.closed, what: format!("{why}: {}", event.summary) };
                 self.broken.get_or_insert(broken);
             }
         }
+        self.looked_at = reported.opened;
         self.broken.take().map_or(Ok(()), Err)
     }
 
@@ -286,7 +297,10 @@ impl Judge {
         match event.check.as_str() {
             "META_001" => {
                 if let Some(who) = subject(system, event) {
-                    self.servers[who].is_told = firing;
+                    let truth = &mut self.servers[who];
+                    truth.is_told = firing;
+                    let is_open = event.state != State::Resolved;
+                    truth.alerted_after = is_open.then(|| truth.alerted_after.unwrap_or(self.looked_at));
                 }
             }
             "META_006" => self.quorum_is_told = firing,
@@ -328,7 +342,7 @@ impl Judge {
         self.counts.suspected += u64::from(event.reason == Reason::Suspected);
         let duration = |spell: Spell, least| spell.duration(since).is_some_and(|duration| duration >= least);
         let is_recent = |happening: &&Happening| {
-            happening.at <= reported.closed && happening.at + happening.lasts + AWAY_MIN >= since
+            happening.at <= reported.closed && happening.at + happening.lasts + LIMITS.pause > since
         };
         let slow = slowest(self.happenings.iter().filter(is_recent), who);
         match (event.check.as_str(), who) {
@@ -343,14 +357,14 @@ impl Judge {
             }
             ("META_006", _) if begins => {
                 // No election can help the only member of a group, so there is nothing to wait for.
-                let least = if system.agreed_members().count_ones() == 1 { 0 } else { LEADERLESS_MIN };
+                let least = if system.agreed_members().count_ones() == 1 { 0 } else { LIMITS.no_quorum };
                 // The answer of a member that has just returned may still be on its way.
                 let least = least.saturating_sub(slow);
                 let led = !duration(self.leaderless, least);
                 led.then_some((Rule::NobodyWellIsCritical, "somebody leads a majority"))
             }
             ("META_002", _) if begins => {
-                let agreed = !duration(self.disagreement, 10_000);
+                let agreed = !duration(self.disagreement, LIMITS.different_leaders);
                 agreed.then_some((Rule::NobodyWellIsCritical, "the members agree"))
             }
             ("META_001", Some(who)) if matches!(event.reason, Reason::Recovered | Reason::Withdrawn) => {
@@ -368,6 +382,21 @@ impl Judge {
             }
             _ => None,
         }
+    }
+
+    fn is_explained(
+        &self,
+        system: &System,
+        event: &AlertEvent,
+        reported: &EpochEvents,
+    ) -> Option<(Rule, &'static str)> {
+        let truth = subject(system, event).map(|who| &self.servers[who]);
+        let cause = truth.filter(|_| event.check == "META_001").and_then(|truth| {
+            truth.past.wrong_cause(event, truth.alerted_after?.saturating_sub(CAUSE_AGE_MAX))
+        });
+        let since = reported.opened.saturating_sub(OUTDATED_MAX);
+        let advice = wrong_advice(event, truth.map(|truth| &truth.past), since);
+        cause.map(|why| (Rule::CausesAreTrue, why)).or(advice.map(|why| (Rule::AdviceDoesNoHarm, why)))
     }
 
     /// Checks the end of a trial: everything is well, so no alert may be open. The exception is a group that

@@ -2,14 +2,18 @@
 //! real core.
 //!
 //! Whatever happens: no server that takes part is called offline, every lasting fault is critical within its
-//! time limit, nothing ends without evidence, everything ends when all is well, and events are in order. A
-//! trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the
+//! time limit, nothing ends without evidence, everything ends when all is well, events are in order,
+//! causes are true, and advice does no harm.
+//!
+//! A trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the
 //! watcher heard.
 //!
 //! `SEEDS=100000 cargo test --release --test metawatch virtual_system::` runs this many trials.
 //! `FIRST_SEED=17` sets the first seed. `WHOLE=1` reports broken trials at once and without shortening them.
 
+mod explanations;
 mod judge;
+mod limits;
 mod raft;
 mod replies;
 mod scenario;
@@ -51,7 +55,7 @@ struct Outcome {
     servers: Vec<String>,
 }
 
-/// Runs a trial. The texts are written only if `written` is set.
+/// Runs a trial. The scenario is written only if `written` is set.
 fn run(trial: &Trial, written: bool) -> Outcome {
     let mut timeline = Timeline::new(trial);
     while timeline.system.now < WATCHED_FROM {
@@ -65,7 +69,7 @@ fn run(trial: &Trial, written: bool) -> Outcome {
     let (mut text, mut broken) = (String::new(), None);
     while broken.is_none() && watcher.now < trial.ends() {
         let reported = watcher.next(&mut timeline);
-        for outgoing in reported.events.iter().filter(|_| written) {
+        for outgoing in &reported.events {
             let at = reported.closed as f64 / 1_000.0;
             text.push_str(&format!(
                 "{at:>8.1}s    → {}\n",
@@ -143,6 +147,47 @@ fn what_a_watcher_heard_can_be_kept_as_a_scenario() {
     for reported in [reported, scenario] {
         assert!(reported.contains("META_001 s2 firing observed (crashed)"), "{reported}");
         assert!(reported.contains("META_001 s2 resolved recovered"), "{reported}");
+    }
+}
+
+#[track_caller]
+fn keeps_all_promises(trial: &Trial) {
+    if let Some(broken) = run(trial, false).broken {
+        panic!("{broken}\n{trial}");
+    }
+}
+
+#[test]
+fn a_removal_while_the_watcher_is_stopped_is_no_lost_quorum() {
+    keeps_all_promises(&Trial::new(35_696));
+}
+
+#[test]
+fn a_freeze_that_ends_while_the_watcher_is_blind_is_not_critical() {
+    keeps_all_promises(&Trial::new(67_005));
+}
+
+#[test]
+fn a_removal_needs_a_majority_of_those_who_remain() {
+    for (minor, size, dead, is_removed) in
+        [(10, 4, 2, true), (14, 4, 2, true), (15, 4, 3, false), (15, 5, 3, false)]
+    {
+        let crashes = (1..=dead).map(|who| Happening { at: 15_000, lasts: 60_000, what: What::Crashes(who) });
+        let removal = Happening { at: 20_000, lasts: 50_000, what: What::Removed(1) };
+        let calm = Trial {
+            versions: vec![minor; size],
+            interval: 1_000,
+            lossy: 0,
+            late: 0,
+            delay: 2,
+            ..Trial::new(0)
+        };
+        let trial =
+            Trial { watched_from: 0, statsz: true, happenings: crashes.chain([removal]).collect(), ..calm };
+        let Outcome { reported, broken, .. } = run(&trial, false);
+        assert!(broken.is_none(), "{broken:?}{trial}{reported}");
+        assert_eq!(reported.contains("META_001 s2 resolved removed"), is_removed, "{trial}{reported}");
+        assert_eq!(reported.contains("META_006 the group firing"), !is_removed, "{trial}{reported}");
     }
 }
 
