@@ -170,12 +170,15 @@ Examples:
   metawatch forward --context system --webhook https://pager.example/hook \\
     --webhook-header 'Authorization: Bearer env://PAGER_TOKEN'
   metawatch forward --creds app.creds --webhook env://PAGER_URL --only-firing
+  metawatch forward --context system --slack env://HOOK --pagerduty env://KEY
   metawatch forward --test --alertmanager http://127.0.0.1:9093
 
 Alertmanager: every open alert is posted once a minute, and its end at once.
   The labels are alertname, severity, group, peer and system.
   If heartbeats stop, MetawatchQuiet fires; open alerts stay open for --keep.
-  For Slack, email and similar, use an Alertmanager, not a webhook.
+
+PagerDuty gets critical alerts and their ends, and Slack a message for every event. For Teams, Discord and \
+others, give a --webhook-template: `metawatch example` lists some.
 
 Webhook: every event is posted at least once, in the format of `metawatch schema`. The events of one \
 incident arrive in order. A repeated post has the same Idempotency-Key.
@@ -184,7 +187,7 @@ If a receiver is down, metawatch tries again after 1 s to 60 s, without a limit.
 survive a restart (--state). Headers and the paths of addresses are never logged.
 
 --test needs no connection to NATS. The test looks like a critical META_001, so it takes the same way to \
-people. An Alertmanager ends it after 5 minutes.
+people. An Alertmanager ends it after 5 minutes; in PagerDuty, resolve it yourself.
 
 It exits with 0 on SIGINT and SIGTERM, and with 1 when it cannot start or when a test is not accepted.";
 
