@@ -8,6 +8,7 @@ use crate::alert::{
 };
 use crate::cadence::Cadence;
 use crate::check::{self, CauseKind, Check, Finding, KnownAlerts, Subject, Verdict};
+use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
 use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
@@ -47,6 +48,8 @@ pub struct Pipeline {
     unknown_alerts: Vec<SavedAlert>,
     system: KnownSystem,
     cadence: Cadence,
+    keeper: InventoryKeeper,
+    impact_updates: Updates,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
     /// Whether another watcher is active. This one then only follows the servers.
@@ -100,6 +103,8 @@ impl Pipeline {
             unknown_alerts: Vec::new(),
             system: KnownSystem::default(),
             cadence: Cadence::default(),
+            keeper: InventoryKeeper::default(),
+            impact_updates: Updates::default(),
             learned: false,
             standby: false,
             holds_recoveries: false,
@@ -229,6 +234,15 @@ impl Pipeline {
         &self.alert_table
     }
 
+    /// Returns what the last step means for streams and consumers.
+    pub(crate) fn assets(&self) -> &AssetReports {
+        self.keeper.reports()
+    }
+
+    pub(crate) fn keeper(&mut self) -> &mut InventoryKeeper {
+        &mut self.keeper
+    }
+
     /// Returns the settings of this pipeline.
     pub fn settings(&self) -> &Settings {
         &self.settings
@@ -248,7 +262,9 @@ impl Pipeline {
         let (last_view, last_findings) = last.map(|last| (last.view, last.findings)).unzip();
         let (view, mut unchanged) = view::merge_after(gathered, &mut self.history, rules, last_view);
         self.mark_open_conditions_changed(&view, &mut unchanged);
-        let findings = self.evaluate(&view, last_findings.unwrap_or_default(), &unchanged);
+        let mut findings = self.evaluate(&view, last_findings.unwrap_or_default(), &unchanged);
+        self.keeper.follow(&view, &findings, &self.alert_table);
+        self.keeper.judge(&view, &self.settings.rules, &self.alert_table, &mut findings);
         let transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
         let events = self.events(&view, &findings, &transitions, now);
         let heartbeat = self.heartbeat(&view, &findings);
@@ -286,7 +302,16 @@ impl Pipeline {
         let (now, life) = (view.epoch.closed, &self.settings.life);
         let held = AlertRules { resolve_after: u32::MAX, ..*life };
         let life = if self.holds_recoveries { &held } else { life };
-        self.alert_table.step(findings, now, life, shown, |identity| about(view, identity))
+        let mut transitions =
+            self.alert_table.step(findings, now, life, shown, |identity| about(view, identity));
+        self.impact_updates.add(
+            self.keeper.reports(),
+            findings,
+            &mut self.alert_table,
+            &mut transitions,
+            now,
+        );
+        transitions
     }
 
     /// Returns the events to publish about these transitions.
@@ -304,7 +329,8 @@ impl Pipeline {
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
         let judged = check::Context::new(view, &self.settings.rules, &self.history);
         let event = |transition: &Transition| {
-            let mut outgoing = event::alert_event(transition, &context)?;
+            let mut outgoing =
+                event::alert_event(transition, &context)?.with_assets(transition, self.assets());
             let rule = transition.finding.and_then(|at| check::rule_of(findings.get(at)?, view, &judged));
             if let Some(rule) = rule {
                 outgoing.update_details(|details| details.rule = Some(rule.to_owned()));

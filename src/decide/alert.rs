@@ -339,6 +339,11 @@ impl AlertTable {
         }
     }
 
+    /// Announces news about an alert that its finding does not show. `finding` is the index of that finding.
+    pub(crate) fn update(&mut self, identity: &Identity, finding: usize, now: Stamp) -> Option<Transition> {
+        Some(self.alerts.get_mut(identity)?.transition(Reason::Updated, Some(finding), now))
+    }
+
     /// Stores what servers answered. `since` identifies the life of the alert that the question was about.
     /// `finding` is the index of the finding in the last epoch. Returns `None` if the answer comes after the
     /// end of the alert or contains nothing new.

@@ -19,6 +19,7 @@ mod meta_008;
 mod meta_101;
 mod meta_102;
 mod meta_105;
+mod meta_106;
 mod server_002;
 mod server_008;
 mod server_017;
@@ -40,6 +41,7 @@ pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
 pub use finding::{Finding, Measure, Problem, Unit};
+pub(crate) use meta_106::{Replicas, judge_catch_up};
 pub(crate) use server_019::is_about_memory;
 
 /// A check, as a row of the table [`CHECKS`].
@@ -89,6 +91,7 @@ pub const CHECKS: &[Check] = &[
     meta_008::CHECK,
     meta_102::CHECK,
     meta_105::CHECK,
+    meta_106::CHECK,
     server_002::CHECK,
     server_008::CHECK,
     server_017::CHECK,

@@ -5,3 +5,5 @@ pub mod alert;
 pub mod cadence;
 pub mod check;
 pub mod diagnosis;
+pub(crate) mod impact;
+pub(crate) mod stop_gate;

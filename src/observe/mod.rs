@@ -1,5 +1,7 @@
 //! From the replies of the servers to one merged view.
 
+pub(crate) mod census;
 pub mod epoch;
+pub(crate) mod inventory;
 pub mod view;
 pub mod wire;

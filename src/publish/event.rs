@@ -2,6 +2,7 @@
 //!
 //! The alert event is a contract (version 1): fields are only ever added. Unknown values are absent.
 
+mod assets;
 mod build;
 mod details;
 pub mod heartbeat;

@@ -11,8 +11,10 @@ mod doctor;
 mod example;
 mod forward;
 mod history;
+mod impact;
 mod listen;
 mod look;
+mod ok_to_stop;
 mod place;
 mod replay;
 mod run;
@@ -33,11 +35,14 @@ use crate::shell::report::{self, Out};
 use place::{Added, Flags, Place};
 
 /// The flags that are no fields of [`Cli`], with the commands that take them.
-const FLAGS: &[(&[&str], Flags)] =
-    &[(&["forward"], forward::ReceiverFlags::augment_args), (&["check"], check::DeadlineFlags::augment_args)];
+const FLAGS: &[(&[&str], Flags)] = &[
+    (&["run", "doctor"], impact::InventoryFlags::augment_args),
+    (&["forward"], forward::ReceiverFlags::augment_args),
+    (&["check"], check::DeadlineFlags::augment_args),
+];
 
 /// The commands that are no variants of [`Command`].
-const COMMANDS: &[Added] = &[history::COMMAND, example::COMMAND];
+const COMMANDS: &[Added] = &[impact::COMMAND, ok_to_stop::COMMAND, history::COMMAND, example::COMMAND];
 
 /// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command.
 #[doc(hidden)]

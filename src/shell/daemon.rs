@@ -19,6 +19,7 @@ use tracing::Span;
 use crate::alert::{Reason, State};
 use crate::check::Severity;
 use crate::daemon::{Daemon, Effect, Level, Line, LinkNews, LossKind, Options, Wake};
+use crate::decide::impact::InventoryOptions;
 use crate::epoch::Plan;
 use crate::event::AlertEvent;
 use crate::pipeline::Settings;
@@ -30,6 +31,7 @@ use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::shell::http::HttpOptions;
+use crate::shell::nats::inventory::InventoryTasks;
 use crate::shell::peer_channel::PeerChannel;
 use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
 use crate::shell::record::Recorder;
@@ -70,6 +72,12 @@ pub struct RunOptions {
     pub notify: Option<NotifyOptions>,
 }
 
+/// The options of one run that are no fields of the public [`RunOptions`].
+#[derive(Default)]
+pub(crate) struct RunExtras {
+    pub(crate) inventory: InventoryOptions,
+}
+
 /// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
 /// a file), or when a task that it needs ends early.
 ///
@@ -77,6 +85,16 @@ pub struct RunOptions {
 pub async fn run(
     config: &ConnectConfig,
     options: RunOptions,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    run_with(config, options, RunExtras::default(), shutdown).await
+}
+
+/// Does the same as [`run`], with further options.
+pub(crate) async fn run_with(
+    config: &ConnectConfig,
+    options: RunOptions,
+    extras: RunExtras,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
@@ -97,6 +115,7 @@ pub async fn run(
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
     let detour = Detour::new(link.roamer());
+    let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
     let collector = Collector::new(link, clock, options).await;
     say_what_begins(&settings, &collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -107,6 +126,7 @@ pub async fn run(
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let mut daemon = Daemon::new(options, held.flatten(), clock.now());
+    daemon.set_inventory(extras.inventory);
     let connection = connection_of(alerts, &client, interval, &detour);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (plans, planned) = mpsc::channel(1);
@@ -118,6 +138,7 @@ pub async fn run(
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups: FollowUpTask::new(client.clone()),
         annex_files: AnnexFiles::open(state_path.as_deref(), &mut daemon),
+        inventory,
         requests: Requests::new(clock),
         clients: Vec::new(),
         services: Vec::new(),
@@ -229,6 +250,7 @@ struct Driver {
     saves: mpsc::Receiver<Result<(), String>>,
     annex_files: AnnexFiles,
     follow_ups: FollowUpTask,
+    inventory: InventoryTasks,
     requests: Requests,
     /// The connections that the micro service is offered on.
     clients: Vec<Client>,
@@ -286,6 +308,10 @@ impl Driver {
                 Some(saved) = self.saves.recv() => Next::Wake(Wake::Saved(saved)),
                 wake = self.peers.next() => Next::Wake(wake),
                 answered = self.follow_ups.answered() => Next::Wake(Wake::Answered(Box::new(answered))),
+                surveyed = self.inventory.surveyed() => {
+                    self.daemon.surveyed(surveyed.ok_or_else(|| ended("takes the inventory"))?, self.clock.now());
+                    Next::Wake(Wake::Time)
+                }
                 request = self.requests.next() => Next::Request(request),
             };
             self.offer();
@@ -328,6 +354,7 @@ impl Driver {
         if let Some(page) = &mut self.page {
             page.show(&self.daemon, news, &self.login, self.clients.first(), self.clock.now());
         }
+        self.inventory.attend(&mut self.daemon, self.clock.now());
         self.annex_files.save(&mut self.daemon);
         let mut over = false;
         for effect in effects {

@@ -12,6 +12,7 @@ mod coordinator;
 mod dispatch;
 mod effect;
 mod history;
+mod inventory;
 mod losses;
 mod persistence;
 mod status;

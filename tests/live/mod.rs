@@ -1,6 +1,7 @@
 //! Tests with real clusters.
 
 mod alerts;
+mod assets;
 mod burst;
 mod checks;
 mod connect;

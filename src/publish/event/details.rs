@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertEvent, Outgoing};
+use crate::decide::impact::{AssetImpact, CatchUp};
 
 /// The entry of [`Outgoing::headers`] that holds the details, as JSON.
 pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
@@ -18,6 +19,12 @@ pub(crate) struct Details {
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rule: Option<String>,
+    /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) impact: Option<AssetImpact>,
+    /// Whether the replicas of a peer that is back have caught up; absent without an inventory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) catch_up: Option<CatchUp>,
 }
 
 impl Details {
@@ -28,7 +35,7 @@ impl Details {
 
     /// Removes the last entry of a list, and returns the name under which `left_out` counts it.
     pub(super) fn cut(&mut self) -> Option<&'static str> {
-        None
+        self.impact.as_mut()?.worst.pop().map(|_| "worst")
     }
 }
 

@@ -162,7 +162,16 @@ mod tests {
         check_chosen("--checks default", None);
         check_chosen("--checks META_001", Some(&["META_001"]));
         check_chosen("--checks server_008,META_003", Some(&["META_003", "SERVER_008"]));
-        let usual = ["META_001", "META_002", "META_004", "META_006", "META_101", "META_105", "SERVER_019"];
+        let usual = [
+            "META_001",
+            "META_002",
+            "META_004",
+            "META_006",
+            "META_101",
+            "META_105",
+            "META_106",
+            "SERVER_019",
+        ];
         check_chosen("--checks META_004,default", Some(&usual));
         let all: BTreeSet<&str> = CHECKS.iter().map(|check| check.code).collect();
         check_chosen("--checks all", Some(&all.into_iter().collect::<Vec<_>>()));

@@ -48,6 +48,7 @@ const EXAMPLES: &[Example] = examples! {
         "grafana-dashboard.json": "a dashboard for Grafana",
         "stream-history.json": "a stream that keeps every alert event",
         "stream-last.json": "a stream with the last state of each alert",
+        "rolling-restart.sh": "restarts servers, each when it may stop",
         "Containerfile": "an image with only the program",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
         "kubernetes/deployment.yaml": "two watchers on their own",

@@ -1,5 +1,6 @@
 //! `metawatch run`.
 
+use super::impact::InventoryFlags;
 use super::place::Place;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
@@ -7,7 +8,7 @@ use crate::pipeline::Settings;
 use crate::rules::Rules;
 use crate::shell::cli::RunFlags;
 use crate::shell::config::ConnectConfig;
-use crate::shell::daemon::{self, RunOptions};
+use crate::shell::daemon::{self, RunExtras, RunOptions};
 use crate::shell::failure::Failure;
 use crate::shell::service_manager::NotifyOptions;
 use crate::shell::state_file::StateLocation;
@@ -15,7 +16,8 @@ use crate::shell::state_file::StateLocation;
 /// Watches until SIGINT or SIGTERM.
 pub(super) fn run(flags: &RunFlags, place: &Place<'_>) -> Result<(), Failure> {
     let (config, options) = run_options(flags, place)?;
-    block_on(daemon::run(&config, options, stop_signal()))
+    let extras = RunExtras { inventory: place.flags::<InventoryFlags>()?.options() };
+    block_on(daemon::run_with(&config, options, extras, stop_signal()))
 }
 
 /// Converts the flags of `metawatch run` into options.

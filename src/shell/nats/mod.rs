@@ -1,13 +1,16 @@
 //! Connections to the servers, and everything that is sent or received on them.
 
+mod census;
 pub mod collect;
 pub mod config;
 pub mod connect;
 pub mod follow_up;
+pub(crate) mod inventory;
 pub mod listen;
 pub mod peer_channel;
 pub mod publish;
 pub mod service;
+pub(crate) mod stop_gate;
 
 #[cfg(test)]
 pub(crate) mod fake_server;

@@ -250,6 +250,10 @@ impl Hearer {
     }
 
     fn take(&self, message: &Message) {
+        // A command asks for the inventory.
+        if message.subject.ends_with(".watcher.inventory") {
+            return;
+        }
         let payload = &message.payload;
         let read = (payload.len() <= BYTES_MAX).then(|| serde_json::from_slice::<PeerMessage>(payload).ok());
         let taken = match read.flatten() {

@@ -293,7 +293,7 @@ impl ReplyPolicy {
 
 /// Whether a reply may go there: never to the servers, to JetStream, to other services or to our own
 /// subjects.
-fn may_answer(reply: &str, own: &str) -> bool {
+pub(super) fn may_answer(reply: &str, own: &str) -> bool {
     !reply.starts_with('$') && !reply.starts_with(own)
 }
 

@@ -48,6 +48,8 @@ pub struct Layout {
     pub proxied: bool,
     /// Whether the servers announce each other's addresses to clients.
     pub advertised: bool,
+    /// Whether JetStream has room for millions of messages.
+    pub roomy: bool,
     /// Additional lines for every configuration file.
     pub extra: String,
     /// Additional lines for the account SYS, such as exports.
@@ -136,10 +138,14 @@ pub fn file(
     text += "lame_duck_duration: 30s\nlame_duck_grace_period: 10s\n";
     if node.jetstream {
         let store = store.display();
+        let (memory, file) = if layout.roomy { ("2GB", "2GB") } else { ("64MB", "256MB") };
         let domain =
             if node.domain.is_empty() { String::new() } else { format!("domain: \"{}\"", node.domain) };
-        writeln!(text, "jetstream {{ store_dir: \"{store}\", max_mem: 64MB, max_file: 256MB, {domain} }}")
-            .ok();
+        writeln!(
+            text,
+            "jetstream {{ store_dir: \"{store}\", max_mem: {memory}, max_file: {file}, {domain} }}"
+        )
+        .ok();
     }
     text += &accounts(layout);
     let mates = layout.nodes.iter().filter(|other| other.cluster == node.cluster && other.name != node.name);

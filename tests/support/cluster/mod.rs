@@ -6,6 +6,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 
+pub mod application;
 pub mod config;
 pub mod disk;
 pub mod proxy;
@@ -196,6 +197,12 @@ impl Cluster {
             Some(mut process) => process.reap(&mut self.reaper),
             None => Ok(()),
         }
+    }
+
+    /// Returns the process id of a server.
+    #[allow(dead_code, reason = "only benchmarks use it")]
+    pub fn pid(&mut self, name: &str) -> io::Result<u32> {
+        Ok(self.process(name)?.id())
     }
 
     /// Whether the process of a server is running.

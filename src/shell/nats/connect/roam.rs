@@ -14,8 +14,10 @@ use super::dial::Dialer;
 use super::discovery::Discovery;
 use super::event::State;
 use super::servers::Loss;
+use super::{Link, Patience, round};
 use crate::doctor::{Item, Outcome};
 use crate::name::printable;
+use crate::shell::failure::Failure;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to open the connection for discovery.
@@ -40,6 +42,18 @@ pub(crate) struct Roamer {
 impl Roamer {
     fn dialer(&self) -> &Dialer {
         &self.state.dialer
+    }
+
+    /// Opens another link to the address of this one, named after its purpose.
+    pub(crate) async fn beside(&self, purpose: &str) -> Result<Link, Failure> {
+        let mut dialer = self.dialer().clone();
+        let config = Arc::make_mut(&mut dialer.config);
+        config.name = format!("{}-{purpose}", config.name);
+        if let Some(current) = self.state.servers().current() {
+            config.servers = vec![current.clone()];
+        }
+        dialer.renew().await;
+        Ok(round(&dialer, Patience::Server(dialer.config.timeout)).await?.0)
     }
 
     /// Identifies the current connection; `None` while there is none.

@@ -1,0 +1,58 @@
+#!/bin/sh
+# Restarts NATS servers one after the other, each as soon as that costs no quorum.
+#
+#   rolling-restart.sh COMMAND SERVER...
+#   rolling-restart.sh 'ssh "$1" sudo systemctl restart nats-server' s1 s2 s3
+#   rolling-restart.sh 'kubectl delete pod "$1"' nats-2 nats-1 nats-0
+#
+# COMMAND restarts the server whose name is "$1". It may return before that is done.
+# Needs metawatch and jq. The login comes from the nats context, or from NATS_URL, NATS_CREDS and the like;
+# give the addresses of several servers.
+#
+#   WAIT=600   how many seconds each step may take
+#   STRICT=1   refuse servers that hold streams or consumers of one or two replicas
+#
+# It ends at the first step that fails. It takes no lock: run one at a time.
+set -eu
+
+if [ $# -lt 2 ]; then
+  echo "usage: $0 COMMAND SERVER..." >&2
+  exit 3
+fi
+restart=$1
+shift
+limit=${WAIT:-600}
+
+fail() {
+  echo "$0: $1" >&2
+  exit 3
+}
+
+# Prints the id of a server, which changes at every start; nothing unless exactly one has that name.
+id_of() {
+  metawatch view --quiet --format json |
+    jq -r --arg name "$1" '[.servers[] | select(.name == $name) | .id] | select(length == 1) | .[0]'
+}
+
+for server; do
+  [ -n "$(id_of "$server")" ] || fail "no single server named $server answers; nothing was restarted"
+done
+
+for server; do
+  metawatch ok-to-stop --wait "${limit}s" ${STRICT:+--strict} -- "$server"
+  before=$(id_of "$server")
+  [ -n "$before" ] || fail "$server no longer answers"
+  echo "restarting $server"
+  sh -c "$restart" restart "$server" || fail "the command failed for $server"
+  # Until the old process has gone, the next stop would look safe.
+  deadline=$(($(date +%s) + limit))
+  until after=$(id_of "$server" 2>/dev/null) && [ -n "$after" ] && [ "$after" != "$before" ]; do
+    [ "$(date +%s)" -lt "$deadline" ] || fail "$server has not restarted within $limit s"
+    sleep 1
+  done
+done
+
+for server; do
+  metawatch ok-to-stop --wait "${limit}s" -- "$server" >/dev/null || fail "replicas are still catching up"
+done
+echo "done: each of these servers could stop again"

@@ -1,0 +1,197 @@
+//! A watcher's inventories: what the epochs show to be outdated, and when to ask the servers again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{AssetReports, between, reports};
+use crate::alert::{Alert, AlertTable, Identity};
+use crate::check::{self, Finding, Replicas, Verdict};
+use crate::name::Name;
+use crate::observe::census::Target;
+use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large, totals_of};
+use crate::rules::Rules;
+use crate::stamp::Stamp;
+use crate::view::{Answer, ClusterView, GroupView};
+
+/// The shortest pause between two surveys, unless a peer has returned.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// After assets were created or deleted, the pause is this long for each replica of the fullest server.
+/// Listing one costs a server up to 40 µs, so constant change costs it 0.2 % of a core.
+const PAUSE_PER_REPLICA: Duration = Duration::from_millis(20);
+/// A catch-up is followed this many times as closely.
+const CATCH_UP_FACTOR: u32 = 10;
+/// A watcher that takes over an inventory first lets the epochs judge the crash that may be the reason.
+const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
+/// How long the inventory of a group is kept that the epochs do not show.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
+
+/// The flags about the inventory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InventoryOptions {
+    /// The longest time between two surveys; `None` for no inventory.
+    pub(crate) every: Option<Duration>,
+    /// Whether events and views name accounts, streams and consumers.
+    pub(crate) names: bool,
+}
+
+impl Default for InventoryOptions {
+    fn default() -> Self {
+        Self { every: Some(Duration::from_secs(300)), names: true }
+    }
+}
+
+/// The inventories of a watcher, and their reports for the last epoch.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct InventoryKeeper {
+    pub(crate) options: InventoryOptions,
+    inventories: Inventories,
+    reports: AssetReports,
+    paces: BTreeMap<Name, Pace>,
+    /// Whether the inventories have changed in a way that is worth saving and sharing.
+    changed: bool,
+    /// Whether a survey is under way.
+    surveying: bool,
+}
+
+/// The last survey of a group.
+#[derive(Clone, Debug)]
+struct Pace {
+    ended: Stamp,
+    /// The members that answered when it began; none before the first survey.
+    targets: Vec<Target>,
+    /// How many surveys in a row lacked a reply.
+    failures: u32,
+}
+
+impl InventoryKeeper {
+    pub(crate) fn inventories(&self) -> &Inventories {
+        &self.inventories
+    }
+
+    pub(crate) fn reports(&self) -> &AssetReports {
+        &self.reports
+    }
+
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Continues with the inventories of the last run or of the active watcher.
+    pub(crate) fn adopt(&mut self, inventories: Inventories, now: Stamp) {
+        let Some(every) = self.options.every else { return };
+        self.inventories = inventories;
+        self.paces.clear();
+        for Inventory { taken_ns, holders, .. } in self.inventories.values_mut() {
+            // Nobody has watched what the peers that were online then have been given since.
+            let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
+            for holder in holders.values_mut().filter(|holder| unwatched && holder.listed_ns == *taken_ns) {
+                (holder.outdated, holder.run) = (true, None);
+            }
+        }
+    }
+
+    /// Compares the inventories with an epoch, and makes the reports.
+    pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {
+        self.inventories.retain(|key, _| !view.superseded.contains(key) && !is_too_large(view));
+        for (key, inventory) in &mut self.inventories {
+            for finding in check::peers_of(check::of_group(findings, key)) {
+                let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
+                let Some(holder) = inventory.holders.get_mut(&peer.id) else { continue };
+                if finding.verdict == Verdict::Fault && peer.answer != Answer::Member {
+                    holder.run = None;
+                }
+                if !holder.outdated && totals_of(peer).is_some_and(|totals| totals != holder.totals) {
+                    (holder.outdated, self.changed) = (true, true);
+                }
+            }
+        }
+        self.reports = reports(&self.inventories, view, findings, alerts, self.options.names);
+    }
+
+    /// Adds the findings about stalled catch-ups (META_106).
+    pub(crate) fn judge(
+        &self,
+        view: &ClusterView,
+        rules: &Rules,
+        alerts: &AlertTable,
+        findings: &mut Vec<Finding>,
+    ) {
+        let is_open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
+        for (group, report) in
+            self.reports.iter().filter_map(|(key, report)| Some((view.group(key)?, report)))
+        {
+            for peer in &group.peers {
+                let replicas = match report.catch_up.get(&peer.id) {
+                    Some(catch_up) if catch_up.state == "stalled" => Replicas::Stalled(catch_up.words()),
+                    Some(catch_up) if catch_up.percent > 0 => Replicas::Moving,
+                    None if peer.answer == Answer::Member => Replicas::Moving,
+                    _ => Replicas::Unknown,
+                };
+                check::judge_catch_up((group, peer.id), replicas, rules, is_open, findings);
+            }
+        }
+    }
+
+    /// Returns the survey that has been due longest. Its result goes to [`Self::surveyed`].
+    pub(crate) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<Survey> {
+        let every = self.options.every.filter(|_| !self.surveying && !is_too_large(view))?;
+        self.inventories.retain(|key, inventory| {
+            view.group(key).is_some() || between(inventory.taken_ns, now.wall_ns()) < FORGOTTEN_AFTER
+        });
+        self.paces.retain(|key, _| view.group(key).is_some());
+        let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
+            let first = || Pace { ended: now, targets: Vec::new(), failures: 0 };
+            let pace = self.paces.entry(group.key.clone()).or_insert_with(first);
+            (pace.ended.plus(pace.pause(group, self.inventories.get(&group.key)).min(every)), group)
+        });
+        let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
+        self.paces.get_mut(&group.key)?.targets = Target::all_of(group);
+        self.surveying = true;
+        Some(Survey::new(group, self.inventories.get(&group.key)))
+    }
+
+    /// Takes the result of a survey. Returns how many in a row have lacked a reply.
+    pub(crate) fn surveyed(&mut self, Surveyed { group, inventory, failures }: Surveyed, now: Stamp) -> u32 {
+        self.surveying = false;
+        // Without a pace, another inventory was adopted meanwhile, and this one lacks what that remembers.
+        let Some(pace) = self.paces.get_mut(&group) else { return 0 };
+        (pace.ended, pace.failures) =
+            (now, if failures.is_empty() { 0 } else { pace.failures.saturating_add(1) });
+        self.inventories.insert(group, inventory);
+        self.changed = true;
+        pace.failures
+    }
+}
+
+impl Pace {
+    /// Returns how long after the last survey the next one is needed, if sooner than the regular one.
+    fn pause(&self, group: &GroupView, inventory: Option<&Inventory>) -> Duration {
+        let Some(inventory) = inventory else { return Duration::ZERO };
+        let targets = Target::all_of(group);
+        let holders: Option<Vec<_>> =
+            targets.iter().map(|target| inventory.measured(group.peer(target.peer)?)).collect();
+        let sizes = inventory.holders.values().map(|holder| holder.totals.0.saturating_add(holder.totals.1));
+        let slow = PAUSE_PER_REPLICA * u32::try_from(sizes.max().unwrap_or(0)).unwrap_or(u32::MAX);
+        let quick = (slow / CATCH_UP_FACTOR).max(PAUSE_MIN);
+        let retry = quick * 2_u32.pow(self.failures.saturating_sub(1).min(10));
+        let Some(holders) = holders else {
+            // A peer has returned, and its `resolved` event should say how far behind it is.
+            let is_new = targets.iter().any(|target| !self.targets.contains(target));
+            return if is_new { Duration::ZERO } else { retry };
+        };
+        if self.failures > 0 {
+            return retry;
+        }
+        let stalls =
+            holders.iter().filter_map(|own| Some(between(own.backlog.as_ref()?.moved_ns, own.listed_ns)));
+        let is_removed = |peer| group.led && group.peer(peer).is_none_or(|peer| !peer.member);
+        let changed =
+            holders.iter().any(|holder| holder.outdated) || inventory.holders.keys().copied().any(is_removed);
+        let pauses = [
+            self.targets.is_empty().then_some(AFTER_TAKEOVER),
+            stalls.min().map(|stalled| quick.max(stalled / CATCH_UP_FACTOR)),
+            changed.then_some(if targets == self.targets { slow.max(PAUSE_MIN) } else { quick }),
+        ];
+        pauses.into_iter().flatten().min().unwrap_or(Duration::MAX)
+    }
+}

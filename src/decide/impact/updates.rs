@@ -1,0 +1,81 @@
+//! When a change of the impact is worth an event of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{AssetReports, Counts};
+use crate::alert::{Alert, AlertTable, Identity, State, Transition};
+use crate::check::{self, Finding, Verdict};
+use crate::name::PeerId;
+use crate::stamp::Stamp;
+
+/// While an alert is this young, a better inventory updates it. Later only another failure does, so that
+/// consumers that come and go do not repeat a page.
+const YOUNG: Duration = Duration::from_secs(30);
+
+/// Whether the events of this check carry the impact.
+pub(crate) fn carries_impact(check: &str) -> bool {
+    matches!(check, "META_001" | "META_006")
+}
+
+/// What the last event of each open alert said; `None` if it had no impact.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Updates(BTreeMap<Identity, Option<Told>>);
+
+#[derive(Clone, Debug)]
+struct Told {
+    counts: [Counts; 2],
+    online: BTreeSet<PeerId>,
+}
+
+impl Updates {
+    /// Adds an update to the transitions of an epoch for each alert whose impact is news.
+    pub(crate) fn add(
+        &mut self,
+        reports: &AssetReports,
+        findings: &[Finding],
+        alerts: &mut AlertTable,
+        transitions: &mut Vec<Transition>,
+        now: Stamp,
+    ) {
+        let current = |group| {
+            let report = reports.get(group)?;
+            Some(Told {
+                counts: [report.impact.streams, report.impact.consumers],
+                online: report.online.clone(),
+            })
+        };
+        let told = transitions.iter().map(|transition| &transition.alert.identity);
+        for identity in told.filter(|identity| carries_impact(identity.check)) {
+            self.0.insert(identity.clone(), current(&identity.group));
+        }
+        self.0.retain(|identity, _| alerts.get(identity).is_some_and(Alert::is_open));
+        let mut updates = Vec::new();
+        let faults = findings.iter().enumerate().take_while(|_| !reports.is_empty());
+        for (index, finding) in
+            faults.filter(|(_, it)| it.verdict == Verdict::Fault && carries_impact(it.check))
+        {
+            let identity = Identity::of(finding);
+            let Some((alert, new)) = alerts.get(&identity).zip(current(&finding.group)) else { continue };
+            let is_young = now.since(alert.since) < YOUNG;
+            // Of an alert that was taken over, it is not known what was told.
+            let assumed =
+                || Told { counts: if is_young { Default::default() } else { new.counts }, ..new.clone() };
+            let told = self.0.entry(identity.clone()).or_insert_with(|| Some(assumed()));
+            let is_news = told.as_ref().is_none_or(|told| {
+                let is_confirmed = |peer: &PeerId| {
+                    let mut peers = check::peers_of(check::of_group(findings, &finding.group));
+                    peers.any(|other| other.peer == Some(*peer) && other.verdict == Verdict::Fault)
+                };
+                let failed = told.online.difference(&new.online).any(is_confirmed);
+                told.counts != new.counts && (failed || (is_young && told.online == new.online))
+            });
+            let is_back = finding.peer.is_some_and(|peer| new.online.contains(&peer));
+            if is_news && !is_back && alert.state == State::Firing {
+                *told = Some(new);
+                updates.extend(alerts.update(&identity, index, now));
+            }
+        }
+        transitions.extend(updates);
+    }
+}

@@ -1,0 +1,158 @@
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::Safety::{Safe, Unknown, Unsafe};
+use super::*;
+use crate::observe::census::Reply;
+use crate::observe::census::fixture::World;
+use crate::rules::Rules;
+use crate::view::{self, History};
+
+fn stop(servers: &[u8]) -> Stop {
+    Stop { servers: servers.iter().map(|server| format!("s{server}")).collect(), ..Stop::default() }
+}
+
+fn look(world: &mut World, history: &mut History) -> ClusterView {
+    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    view::merge(&gathered, history, &Rules::default())
+}
+
+/// Asks as the command does. `meanwhile` is called after each census, with its index.
+fn ask_while(mut world: World, stop: &Stop, meanwhile: impl Fn(&mut World, usize)) -> Ruling {
+    let mut history = History::default();
+    let targets = match stop.groups(&look(&mut world, &mut history)) {
+        Ok(groups) => Target::all_of(groups[0]),
+        Err(why) => return Ruling::cannot_tell(why),
+    };
+    let censuses = [0, 1].map(|index| {
+        let census = world.census(Census::new(world.now), &targets);
+        meanwhile(&mut world, index);
+        census
+    });
+    let (after, mut ruling) = (look(&mut world, &mut history), Ruling::default());
+    stop.judge(&after.groups[0], &censuses, world.now, &mut ruling);
+    ruling
+}
+
+fn ask(world: &World, stop: &Stop) -> Ruling {
+    ask_while(world.clone(), stop, |_, _| {})
+}
+
+fn orders() -> World {
+    World::new(5, &[("ORDERS", &[1, 2, 3])])
+}
+
+#[test]
+fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
+    assert_eq!(ask(&orders(), &stop(&[2])).safety(), Safe);
+    let cases = [
+        (3, "/state/last_seq", json!(240), "s3 is at sequence 240 of 1000"),
+        (1, "/state/last_seq", json!(0), "s1 is at sequence 0 of 1000"),
+        (3, "", Value::Null, "s3 has not created its replica"),
+        (3, "/cluster", json!({"leader": "s3"}), "s3 does not keep up with the leader"),
+        (3, "/cluster/leader", Value::Null, "s3 does not keep up with the leader"),
+        (3, "/cluster/leader", json!("s3"), "it has no leader"),
+        (1, "/cluster/replicas/1/active", json!(0), "s3 does not keep up with the leader"),
+        (1, "/cluster/replicas/1/active", json!(3_000_000_000_u64), "s3 does not keep up with the leader"),
+        (1, "/cluster/replicas/1/lag", json!(100), "s3 does not keep up with the leader"),
+        (1, "/config/num_replicas", json!(5), "only 3 of its replicas exist"),
+    ];
+    for (server, pointer, value, why) in cases {
+        let mut world = orders();
+        world.change(server, "ORDERS", pointer, value);
+        let ruling = ask(&world, &stop(&[2]));
+        assert_eq!((ruling.safety(), &*ruling.blocking[0].quorum.because[0]), (Unsafe, why), "{pointer}");
+    }
+}
+
+#[test]
+fn small_assets_are_listed_and_block_only_a_strict_stop() {
+    let mut world = World::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
+    let ruling = ask(&world, &stop(&[2]));
+    let listed: Vec<_> = ruling.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
+    assert_eq!((ruling.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
+    assert_eq!(ask(&world, &Stop { strict: true, ..stop(&[2]) }).safety(), Unsafe);
+    // The last replica of three, without a Raft node, looks the same except for its configuration.
+    world.change(2, "ONE", "/config/num_replicas", 3);
+    assert_eq!(ask(&world, &stop(&[2])).safety(), Unsafe);
+}
+
+#[test]
+fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
+    type Change = fn(&mut World);
+    let cases: [(&str, Change, Safety); 8] = [
+        ("published to", |world| world.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
+        ("deleted", |world| world.assets.clear(), Safe),
+        ("half deleted", |world| world.change(3, "ORDERS", "", Value::Null), Unknown),
+        ("a new consumer", |world| drop(world.assets.insert("ORDERS/c".into(), vec![1, 2, 3])), Safe),
+        ("a new stream with data", |world| drop(world.assets.insert("NEW".into(), vec![1, 2, 3])), Unknown),
+        ("moved by 2.15", |world| world.change(1, "ORDERS", "/cluster/desired", json!({})), Unknown),
+        (
+            "moved by 2.10",
+            |world| {
+                world.assets.insert("ORDERS".into(), vec![1, 2, 3, 4, 5]);
+                (1..=5).for_each(|server| world.change(server, "ORDERS", "/config/num_replicas", 3));
+            },
+            Unknown,
+        ),
+        ("a crash", |world| world.dead.extend([3]), Unknown),
+    ];
+    for (what, change, expected) in cases {
+        assert_eq!(ask_while(orders(), &stop(&[2]), |world, _| change(world)).safety(), expected, "{what}");
+    }
+    let after_its_reply = |world: &mut World, census| world.dead.extend((census == 1).then_some(3));
+    assert_eq!(ask_while(orders(), &stop(&[2]), after_its_reply).safety(), Unknown);
+}
+
+#[test]
+fn what_cannot_be_seen_is_not_safe() {
+    assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("no server named s9"));
+    for mute in [1, 2, 3] {
+        assert_eq!(ask(&World { mute: [mute].into(), ..orders() }, &stop(&[2])).safety(), Unknown, "s{mute}");
+    }
+    let down = World { dead: [2].into(), ..orders() };
+    assert_eq!(ask(&down, &stop(&[2])).safety(), Safe);
+    assert_eq!(ask(&down, &Stop { strict: true, ..stop(&[2]) }).safety(), Unknown);
+    assert_eq!(ask(&World { size: 9, dead: [1, 2, 3].into(), ..orders() }, &stop(&[4])).safety(), Unknown);
+}
+
+#[test]
+fn a_reply_with_a_gap_is_no_reply() {
+    let mut world = orders();
+    let target = Target::all_of(&look(&mut world, &mut History::default()).groups[0]).remove(0);
+    let damages = [
+        ("/data", Value::Null),
+        ("/data/total", json!(1_025)),
+        ("/data/meta_cluster", Value::Null),
+        ("/data/account_details", json!([])),
+        ("/data/account_details/0/stream_detail/0/state", json!({})),
+        ("/data/account_details/0/stream_detail/0/cluster/replicas/0/peer", json!("")),
+    ];
+    for (pointer, value) in damages {
+        let (mut reply, mut census) = (world.reply(1), Census::new(world.now));
+        *reply.pointer_mut(pointer).unwrap() = value;
+        census.add(&target, Reply::read(reply.to_string().as_bytes()));
+        assert_eq!((census.failures.len(), census.servers.len()), (1, 0), "{pointer}");
+    }
+}
+
+fn servers(count: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = Vec<u8>> {
+    proptest::sample::subsequence(vec![1, 2, 3, 4, 5], count)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #[test]
+    fn a_stop_is_safe_exactly_if_every_majority_stays(
+        members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),
+    ) {
+        let mut world = World { dead: dead.iter().copied().collect(), ..World::new(5, &[("S", &members)]) };
+        let leader = members.iter().find(|member| !dead.contains(member));
+        let behind = behind.first().filter(|server| Some(*server) != leader);
+        behind.into_iter().for_each(|server| world.change(*server, "S", "/state/last_seq", 999));
+        let stays = |server: &u8| !dead.contains(server) && !stopped.contains(server);
+        let whole = members.iter().filter(|server| stays(server) && Some(*server) != behind).count();
+        let safe = (1..=5).filter(stays).count() >= 3 && (members.len() < 3 || whole * 2 > members.len());
+        prop_assert_eq!(ask(&world, &stop(&stopped)).safety(), if safe { Safe } else { Unsafe });
+    }
+}

@@ -1,0 +1,86 @@
+//! `metawatch ok-to-stop`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::impact::Format;
+use super::place::{Added, Place};
+use super::runtime::block_on;
+use crate::decide::stop_gate::{Ruling, Stop};
+use crate::report::json;
+use crate::shell::cli::{UNKNOWN, values};
+use crate::shell::failure::Failure;
+use crate::shell::nats::stop_gate;
+use crate::shell::report::{self, Out};
+use crate::tools::asset_reports::StopReport;
+
+pub(super) const COMMAND: Added =
+    Added { name: "ok-to-stop", flags: StopFlags::augment_args, connects: true, failure: UNKNOWN, run };
+
+const HELP: &str = "\
+Examples:
+  metawatch ok-to-stop s2
+  metawatch ok-to-stop s2 --wait 10m && systemctl restart nats-server
+  metawatch ok-to-stop s4 s5 --strict --format json
+
+Exit codes:
+  0  the meta group, and every stream and consumer of three or more replicas,
+     keep a quorum in sync without these servers
+  2  they do not
+  3  cannot tell
+
+It needs no watcher and changes nothing. It is no lock: two callers can each
+be told that their own server may stop.";
+
+/// Tell whether servers can stop without costing a quorum
+#[derive(Args, Default)]
+#[command(after_help = HELP)]
+struct StopFlags {
+    /// Names of the servers that would stop together
+    #[arg(value_name = "SERVER", required = true)]
+    names: Vec<String>,
+    /// Also refuse if they hold a stream or consumer of one or two replicas
+    #[arg(long)]
+    strict: bool,
+    /// Keep asking for up to this long, until the stop is safe
+    #[arg(long, value_name = "DURATION", value_parser = wait)]
+    wait: Option<Duration>,
+    /// The meta group that is meant, if servers of several domains share a name
+    #[arg(long, value_name = "DOMAIN")]
+    group: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+fn wait(text: &str) -> Result<Duration, String> {
+    values::between(text, Duration::ZERO, Duration::from_secs(7 * 86_400))
+}
+
+fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let StopFlags { names, strict, wait, group, format } = place.flags()?;
+    let stop = Stop { servers: names, group, strict };
+    let mut said = String::new();
+    let progress = |ruling: &Ruling| {
+        let line = StopReport::new(&stop, ruling).progress();
+        if !place.quiet && line != said {
+            report::note(&format!("waiting: {line}"));
+            said = line;
+        }
+    };
+    let asked =
+        block_on(async { stop_gate::ask(&place.config()?, &stop, wait.unwrap_or_default(), progress).await });
+    let (ruling, failure) = match asked {
+        Ok(ruling) => (ruling, None),
+        Err(failure) => (Ruling::cannot_tell(failure.to_string()), Some(failure)),
+    };
+    let answer = StopReport::new(&stop, &ruling);
+    out.write(&match format {
+        Format::Text => answer.text(),
+        Format::Json => json::document(&answer, out.is_terminal())?,
+    })?;
+    out.flush()?;
+    failure.iter().for_each(report::hint);
+    Ok(answer.code)
+}

@@ -1,0 +1,139 @@
+//! Takes inventories: once for a command, or again and again for a watcher.
+
+mod exchange;
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::census::{self, aside};
+use super::config::ConnectConfig;
+use super::connect::{Link, Retry, Roamer, connect};
+use crate::alert::AlertTable;
+use crate::daemon::Daemon;
+use crate::decide::impact::{self, AssetReports};
+use crate::observe::census::{Census, Detail};
+use crate::observe::inventory::{Inventories, Survey, Surveyed, is_too_large};
+use crate::pipeline::Step;
+use crate::shell::clock::Clock;
+use crate::stamp::Stamp;
+
+/// How long a replica gets to reach what another one holds. One that needs longer is catching up.
+const REPLICATION_MAX: Duration = Duration::from_millis(500);
+
+/// Carries out surveys. It connects only when there is something to ask.
+struct Surveyor {
+    config: ConnectConfig,
+    clock: Clock,
+    /// The observing connection of a watcher.
+    beside: Option<Roamer>,
+    link: Option<Link>,
+}
+
+impl Surveyor {
+    async fn link(&mut self) -> Result<&mut Link, String> {
+        let link = match (self.link.take(), &self.beside) {
+            (Some(link), _) => Ok(link),
+            (None, Some(roamer)) => roamer.beside("inventory").await,
+            (None, None) => connect(&self.config, Retry::Once).await,
+        };
+        Ok(self.link.insert(link.map_err(|failure| failure.to_string())?))
+    }
+
+    async fn census(&mut self, survey: &Survey, detail: Detail) -> Census {
+        let (begun, patience) = (survey.begin(self.clock.now()), self.config.timeout);
+        if survey.targets.is_empty() {
+            return begun;
+        }
+        match self.link().await {
+            Ok(link) => census::take(link, begun, &survey.targets, detail, patience).await,
+            Err(why) => Census { failures: vec![why], ..begun },
+        }
+    }
+
+    async fn survey(&mut self, mut survey: Survey) -> Surveyed {
+        let census = self.census(&survey, Detail::Consumers).await;
+        let (uneven, census) = aside(move || (census.is_uneven(), census)).await;
+        let mut later = None;
+        if uneven {
+            survey.targets.retain(|target| census.servers.contains_key(&target.peer));
+            sleep(REPLICATION_MAX).await;
+            later = Some(self.census(&survey, Detail::Streams).await);
+        }
+        aside(move || survey.finish(&census, later.as_ref().unwrap_or(&census))).await
+    }
+}
+
+/// Returns the reports for one look at a system. A group about which nothing could be learned has none.
+pub(crate) async fn look(
+    config: &ConnectConfig,
+    prefix: &str,
+    step: &Step,
+    alerts: &AlertTable,
+) -> AssetReports {
+    let Step { view, findings, .. } = step;
+    if is_too_large(view) {
+        return AssetReports::new();
+    }
+    let mut surveyor = Surveyor { config: config.clone(), clock: Clock::new(), beside: None, link: None };
+    let mut inventories = Inventories::new();
+    // A watcher knows more than the servers only about those that do not answer.
+    if view.groups.iter().any(|group| group.size != Some(group.answering))
+        && let Ok(link) = surveyor.link().await
+    {
+        inventories = exchange::fetch(link, prefix).await.unwrap_or_default();
+    }
+    for group in &view.groups {
+        let surveyed = surveyor.survey(Survey::new(group, inventories.get(&group.key))).await;
+        surveyed.failures.iter().for_each(|failure| tracing::warn!("{failure}"));
+        inventories.insert(surveyed.group, surveyed.inventory);
+    }
+    impact::reports(&inventories, view, findings, alerts, true)
+}
+
+/// The tasks that take a watcher's inventory and hand it to commands. Dropping this ends them.
+pub(crate) struct InventoryTasks {
+    orders: mpsc::Sender<Survey>,
+    results: mpsc::Receiver<Surveyed>,
+    current: watch::Sender<Inventories>,
+    _tasks: JoinSet<()>,
+}
+
+impl InventoryTasks {
+    pub(crate) fn start(config: &ConnectConfig, observing: Roamer, clock: Clock, prefix: &str) -> Self {
+        let (orders, mut ordered) = mpsc::channel(1);
+        let (done, results) = mpsc::channel(1);
+        let (current, known) = watch::channel(Inventories::new());
+        let client = observing.client.clone();
+        let mut surveyor = Surveyor { config: config.clone(), clock, beside: Some(observing), link: None };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(exchange::serve(client, prefix.to_owned(), known));
+        tasks.spawn(async move {
+            while let Some(survey) = ordered.recv().await {
+                let surveyed = surveyor.survey(survey).await;
+                // The next survey goes through the server that the epochs use then.
+                surveyor.link = None;
+                done.send(surveyed).await.ok();
+            }
+        });
+        Self { orders, results, current, _tasks: tasks }
+    }
+
+    /// Offers the daemon's inventories to commands, and starts a survey if one is due.
+    pub(crate) fn attend(&self, daemon: &mut Daemon, now: Stamp) {
+        if let Some(inventories) = daemon.exchange_inventories(now) {
+            self.current.send_replace(inventories);
+        }
+        if let Some(survey) = daemon.take_survey(now) {
+            // There is one at a time. If the task has ended, `surveyed` says so.
+            self.orders.try_send(survey).ok();
+        }
+    }
+
+    /// Returns the result of the next survey. Dropping the future loses nothing.
+    pub(crate) async fn surveyed(&mut self) -> Option<Surveyed> {
+        self.results.recv().await
+    }
+}

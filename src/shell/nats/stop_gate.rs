@@ -1,0 +1,125 @@
+//! Gathers the evidence on whether servers may stop: an epoch, two censuses, and another epoch.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, sleep_until, timeout_at};
+
+use crate::decide::stop_gate::{Ruling, Safety, Stop};
+use crate::observe::census::{Census, Detail, Target};
+use crate::rules::Rules;
+use crate::shell::clock::Clock;
+use crate::shell::collect::{Collector, CollectorOptions};
+use crate::shell::config::ConnectConfig;
+use crate::shell::connect::{Link, Retry, connect};
+use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::census;
+use crate::view::{self, ClusterView, History};
+
+/// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
+/// leader hears every running server in it.
+const APART: Duration = Duration::from_millis(1_100);
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each ruling that is not
+/// the last.
+pub(crate) async fn ask(
+    config: &ConnectConfig,
+    stop: &Stop,
+    wait: Duration,
+    mut progress: impl FnMut(&Ruling),
+) -> Result<Ruling, Failure> {
+    let clock = Clock::new();
+    let until = clock.now().plus(wait);
+    let mut gate = Gate { config: config.watching_every(APART), clock, links: None, epochs: 0 };
+    let mut last = gate.attempt(stop).await;
+    while !clock.now().has_reached(until) {
+        match &last {
+            Ok(ruling) if ruling.safety() == Safety::Safe => break,
+            Ok(ruling) => progress(ruling),
+            Err(failure) if may_pass(failure) => progress(&Ruling::cannot_tell(failure.to_string())),
+            Err(_) => break,
+        }
+        let next = async {
+            sleep(PAUSE).await;
+            gate.attempt(stop).await
+        };
+        let Ok(next) = timeout_at(clock.instant(until), next).await else { break };
+        last = next;
+    }
+    last
+}
+
+/// Whether a server that restarts can be the reason.
+fn may_pass(failure: &Failure) -> bool {
+    matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
+}
+
+struct Gate {
+    config: ConnectConfig,
+    clock: Clock,
+    /// The connections for epochs and for censuses.
+    links: Option<(Collector, Link)>,
+    epochs: u64,
+}
+
+impl Gate {
+    async fn links(&mut self) -> Result<&mut (Collector, Link), Failure> {
+        let links = match self.links.take() {
+            Some(links) => links,
+            None => {
+                let link = || connect(&self.config, Retry::Once);
+                let (epochs, censuses) = tokio::try_join!(link(), link())?;
+                (Collector::new(epochs, self.clock, CollectorOptions::default()).await, censuses)
+            }
+        };
+        Ok(self.links.insert(links))
+    }
+
+    async fn attempt(&mut self, stop: &Stop) -> Result<Ruling, Failure> {
+        let mut history = History::default();
+        let view = self.view(&mut history).await?;
+        let groups = match stop.groups(&view) {
+            Ok(groups) => groups,
+            Err(why) => return Ok(Ruling::cannot_tell(why)),
+        };
+        let mut ruling = Ruling::default();
+        for group in groups {
+            let censuses = self.censuses(&Target::all_of(group)).await?;
+            // A server may have died after its reply, while the others were asked.
+            let after = self.view(&mut history).await?;
+            match after.group(&group.key) {
+                Some(group) => stop.judge(group, &censuses, after.epoch.opened, &mut ruling),
+                None => ruling.unknown.push(format!("the meta group {} no longer answers", group.key)),
+            }
+            if after.epoch.counts.conflicting > 0 {
+                ruling.unknown.push("servers give contradicting answers under one name".to_owned());
+            }
+        }
+        Ok(ruling)
+    }
+
+    async fn view(&mut self, history: &mut History) -> Result<ClusterView, Failure> {
+        self.epochs += 1;
+        let plan = history.plan(self.epochs, self.clock.now(), self.config.timeout);
+        let (collector, _) = self.links().await?;
+        let gathered = collector.epoch(plan).await;
+        match collector.trouble(&gathered) {
+            Some(trouble) => Err(trouble.failure(&self.config.inbox_prefix)),
+            None => Ok(view::merge(&gathered, history, &Rules::default())),
+        }
+    }
+
+    async fn censuses(&mut self, targets: &[Target]) -> Result<[Census; 2], Failure> {
+        let (clock, patience) = (self.clock, self.config.timeout);
+        let (_, link) = self.links().await?;
+        let earlier =
+            census::take(link, Census::new(clock.now()), targets, Detail::Consumers, patience).await;
+        // The answer is "cannot tell" already.
+        let targets = if earlier.failures.is_empty() { targets } else { &[] };
+        sleep_until(clock.instant(earlier.began.plus(APART))).await;
+        let later =
+            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, patience).await;
+        Ok([earlier, later])
+    }
+}

@@ -1,0 +1,171 @@
+//! The output of `metawatch impact` and `metawatch ok-to-stop`.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset, assets_in_words};
+use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
+use crate::name::{Name, printable, thousands};
+use crate::stamp::human_duration;
+use crate::view::{ClusterView, PeerView};
+
+/// How many assets of each list `ok-to-stop` names in text.
+const NAMED_MAX: usize = 20;
+
+/// Everything that is hurt, in all meta groups.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ImpactList {
+    v: u32,
+    #[serde(flatten)]
+    sums: AssetImpact,
+    offline: Vec<String>,
+    unavailable: Vec<Listed>,
+    no_margin: Vec<Listed>,
+    catch_up: Vec<CatchUp>,
+    #[serde(skip)]
+    several_groups: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    asset: HurtAsset,
+    group: Name,
+}
+
+impl ImpactList {
+    pub(crate) fn new(view: &ClusterView, reports: &AssetReports) -> Self {
+        let mut list = Self { v: 1, several_groups: view.groups.len() > 1, ..Self::default() };
+        list.sums.complete = reports.len() == view.groups.len();
+        for (key, report) in reports {
+            let (sums, own) = (&mut list.sums, &report.impact);
+            for (sum, counts) in [(&mut sums.streams, own.streams), (&mut sums.consumers, own.consumers)] {
+                sum.unavailable += counts.unavailable;
+                sum.no_margin += counts.no_margin;
+            }
+            sums.complete &= own.complete;
+            sums.age_ms = sums.age_ms.max(own.age_ms);
+            let listed =
+                |harm| report.list(harm).into_iter().map(|asset| Listed { asset, group: key.clone() });
+            list.unavailable.extend(listed(Harm::Unavailable));
+            list.no_margin.extend(listed(Harm::NoMargin));
+            list.catch_up.extend(report.catch_up.values().cloned());
+            let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
+            list.offline.extend(peers.filter(|peer| !report.online.contains(&peer.id)).map(PeerView::label));
+        }
+        list.offline.sort();
+        list
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let nothing = if self.sums.complete { "is hurt" } else { "is known to be hurt" };
+        let mut lines = vec![self.sums.words().unwrap_or_else(|| format!("no stream or consumer {nothing}"))];
+        if !self.offline.is_empty() {
+            let age = human_duration(Duration::from_millis(self.sums.age_ms));
+            lines.push(format!("offline: {}; the inventory is up to {age} old", self.offline.join(", ")));
+        }
+        if !self.sums.complete {
+            lines.push(
+                "More may be hurt: what only a silent server holds is known only to a\n\
+                 `metawatch run` that took an inventory after it was created."
+                    .to_owned(),
+            );
+        }
+        lines.extend(self.catch_up.iter().map(CatchUp::words));
+        for (title, assets) in [("Unavailable", &self.unavailable), ("Without margin", &self.no_margin)] {
+            lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
+            lines.extend(assets.iter().map(|Listed { asset, group }| {
+                let name = labelled(asset, self.several_groups.then_some(group));
+                format!("  {name}: {} of {} online", asset.online, asset.replicas)
+            }));
+        }
+        lines.join("\n") + "\n"
+    }
+}
+
+fn labelled(asset: &HurtAsset, group: Option<&Name>) -> String {
+    let kind = if asset.consumer.is_some() { "consumer" } else { "stream" };
+    format!("{kind} {asset}{}", group.map(|group| format!(" in {group}")).unwrap_or_default())
+}
+
+/// The answer to whether servers may stop.
+#[derive(Debug, Serialize)]
+pub(crate) struct StopReport<'a> {
+    v: u32,
+    verdict: Safety,
+    pub(crate) code: u8,
+    summary: String,
+    servers: &'a [String],
+    #[serde(flatten)]
+    ruling: &'a Ruling,
+}
+
+impl<'a> StopReport<'a> {
+    pub(crate) fn new(stop: &'a Stop, ruling: &'a Ruling) -> Self {
+        let (verdict, servers) = (ruling.safety(), printable(&stop.servers.join(", ")).into_owned());
+        let (code, summary) = match verdict {
+            Safety::Safe => (0, format!("OK to stop {servers}")),
+            Safety::Unsafe => {
+                let meta = (!ruling.meta.iter().all(Quorum::holds)).then(|| "the meta group".to_owned());
+                let blockers: Vec<String> = meta.into_iter().chain(count(&ruling.blocking)).collect();
+                (2, format!("NOT OK to stop {servers}: {} would lack a quorum in sync", blockers.join(", ")))
+            }
+            Safety::Unknown => {
+                let changing =
+                    || count(&ruling.changing).map(|assets| format!("the members of {assets} are changing"));
+                let why = ruling.unknown.first().cloned().or_else(changing).unwrap_or_default();
+                (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
+            }
+        };
+        Self { v: 1, verdict, code, summary, servers: &stop.servers, ruling }
+    }
+
+    /// Returns one line about what is being waited for.
+    pub(crate) fn progress(&self) -> String {
+        let first = self.ruling.blocking.first().filter(|_| self.verdict == Safety::Unsafe);
+        first.map_or_else(|| self.summary.clone(), |first| format!("{}; {}", self.summary, self.line(first)))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Ruling { meta, blocking, interrupted, changing, unknown } = self.ruling;
+        let mut lines = vec![self.summary.clone()];
+        lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
+        lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
+        let lists = [
+            ("Blocking", blocking),
+            ("Being created, scaled, moved or deleted", changing),
+            ("Unavailable during the stop, with one or two replicas", interrupted),
+        ];
+        for (title, assets) in lists {
+            lines.extend(count(assets).map(|count| format!("\n{title}: {count}")));
+            let mut assets: Vec<&AssetQuorum> = assets.iter().collect();
+            assets.sort_by_key(|entry| (!entry.loses_messages, entry.asset.consumer.is_some()));
+            lines.extend(assets.iter().take(NAMED_MAX).map(|entry| format!("  {}", self.line(entry))));
+            if assets.len() > NAMED_MAX {
+                let more = thousands((assets.len() - NAMED_MAX) as u64);
+                lines.push(format!("  and {more} more; --format json lists all"));
+            }
+        }
+        if self.verdict == Safety::Safe {
+            lines.push("\nThis is no lock: it holds for now, and only if no other server stops.".to_owned());
+        }
+        lines.join("\n") + "\n"
+    }
+
+    fn line(&self, AssetQuorum { asset, quorum, loses_messages }: &AssetQuorum) -> String {
+        let name = labelled(asset, (self.ruling.meta.len() > 1).then_some(&quorum.group));
+        let loss = if *loses_messages { "; it is in memory and LOSES ITS MESSAGES" } else { "" };
+        format!("{name}: {}{loss}", left(quorum))
+    }
+}
+
+fn left(Quorum { in_sync, needed, because, .. }: &Quorum) -> String {
+    let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
+    format!("{in_sync} left in sync, {needed} needed{because}")
+}
+
+fn count(assets: &[AssetQuorum]) -> Option<String> {
+    let consumers = assets.iter().filter(|entry| entry.asset.consumer.is_some()).count();
+    assets_in_words((assets.len() - consumers) as u64, consumers as u64)
+}

@@ -1,0 +1,49 @@
+//! The inventory of a watcher: the active one orders surveys, and all keep a copy.
+
+use super::{Annex, Daemon, EPOCHS_APART_MIN, Line};
+use crate::decide::impact::InventoryOptions;
+use crate::observe::inventory::{Inventories, Survey, Surveyed};
+use crate::stamp::Stamp;
+
+impl Daemon {
+    pub(crate) fn set_inventory(&mut self, options: InventoryOptions) {
+        self.pipeline.keeper().options = options;
+    }
+
+    /// Adopts a copy that has arrived, or has our own saved and shared. Returns the inventories if they are new.
+    pub(crate) fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
+        if let Some(arrived) = self.take_annex(Annex::Inventory) {
+            self.pipeline.keeper().adopt(arrived, now);
+            return Some(self.pipeline.keeper().inventories().clone());
+        }
+        let keeper = self.pipeline.keeper();
+        let changed = keeper.take_changed().then(|| keeper.inventories().clone())?;
+        if self.is_active(now) {
+            self.keep_annex(Annex::Inventory, &changed);
+        }
+        Some(changed)
+    }
+
+    /// Returns the survey to start now. There is no other until [`Self::surveyed`] has its result.
+    pub(crate) fn take_survey(&mut self, now: Stamp) -> Option<Survey> {
+        self.current(now).filter(|_| self.is_active(now))?;
+        self.pipeline.keeper().due(&self.last.as_ref()?.view, now)
+    }
+
+    pub(crate) fn surveyed(&mut self, surveyed: Surveyed, now: Stamp) {
+        let failure = surveyed.failures.first().map(|why| format!("the inventory is incomplete: {why}"));
+        let Surveyed { group, inventory, .. } = &surveyed;
+        let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();
+        self.lines.push(Line::debug(format!("the inventory of {group} has {assets} streams and consumers")));
+        let is_first = !self.pipeline.assets().contains_key(group);
+        // One failure is usual when a server stops.
+        let lasts = self.pipeline.keeper().surveyed(surveyed, now) == 2;
+        self.lines.extend(failure.map(|text| if lasts { Line::warn(text) } else { Line::debug(text) }));
+        if (is_first || assets > 0) && self.pipeline.alert_table().active().next().is_some() {
+            self.bring_forward(self.opened.plus(EPOCHS_APART_MIN), now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,209 @@
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::advice::Advice;
+use crate::alert::AlertRules;
+use crate::decide::impact::{AssetReport, Harm};
+use crate::event::Monitor;
+use crate::name::PeerId;
+use crate::observe::census::fixture::World;
+use crate::pipeline::{Pipeline, Settings, Step};
+use crate::rules::Rules;
+
+/// A pipeline whose surveys are answered at once.
+struct Watcher {
+    world: World,
+    pipeline: Pipeline,
+    last: Option<Step>,
+    surveys: usize,
+    /// A server that answers epochs, but no survey.
+    refusing: Option<u8>,
+}
+
+fn world() -> World {
+    let all = &[1, 2, 3, 4, 5];
+    World::new(
+        5,
+        &[
+            ("R1", &[3]),
+            ("R1/c", &[3]),
+            ("R2", &[2, 3]),
+            ("R3", &[1, 3, 4]),
+            ("R3/one", &[3]),
+            ("R5", all),
+            ("FAR", &[1]),
+        ],
+    )
+}
+
+impl Watcher {
+    fn new(world: World) -> Self {
+        let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
+        let settings =
+            Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
+        Self { world, pipeline: Pipeline::new(settings), last: None, surveys: 0, refusing: None }
+    }
+
+    /// Returns a watcher that saw s3 well, and its events since s3 died.
+    fn after_a_crash() -> (Self, Vec<Value>) {
+        let mut watcher = Self::new(world());
+        watcher.run(3);
+        watcher.world.dead.insert(3);
+        let events = watcher.run(5);
+        (watcher, events)
+    }
+
+    /// Watches for so many seconds, and returns the events.
+    fn run(&mut self, seconds: usize) -> Vec<Value> {
+        let mut events = Vec::new();
+        for _ in 0..seconds {
+            let gathered = self.world.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
+            let (step, now) = (self.pipeline.step_after(&gathered, self.last.take()), self.world.now);
+            events.extend(step.events.iter().map(|event| json!(event.document())));
+            if let Some(survey) = self.pipeline.keeper().due(&step.view, now) {
+                let world = World { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
+                let census = world.census(survey.begin(now), &survey.targets);
+                self.pipeline.keeper().surveyed(survey.finish(&census, &census), now);
+                self.surveys += 1;
+            }
+            self.last = Some(step);
+        }
+        events
+    }
+
+    fn report(&self) -> &AssetReport {
+        self.pipeline.assets().values().next().unwrap()
+    }
+
+    fn names(&self, harm: Harm) -> Vec<String> {
+        self.report().list(harm).iter().map(ToString::to_string).collect()
+    }
+
+    fn removal(&self) -> String {
+        let command = Some("nats server cluster peer-remove s3".to_owned());
+        let mut advice = [Advice { action: "remove".to_owned(), command }];
+        self.report().name_losses(PeerId::of_server("s3"), &mut advice);
+        advice[0].action.clone()
+    }
+}
+
+#[track_caller]
+fn assert_says(event: &Value, words: &str) {
+    assert!(event["summary"].as_str().unwrap().contains(words), "{event:#}");
+}
+
+#[test]
+fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
+    let (mut watcher, events) = Watcher::after_a_crash();
+    assert_says(&events[0], "; 2 streams and 2 consumers unavailable, 1 stream without margin");
+    let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1});
+    assert_eq!((&events[0]["impact"]["worst"][0], &events[0]["impact"]["complete"]), (&worst, &json!(true)));
+    assert!(
+        watcher
+            .removal()
+            .contains("; 1 stream and 2 consumers with no other replica online would be lost (APP/R1,")
+    );
+    watcher.run(40);
+    watcher.world.dead.insert(4);
+    let events = watcher.run(3);
+    let update = events.iter().find(|event| event["peer"]["name"] == "s3").unwrap();
+    assert_eq!(update["impact"]["streams"], json!({"unavailable": 3, "no_margin": 1}));
+}
+
+#[test]
+fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
+    let (mut watcher, _) = Watcher::after_a_crash();
+    watcher.run(40);
+    watcher.world.assets.retain(|name, _| !name.starts_with("R3"));
+    assert_eq!(watcher.run(5), [] as [Value; 0]);
+    assert_eq!(watcher.names(Harm::Unavailable), ["APP/R1", "APP/R1/c", "APP/R2"]);
+    assert!(watcher.names(Harm::NoMargin).is_empty() && watcher.report().impact.complete);
+}
+
+#[test]
+fn without_an_earlier_inventory_an_update_says_at_least() {
+    let mut watcher = Watcher::new(World { dead: [3].into(), ..world() });
+    let events = watcher.run(2);
+    assert_says(events.last().unwrap(), "; at least 1 stream unavailable");
+    assert_eq!(watcher.removal(), "remove; what it holds is not known");
+}
+
+#[test]
+fn a_peer_that_got_a_stream_after_it_was_listed_makes_the_impact_incomplete() {
+    let mut watcher = Watcher::new(world());
+    watcher.run(1);
+    watcher.world.assets.insert("NEW".into(), vec![3]);
+    watcher.run(1);
+    watcher.world.dead.insert(3);
+    assert_says(&watcher.run(1)[0], "; at least 2 streams");
+}
+
+#[test]
+fn a_saved_inventory_is_complete_unless_nobody_watched_for_long() {
+    for (pause, complete) in [(10, true), (3_600, false)] {
+        let mut first = Watcher::new(world());
+        first.run(2);
+        let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
+        let now = first.world.now.plus(Duration::from_secs(pause));
+        let mut next = Watcher::new(World { now, dead: [3].into(), ..world() });
+        next.pipeline.keeper().adopt(serde_json::from_str(&saved).unwrap(), now);
+        next.run(10);
+        assert_eq!((next.names(Harm::Unavailable).len(), next.report().impact.complete), (4, complete));
+    }
+}
+
+#[test]
+fn names_can_be_left_out_and_the_inventory_switched_off() {
+    let (mut nameless, mut off) = (Watcher::new(world()), Watcher::new(world()));
+    nameless.pipeline.keeper().options.names = false;
+    off.pipeline.keeper().options.every = None;
+    let [counted, plain] = [&mut nameless, &mut off].map(|watcher| {
+        watcher.run(2);
+        watcher.world.dead.insert(3);
+        watcher.run(1).remove(0)
+    });
+    assert_eq!(counted["impact"]["streams"]["unavailable"], 2);
+    let told = format!("{counted} {}", nameless.removal());
+    assert!(!told.contains("APP") && !told.contains("AKEY"), "{told}");
+    assert_eq!((plain.get("impact"), off.surveys), (None, 0));
+}
+
+#[test]
+fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
+    let (mut watcher, _) = Watcher::after_a_crash();
+    watcher.world.dead.clear();
+    watcher.world.change(3, "R3", "/state/last_seq", 200);
+    let resolved = watcher.run(5).pop().unwrap();
+    assert_says(&resolved, "; s3 is catching up: 1 stream, 800 messages behind");
+    assert_eq!(
+        (&resolved["state"], &resolved["catch_up"]["state"]),
+        (&json!("resolved"), &json!("catching_up"))
+    );
+    let mut quiet = watcher.run(100);
+    watcher.world.change(3, "R3", "/state/last_seq", 600);
+    quiet.extend(watcher.run(170));
+    assert_eq!((quiet, watcher.report().catch_up[&PeerId::of_server("s3")].percent), (vec![], 50));
+    let [stalled] = &watcher.run(60)[..] else { panic!("one warning") };
+    assert_eq!((&stalled["check"], &stalled["severity"]), (&json!("META_106"), &json!("warning")));
+    watcher.world.changes.clear();
+    assert_eq!(watcher.run(40)[0]["state"], "resolved");
+    assert!(watcher.report().catch_up.is_empty());
+}
+
+#[test]
+fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() {
+    let (mut watcher, _) = Watcher::after_a_crash();
+    (watcher.world.dead, watcher.refusing, watcher.surveys) = ([].into(), Some(3), 0);
+    assert_says(&watcher.run(100).pop().unwrap(), "; s3 may still be catching up");
+    assert_eq!(watcher.surveys, 6);
+}
+
+#[test]
+fn a_calm_system_is_surveyed_at_the_start_and_every_five_minutes() {
+    let mut watcher = Watcher::new(world());
+    watcher.run(300);
+    assert_eq!(watcher.surveys, 1);
+    watcher.run(1);
+    assert_eq!(watcher.surveys, 2);
+}

@@ -1,0 +1,226 @@
+//! The impact of crashes and the gate for stops, on clusters with streams.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use metawatch::event::heartbeat::Status;
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use super::recipes::with_accounts;
+use crate::cluster::application::{Application, assets, names};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG, Layout, Mode, Node, tested_version};
+use crate::support::skipped;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
+const ADMIN: &str = "--user admin --password admin";
+const LEAST: &str = "--user metawatch --password metawatch --inbox-prefix _METAWATCH";
+
+/// Returns the exit code and the JSON of a command.
+async fn ask(url: &str, login: &str, words: &str) -> (i32, Value) {
+    let words = format!("{words} {login} --server {url} --no-context --format json");
+    let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
+    let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!(format!("{output:?}")));
+    (output.status.code().unwrap(), json)
+}
+
+/// Asks until the stop is refused for certain. It must not be allowed meanwhile.
+async fn refused(url: &str, login: &str, servers: &str) -> Value {
+    eventually(async || {
+        let (code, answer) = ask(url, login, &format!("ok-to-stop {servers}")).await;
+        assert_ne!(code, 0, "{answer:#}");
+        (code == 2, answer)
+    })
+    .await
+}
+
+async fn allowed(url: &str, login: &str, servers: &str) -> Value {
+    let (code, answer) = ask(url, login, &format!("ok-to-stop {servers} --wait 90s")).await;
+    assert_eq!(code, 0, "{answer:#}");
+    answer
+}
+
+/// Returns the first value that comes with `true`.
+async fn eventually(mut attempt: impl AsyncFnMut() -> (bool, Value)) -> Value {
+    let (mut fits, mut last) = (false, Value::Null);
+    let waited = timeout(LONG, async {
+        while !fits {
+            sleep(Duration::from_millis(100)).await;
+            (fits, last) = attempt().await;
+        }
+    });
+    assert!(waited.await.is_ok(), "{last:#}");
+    last
+}
+
+async fn next_event(events: &mut async_nats::Subscriber, fits: impl Fn(&Value) -> bool) -> Value {
+    eventually(async || {
+        let event = serde_json::from_slice(&events.next().await.unwrap().payload).unwrap();
+        (fits(&event), event)
+    })
+    .await
+}
+
+async fn connect(url: &str, user: &str) -> async_nats::Client {
+    async_nats::ConnectOptions::with_user_and_password(user.into(), user.into()).connect(url).await.unwrap()
+}
+
+#[tokio::test]
+async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_with_its_server() {
+    let mut cluster = with_accounts("user.conf").await;
+    let url = cluster.url("s1");
+    let (app, all) = (Application(connect(&url, "app").await), assets(&[(1, 24), (2, 2), (3, 2)]));
+    app.create(&all, "file").await.unwrap();
+    app.fill(&all, 50).await.unwrap();
+    let foretold = names(&allowed(&url, LEAST, "s3").await["interrupted"]);
+    let flags: Vec<&str> = LEAST.split(' ').collect();
+    let start = |name| Sidecar::start(&cluster, Path::new(BINARY), name, &cluster.url(name), &flags).unwrap();
+    let mut active = start("s3");
+    cluster.observe(Watching::default()).await.unwrap().expect_status(Status::Ok).await;
+    let mut standby = start("s1");
+    let copy = cluster.folder().join("s1.state.inventory");
+    let saved = || fs::read_to_string(&copy).unwrap_or_default();
+    eventually(async || (saved().matches("listed_ns").count() == 3, json!(active.log()))).await;
+    let admin = connect(&url, "admin").await;
+    let mut events = admin.subscribe("metawatch.alert.META_001.*.s3.*").await.unwrap();
+
+    active.kill().unwrap();
+    cluster.kill("s3").unwrap();
+    let impact = next_event(&mut events, |event| event["state"] == "firing").await["impact"].take();
+    let count = |kind: &str| impact[kind]["unavailable"].as_u64().unwrap() as usize;
+    assert_eq!((count("streams") + count("consumers"), &impact["complete"]), (foretold.len(), &json!(true)));
+    assert!(names(&refused(&url, LEAST, "s2").await["blocking"]).contains("R3_0"));
+
+    standby.kill().unwrap();
+    let (_, alone) = ask(&url, LEAST, "impact").await;
+    assert!(alone["complete"] == false && names(&alone["unavailable"]).is_subset(&foretold), "{alone:#}");
+    standby.again().unwrap();
+    let listed = eventually(async || {
+        let (_, list) = ask(&url, LEAST, "impact").await;
+        (list["complete"] == true, list)
+    });
+    assert_eq!(names(&listed.await["unavailable"]), foretold);
+    eventually(async || {
+        let found = app.unavailable(&all).await;
+        (found == foretold, json!([found, foretold]))
+    })
+    .await;
+
+    cluster.boot("s3").unwrap();
+    let resolved = next_event(&mut events, |event| event["state"] == "resolved").await;
+    assert_eq!(resolved["catch_up"]["peer"], "s3", "{resolved:#}");
+    let log = fs::read_to_string(cluster.folder().join("s1/log")).unwrap();
+    assert!(!log.contains("Violation"), "{log}");
+}
+
+#[tokio::test]
+async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
+    if Command::new("jq").arg("--version").output().await.is_err() {
+        return skipped("the script for rolling restarts, because there is no jq");
+    }
+    let mut cluster = super::three().await;
+    let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
+    app.create(&all, "memory").await.unwrap();
+    app.fill(&all, 2_000).await.unwrap();
+    let stored = async || {
+        app.insist("$JS.API.STREAM.INFO.R3_0", &json!({})).await.unwrap()["state"]["messages"].take()
+    };
+    let (before, wanted, urls) = (stored().await, cluster.folder().join("wanted"), cluster.urls());
+    let path =
+        format!("{}:{}", Path::new(BINARY).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let script = |servers: &[&str]| {
+        let mut command =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
+        // The command returns at once, and the test restarts the server.
+        command.arg(r#"printf %s "$1" >>"$WANTED""#).args(servers).env_clear().env("WANTED", &wanted);
+        command.envs([
+            ("PATH", &*path),
+            ("NATS_URL", &urls),
+            ("NATS_USER", "admin"),
+            ("NATS_PASSWORD", "admin"),
+        ]);
+        command.env("WAIT", "90").kill_on_drop(true).output()
+    };
+    let mistyped = script(&["s1", "s9"]).await.unwrap();
+    assert_eq!((mistyped.status.code(), wanted.exists()), (Some(3), false), "{mistyped:?}");
+    let rolled = async {
+        let output = script(&["s1", "s2", "s3"]).await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let restarts = async {
+        let asked = || fs::read_to_string(&wanted).unwrap_or_default();
+        for name in ["s1", "s2", "s3"] {
+            eventually(async || (asked().contains(name), json!(name))).await;
+            sleep(Duration::from_secs(if name == "s1" { 2 } else { 0 })).await;
+            assert!(asked().ends_with(name), "it went on before {name} was restarted");
+            cluster.stop(name).await.unwrap();
+            cluster.boot(name).unwrap();
+        }
+    };
+    tokio::join!(rolled, restarts);
+    assert_eq!(stored().await, before);
+}
+
+#[tokio::test]
+async fn many_accounts_odd_names_and_a_reply_above_max_pending() {
+    let many: String = (0..1_100).map(|number| format!("A{number} {{ jetstream: enabled }}\n")).collect();
+    let accounts = format!(
+        "accounts {{\nSYS {{ users: [{{ user: admin, password: admin }}] }}\n{many}\
+         Z {{ jetstream: enabled, users: [{{ user: app, password: app }}] }}\n}}\nsystem_account: SYS\n"
+    );
+    let nodes = ["n", "n1", "n1$ü"].map(|name| Node::new(name, "c1")).into();
+    let extra = "max_payload: 16KB\nmax_pending: 32KB\n".to_owned();
+    let layout = Layout { nodes, accounts: Some(accounts), extra, ..Layout::default() };
+    let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    let (url, app) = (cluster.url("n"), Application(cluster.client("app").await.unwrap()));
+    let odd = format!("\"ü$(x)\u{202e}{}", "x".repeat(200));
+    app.create(&[(odd.clone(), 3)], "memory").await.unwrap();
+    app.fill(&[(odd.clone(), 3)], 10).await.unwrap();
+    let mirror = json!({"name": "MIRROR", "num_replicas": 3, "mirror": {"name": odd}});
+    app.insist("$JS.API.STREAM.CREATE.MIRROR", &mirror).await.unwrap();
+    allowed(&url, ADMIN, "n1$ü").await;
+    assert_eq!(
+        names(&refused(&url, ADMIN, "n n1").await["blocking"]),
+        BTreeSet::from([odd, "MIRROR".into()])
+    );
+    assert_eq!(ask(&url, ADMIN, "ok-to-stop n2").await.0, 3);
+
+    // Keys are random, so these configurations stay large when they are compressed.
+    for name in (0..8).map(|number| format!("LARGE{number}")) {
+        let noise: String = (0..200).map(|_| nkeys::KeyPair::new_user().seed().unwrap()).collect();
+        let config = json!({"name": name, "num_replicas": 3, "metadata": {"noise": noise}});
+        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &config).await.unwrap();
+    }
+    eventually(async || {
+        let (code, answer) = ask(&url, ADMIN, "ok-to-stop n1").await;
+        assert_eq!(code, 3, "{answer:#}");
+        (answer["unknown"].to_string().contains("max_pending"), answer)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_supercluster_is_judged_across_gateways_and_a_partition_is_safe_from_no_side() {
+    let mut layout = Layout::cluster(3).proxied();
+    layout.nodes.extend(["e1", "e2"].map(|name| Node::new(name, "c2")));
+    let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    let config = json!({"name": "S", "num_replicas": 3, "placement": {"cluster": "c1"}});
+    app.insist("$JS.API.STREAM.CREATE.S", &config).await.unwrap();
+    let far = cluster.url("e1");
+    allowed(&far, ADMIN, "s2 e2").await;
+    assert_eq!(names(&refused(&far, ADMIN, "s1 s2").await["blocking"]), BTreeSet::from(["S".to_owned()]));
+    cluster.routes("s3", Mode::Hold);
+    let urls = ["s1", "s3", "e1"].map(|name| cluster.url(name));
+    for (code, answer) in
+        futures_util::future::join_all(urls.iter().map(|url| ask(url, ADMIN, "ok-to-stop s2"))).await
+    {
+        assert_ne!(code, 0, "{answer:#}");
+    }
+}

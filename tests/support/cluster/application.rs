@@ -1,0 +1,121 @@
+//! An application with streams and consumers, which finds out by itself which of them work.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::{Duration, Instant};
+
+use async_nats::Client;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use super::LONG;
+
+/// A client of an account with JetStream. Each stream takes the subject of its name.
+#[derive(Clone)]
+pub struct Application(pub Client);
+
+/// A `STREAM` or a `STREAM/consumer`, and its number of replicas.
+pub type Asset = (String, usize);
+
+/// Returns `count` streams of each number of replicas, each with a consumer. Those of three replicas have a
+/// second consumer of one.
+pub fn assets(counts: &[(usize, usize)]) -> Vec<Asset> {
+    let mut assets = Vec::new();
+    for &(replicas, count) in counts {
+        for name in (0..count).map(|number| format!("R{replicas}_{number}")) {
+            assets.extend((replicas == 3).then(|| (format!("{name}/one"), 1)));
+            assets.extend([(format!("{name}/all"), replicas), (name, replicas)]);
+        }
+    }
+    assets
+}
+
+/// Returns the names in a list that metawatch has printed as JSON.
+pub fn names(list: &Value) -> BTreeSet<String> {
+    let name = |entry: &Value| {
+        ["stream", "consumer"].iter().filter_map(|part| entry[part].as_str()).collect::<Vec<_>>().join("/")
+    };
+    list.as_array().into_iter().flatten().map(name).collect()
+}
+
+impl Application {
+    /// Returns the reply, unless it is late or an error.
+    pub async fn ask(&self, subject: &str, payload: String, limit: Duration) -> io::Result<Value> {
+        let reply = timeout(limit, self.0.request(subject.to_owned(), payload.into())).await?;
+        let reply: Value = serde_json::from_slice(&reply.map_err(io::Error::other)?.payload)?;
+        if reply["error"].is_null() {
+            Ok(reply)
+        } else {
+            Err(io::Error::other(format!("{subject}: {reply}")))
+        }
+    }
+
+    /// Repeats a request until it works.
+    pub async fn insist(&self, subject: &str, request: &Value) -> io::Result<Value> {
+        let deadline = Instant::now() + LONG;
+        loop {
+            match self.ask(subject, request.to_string(), Duration::from_secs(5)).await {
+                Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(250)).await,
+                done => return done,
+            }
+        }
+    }
+
+    /// Creates the streams, and then the consumers.
+    pub async fn create(&self, assets: &[Asset], storage: &str) -> io::Result<()> {
+        let create = async |(name, replicas): &Asset| {
+            let (api, request) = match name.split_once('/') {
+                None => (
+                    format!("STREAM.CREATE.{name}"),
+                    json!({"name": name, "num_replicas": replicas, "storage": storage}),
+                ),
+                Some((stream, name)) => {
+                    let config =
+                        json!({"durable_name": name, "ack_policy": "explicit", "num_replicas": replicas});
+                    (
+                        format!("CONSUMER.CREATE.{stream}.{name}"),
+                        json!({"stream_name": stream, "config": config}),
+                    )
+                }
+            };
+            self.insist(&format!("$JS.API.{api}"), &request).await.map(drop)
+        };
+        for consumers in [false, true] {
+            let kind = assets.iter().filter(|(name, _)| name.contains('/') == consumers);
+            stream::iter(kind).map(&create).buffer_unordered(16).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// Stores at least so many messages of 100 bytes in each stream.
+    pub async fn fill(&self, assets: &[Asset], messages: usize) -> io::Result<()> {
+        let payload = json!("x".repeat(98));
+        for (name, _) in assets.iter().filter(|(name, _)| !name.contains('/')) {
+            let sent =
+                stream::iter(0..messages).map(|_| async { self.insist(name, &payload).await.map(drop) });
+            sent.buffer_unordered(1_000).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the streams that acknowledge no message, and the consumers that deliver none or take no ack.
+    pub async fn unavailable(&self, assets: &[Asset]) -> BTreeSet<String> {
+        let limit = Duration::from_secs(3);
+        let works = async |name: &str| {
+            let Some((stream, consumer)) = name.split_once('/') else {
+                return self.ask(name, "x".to_owned(), limit).await.ok().map(drop);
+            };
+            // A delivered message keeps its own subject, which `request` does not expect.
+            let (next, inbox) =
+                (format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), self.0.new_inbox());
+            let mut messages = self.0.subscribe(inbox.clone()).await.ok()?;
+            self.0.publish_with_reply(next, inbox, "1".into()).await.ok()?;
+            self.0.request(messages.next().await?.reply?, "+ACK".into()).await.ok().map(drop)
+        };
+        let failed = async |(name, _): &Asset| {
+            timeout(limit, works(name)).await.ok().flatten().is_none().then(|| name.clone())
+        };
+        futures_util::future::join_all(assets.iter().map(&failed)).await.into_iter().flatten().collect()
+    }
+}
