@@ -5,6 +5,7 @@
 pub mod binary;
 mod cluster;
 pub mod process;
+mod streams;
 
 use std::io;
 use std::path::PathBuf;
@@ -115,6 +116,9 @@ impl<'a> Demo<'a> {
         let mut demo = Self { out, cluster, clock, _client: client, messages, leader: String::new() };
         let heartbeat = demo.well().await?;
         demo.say(2, &format!("{}  {}", style.paint(Tone::Good, "OK"), summary_of(&heartbeat)))?;
+        let created = timeout(WAIT_MAX, streams::create(&urls)).await;
+        created.map_err(|_| silent(&demo.cluster))?;
+        demo.say(2, streams::DESCRIPTION)?;
         Ok(demo)
     }
 
@@ -125,10 +129,16 @@ impl<'a> Demo<'a> {
         self.listen_without(name).await?;
         let title =
             format!("1. {name} is stopped with SIGTERM. It announces that, so the alert comes at once.");
+        self.say(0, &format!("\nMay {name} stop? `metawatch ok-to-stop {name} --wait 1m` says:\n"))?;
+        self.quote(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
+        // The watcher learns of new streams with its next inventory.
+        tokio::time::sleep(2 * LOOK).await;
         self.say(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
         self.cluster.signal(name, "TERM").map_err(failed)?;
         self.until(name, State::Firing, begun, style).await?;
+        self.say(0, &format!("\nMay {leader} stop, too? `metawatch ok-to-stop {leader}` says:\n"))?;
+        self.quote(&["ok-to-stop", &leader], &leader)?;
         self.start_again(name, style).await
     }
 
@@ -145,11 +155,17 @@ impl<'a> Demo<'a> {
         self.until(&name, State::Firing, begun, style).await?;
         self.say(0, "\nWhat `metawatch check` says now (it watches for some seconds to be sure):\n")?;
         let through = self.cluster.others(&[&name]).next().unwrap_or_default();
-        let check = self.cluster.check(through).map_err(failed)?;
-        for line in folded(&check, WIDTH - 3).lines() {
+        self.quote(&["check"], through)?;
+        self.start_again(&name, style).await
+    }
+
+    /// Runs a command of metawatch through this server, and prints its output.
+    fn quote(&mut self, words: &[&str], through: &str) -> Result<(), Failure> {
+        let output = self.cluster.ask(words, through).map_err(failed)?;
+        for line in folded(&output, WIDTH - 3).lines() {
             self.tell(&format!("{}\n", format!("   {line}").trim_end()))?;
         }
-        self.start_again(&name, style).await
+        Ok(())
     }
 
     async fn start_again(&mut self, name: &str, style: Style) -> Result<(), Failure> {
@@ -232,6 +248,8 @@ impl<'a> Demo<'a> {
                . {folder}/env\n  \
                metawatch view                      the peers, and their state\n  \
                metawatch check                     one verdict, and an exit code\n  \
+               metawatch impact                    the streams and consumers that are hurt\n  \
+               metawatch ok-to-stop s2             whether s2 may stop now\n  \
                metawatch listen                    alerts as they come\n  \
                nats sub 'metawatch.alert.>'        the same, with the nats CLI\n  \
                kill -9 $(cat $DEMO/s3.pid)         break something\n\n\

@@ -25,6 +25,10 @@ fn the_demo_shows_a_stop_and_a_crash_and_says_what_next() {
     for part in ["is offline (stopped)", "is offline (crashed)", "META_001", "is back after", "demo --keep"] {
         assert!(text.contains(part), "{part} in\n{text}");
     }
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["says: OK to stop", "NOT OK to stop", "1 stream unavailable", "stream APP/ORDERS"] {
+        assert!(words.contains(part), "{part} in\n{text}");
+    }
     assert!(!text.contains('\u{1b}'), "no colour where there is no terminal");
     // An address may make a line longer.
     let wide: Vec<&str> = text.lines().filter(|line| width(line) > 80 && !line.contains("nats://")).collect();

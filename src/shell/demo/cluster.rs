@@ -11,7 +11,7 @@ use super::binary::nats_server;
 use super::process::{Process, Reaper, free_port};
 
 /// The names of the servers.
-const NAMES: [&str; 3] = ["s1", "s2", "s3"];
+pub(super) const NAMES: [&str; 3] = ["s1", "s2", "s3"];
 /// The name and the password of the user in the system account.
 pub(super) const USER: &str = "admin";
 
@@ -133,10 +133,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns what `metawatch check` prints now, asked through this server.
-    pub(super) fn check(&self, through: &str) -> io::Result<String> {
+    /// Returns what this command of metawatch prints now, asked through this server.
+    pub(super) fn ask(&self, words: &[&str], through: &str) -> io::Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["check", "--format", "text", "--quiet"]);
+        command.args(words).args(["--format", "text", "--quiet"]);
         self.log_in(&mut command, &self.url(through).unwrap_or_else(|| self.urls()));
         let output = command.output()?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -201,6 +201,7 @@ fn configuration(folder: &Path, name: &str, port: u16, route: u16, routes: &[u16
         .collect();
     format!(
         "server_name: {name}\n\
+         server_tags: [{name}]\n\
          listen: 127.0.0.1:{port}\n\
          pid_file: \"{folder}/{name}.pid\"\n\
          jetstream {{ store_dir: \"{folder}/{name}\", max_mem: 64MB, max_file: 256MB }}\n\
