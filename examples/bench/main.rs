@@ -5,6 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod alert;
+mod assets;
 #[expect(dead_code, reason = "the simulated fleet uses the rest")]
 #[path = "../fleet/bare.rs"]
 mod bare;
@@ -23,9 +24,11 @@ mod figures;
 #[path = "../../tests/simulation/election/fleet.rs"]
 mod fleet;
 mod hardship;
+mod inventory;
 mod memory;
 mod pager;
 mod pages;
+mod rolls;
 mod stress;
 #[expect(dead_code, reason = "the simulation needs its random numbers alone")]
 #[path = "../../tests/support/mod.rs"]
@@ -64,6 +67,11 @@ commands:
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
   pages    from kill -9 to the receiver behind a real Alertmanager, in six situations; about 90 s a round
+  impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
+           finds; about 3 minutes
+  rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
+           alerts; --rounds with each version; --record names a folder; about 8 minutes
+  inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
 
@@ -75,6 +83,8 @@ options:
   --streams N    how many streams exist throughout `churn` [default: 0]
   --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded
+  --percent N    the size of `impact`, `rolls` and `inventory` [default: 100]
+  --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --seed N       other random moments for `churn` [default: 1]
   --seeds N      how many random runs `elections` makes [default: 10]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
@@ -88,6 +98,8 @@ options:
 struct Arguments {
     command: String,
     rounds: usize,
+    percent: usize,
+    version: Option<String>,
     fault: String,
     churn: churn::Churn,
     nats: Option<PathBuf>,
@@ -120,6 +132,8 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
     let mut arguments = Arguments {
         command: String::new(),
         rounds: 5,
+        percent: 100,
+        version: None,
         fault: String::new(),
         churn: churn::Churn {
             length: Duration::from_secs(3_600),
@@ -138,6 +152,8 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
         match word.as_str() {
             "--rounds" => arguments.rounds = count(&word, &value()?)?,
+            "--percent" => arguments.percent = count(&word, &value()?)?,
+            "--version" => arguments.version = Some(value()?),
             "--streams" => arguments.churn.streams = count(&word, &value()?)?,
             "--sidecars" => arguments.churn.sidecars = count(&word, &value()?)?,
             "--for" => {
@@ -181,6 +197,17 @@ fn takes_numbers(command: &str) -> bool {
 }
 
 async fn measure(arguments: &Arguments) -> io::Result<()> {
+    let versions = arguments.version.as_deref().map_or(assets::VERSIONS.to_vec(), |version| vec![version]);
+    let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
+    match arguments.command.as_str() {
+        "impact" => assets::impact(&versions, percent).await,
+        "rolls" => rolls::run(&versions, arguments.rounds, percent, record).await,
+        "inventory" => inventory::run(&versions, percent).await,
+        _ => measure_meta_group(arguments).await,
+    }
+}
+
+async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     let nats = arguments.nats.as_deref();
     let all = arguments.command == "all";
     let mut known = all;

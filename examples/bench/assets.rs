@@ -1,0 +1,160 @@
+//! A cluster with streams and sidecars, and whether the impact is what an application finds.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_nats::{Client, ConnectOptions};
+use futures_util::StreamExt;
+use serde_json::Value;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::cluster::application::{Application, assets, names};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, LONG, Layout};
+use crate::figures::{progress, say};
+use crate::tools;
+
+pub(crate) const VERSIONS: [&str; 2] = ["2.10.25", "2.15.1"];
+
+/// Starts servers with room for a million messages, whose lame duck mode is brisk.
+pub(crate) async fn start(size: usize, version: &str) -> io::Result<Cluster> {
+    let extra = "lame_duck_grace_period: 1s\n".to_owned();
+    let layout = Layout { extra, roomy: true, advertised: true, ..Layout::cluster(size) };
+    Cluster::start(layout.version(Some(version))).await
+}
+
+/// Returns a client that stays with one server.
+pub(crate) async fn client_of(cluster: &Cluster, server: &str, user: &str) -> io::Result<Client> {
+    let options =
+        ConnectOptions::with_user_and_password(user.into(), user.into()).ignore_discovered_servers();
+    let options = options.reconnect_delay_callback(|_| Duration::from_millis(100));
+    options.connect(cluster.url(server)).await.map_err(io::Error::other)
+}
+
+/// Runs a command of metawatch, and returns its JSON.
+pub(crate) async fn ask(servers: &str, words: &str) -> io::Result<Value> {
+    let words =
+        format!("{words} --server {servers} --user admin --password admin --no-context --format json");
+    let mut command = tokio::process::Command::new(tools::metawatch()?);
+    let output = command.args(words.split(' ')).env_clear().kill_on_drop(true).output().await?;
+    serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other(format!("{output:?}")))
+}
+
+/// Waits until a server may stop.
+pub(crate) async fn gate(cluster: &Cluster, server: &str) -> io::Result<()> {
+    let answer = ask(&cluster.urls(), &format!("ok-to-stop {server} --wait 2m")).await?;
+    let closed = || io::Error::other(format!("{} {}", answer["summary"], answer["blocking"][0]));
+    if answer["code"] == 0 { Ok(()) } else { Err(closed()) }
+}
+
+pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> io::Result<T> {
+    let begun = Instant::now();
+    while begun.elapsed() < LONG {
+        match found() {
+            Some(found) => return Ok(found),
+            None => sleep(Duration::from_millis(50)).await,
+        }
+    }
+    Err(io::Error::other(format!("waited in vain for {what}")))
+}
+
+/// Starts a watcher beside each server, and waits until each has the inventory. That of s1 is active.
+pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Result<Vec<Sidecar>> {
+    let mut sidecars = Vec::new();
+    for name in cluster.names() {
+        let file = record.map(|stem| format!("{}-{name}.ndjson", stem.display()));
+        let mut flags = vec!["--interval", "2s"];
+        flags.extend(file.iter().flat_map(|file| ["--record", file.as_str()]));
+        sidecars.push(Sidecar::start(cluster, &tools::metawatch()?, &name, &cluster.url(&name), &flags)?);
+        let copy = cluster.folder().join(format!("{name}.state.inventory"));
+        until("an inventory", || copy.exists().then_some(())).await?;
+    }
+    Ok(sidecars)
+}
+
+/// The events of META_001 that arrive at any server, each once.
+pub(crate) struct Events {
+    heard: Arc<Mutex<Vec<(Instant, Value)>>>,
+    _tasks: JoinSet<()>,
+}
+
+impl Events {
+    pub(crate) async fn hear(cluster: &Cluster) -> io::Result<Self> {
+        let (heard, mut tasks) = (Arc::<Mutex<Vec<(Instant, Value)>>>::default(), JoinSet::new());
+        for name in cluster.names() {
+            let (client, heard) = (client_of(cluster, &name, "admin").await?, heard.clone());
+            let mut messages =
+                client.subscribe("metawatch.alert.META_001.>").await.map_err(io::Error::other)?;
+            tasks.spawn(async move {
+                while let Some(message) = messages.next().await {
+                    let event: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
+                    let mut heard = heard.lock().expect("nobody panics here");
+                    if heard.iter().all(|(_, known)| known["id"] != event["id"]) {
+                        heard.push((Instant::now(), event));
+                    }
+                }
+            });
+        }
+        Ok(Self { heard, _tasks: tasks })
+    }
+
+    pub(crate) fn since(&self, begun: Instant) -> Vec<(Instant, Value)> {
+        self.heard
+            .lock()
+            .expect("nobody panics here")
+            .iter()
+            .filter(|(at, _)| *at >= begun)
+            .cloned()
+            .collect()
+    }
+
+    /// Waits for an event about a server, and returns it with the seconds since `begun`.
+    pub(crate) async fn first(&self, server: &str, state: &str, begun: Instant) -> io::Result<(f64, Value)> {
+        let fits = |(_, event): &(Instant, Value)| event["peer"]["name"] == server && event["state"] == state;
+        let (at, event) = until(state, || self.since(begun).into_iter().find(fits)).await?;
+        Ok(((at - begun).as_secs_f64(), event))
+    }
+}
+
+/// Kills two of five servers with their sidecars: first that of the active watcher.
+pub(crate) async fn impact(versions: &[&str], percent: usize) -> io::Result<()> {
+    say(
+        "| server | assets | dead | critical after | unavailable in that event | listed by `impact` | found by the application | differences |",
+    )?;
+    say("|---|---|---|---|---|---|---|---|")?;
+    let all = assets(
+        &[(1, 250), (2, 20), (3, 60), (5, 10)].map(|(replicas, count)| (replicas, count * percent / 100)),
+    );
+    for version in versions {
+        progress(&format!("impact: {version} …"));
+        let mut cluster = start(5, version).await?;
+        let app = Application(client_of(&cluster, "s5", "app").await?);
+        app.create(&all, "file").await?;
+        app.fill(&all, 5).await?;
+        gate(&cluster, "s1").await?;
+        let (mut sidecars, events) = (sidecars(&cluster, None).await?, Events::hear(&cluster).await?);
+        for (index, name, dead) in [(0, "s1", "one, with the active watcher"), (3, "s4", "two")] {
+            let begun = Instant::now();
+            sidecars[index].kill()?;
+            cluster.kill(name)?;
+            let (after, event) = events.first(name, "firing", begun).await?;
+            let listed = names(&ask(&cluster.url("s5"), "impact").await?["unavailable"]);
+            // By then elections are over, and leaders without a quorum have given up.
+            sleep(Duration::from_secs(23).saturating_sub(begun.elapsed())).await;
+            let found = app.unavailable(&all).await;
+            let [streams, consumers] =
+                ["streams", "consumers"].map(|kind| &event["impact"][kind]["unavailable"]);
+            say(&format!(
+                "| {version} | {} | {dead} | {after:.1} s | {streams} + {consumers} | {} | {} | {:?} |",
+                all.len(),
+                listed.len(),
+                found.len(),
+                &listed ^ &found
+            ))?;
+        }
+    }
+    Ok(())
+}

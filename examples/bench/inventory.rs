@@ -1,0 +1,171 @@
+//! What the inventory costs: with 10,000 assets on real servers, and with 100,000 simulated ones.
+
+use std::fs;
+use std::io::{self, Read};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use metawatch::name::PeerId;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::assets::{Events, ask, client_of, gate, sidecars, start, until};
+use crate::cluster::application::{Application, assets};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, Layout};
+use crate::figures::{Samples, progress, say};
+use crate::tools;
+
+/// The default of `--inventory`, in seconds.
+const EVERY: f64 = 300.0;
+/// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
+const SLICE: Duration = Duration::from_secs(2);
+const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+
+pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
+    say(
+        "| server | assets | epochs of three sidecars | one inventory | both, of a core | peak memory of a watcher | `ok-to-stop`, slowest of 3 | kill -9 to critical |",
+    )?;
+    say("|---|---|---|---|---|---|---|---|")?;
+    for version in versions {
+        progress(&format!("inventory: {version} …"));
+        say(&real(version, percent).await?)?;
+    }
+    say(
+        "\n| simulated assets, all R3 | CPU of `impact` | `ok-to-stop` | peak memory of a watcher |\n|---|---|---|---|",
+    )?;
+    for count in [100 * percent, 1_000 * percent] {
+        say(&simulated(count).await?)?;
+    }
+    Ok(())
+}
+
+/// Returns the mean CPU time that a server has used.
+fn cpu(cluster: &mut Cluster) -> io::Result<Duration> {
+    let mut nanos = 0;
+    for name in SERVERS {
+        for thread in fs::read_dir(format!("/proc/{}/task", cluster.pid(name)?))? {
+            let numbers = fs::read_to_string(thread?.path().join("schedstat"))?;
+            nanos +=
+                numbers.split(' ').next().unwrap_or_default().parse::<u64>().map_err(io::Error::other)?;
+        }
+    }
+    Ok(Duration::from_nanos(nanos / 3))
+}
+
+/// Returns the median share of a core that a server uses.
+async fn load(cluster: &mut Cluster) -> io::Result<f64> {
+    let mut slices = Samples::default();
+    for _ in 0..9 {
+        let before = cpu(cluster)?;
+        sleep(SLICE).await;
+        slices.push(cpu(cluster)?.saturating_sub(before));
+    }
+    Ok(slices.median() / SLICE.as_secs_f64())
+}
+
+fn peak_mb(sidecar: &Sidecar) -> f64 {
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", sidecar.id().unwrap_or(0))).unwrap_or_default();
+    let kib =
+        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
+    kib.unwrap_or(f64::NAN) * 1_024.0 / 1e6
+}
+
+async fn real(version: &str, percent: usize) -> io::Result<String> {
+    let mut cluster = start(3, version).await?;
+    // The heartbeats of many Raft groups would drown what is measured.
+    let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
+    Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
+    gate(&cluster, "s1").await?;
+    let mut gates = Samples::default();
+    for name in SERVERS {
+        let begun = Instant::now();
+        gate(&cluster, name).await?;
+        gates.push(begun.elapsed());
+    }
+    let idle = load(&mut cluster).await?;
+    let (sidecars, events) = (sidecars(&cluster, None).await?, Events::hear(&cluster).await?);
+    let watched = load(&mut cluster).await?;
+    let (before, begun) = (cpu(&mut cluster)?, Instant::now());
+    for _ in 0..5 {
+        ask(&cluster.urls(), "impact").await?;
+    }
+    let used = cpu(&mut cluster)?.saturating_sub(before).as_secs_f64();
+    let inventory = (used - watched * begun.elapsed().as_secs_f64()) / 5.0;
+    let (victim, begun) = (cluster.follower("s1").await?, Instant::now());
+    cluster.kill(&victim)?;
+    let (critical, _) = events.first(&victim, "firing", begun).await?;
+    cluster.boot(&victim)?;
+    events.first(&victim, "resolved", begun).await?;
+    gate(&cluster, "s1").await?;
+    Ok(format!(
+        "| {version} | {} | {:.2} % | {:.0} ms | {:.2} % | {:.1} MB | {:.1} s | {critical:.1} s |",
+        all.len(),
+        (watched - idle) * 100.0,
+        inventory * 1e3,
+        (watched - idle + inventory / EVERY) * 100.0,
+        sidecars.iter().map(peak_mb).fold(0.0, f64::max),
+        gates.max()
+    ))
+}
+
+/// Returns the short reply of a simulated server, and the gzipped one with its assets.
+fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
+    let row = |other| json!({"name": other, "peer": PeerId::of_server(other), "current": true, "active": 1_000_000});
+    let rows: Vec<Value> = SERVERS.into_iter().filter(|other| *other != name).map(row).collect();
+    let cluster = json!({"name": "c", "leader": "s1", "peer": PeerId::of_server("s1"), "replicas": rows, "cluster_size": 3});
+    let short = json!({"server": {"name": name, "id": format!("N{name}"), "cluster": "c", "ver": "2.15.1", "jetstream": true},
+        "data": {"streams": streams, "consumers": streams, "meta_cluster": cluster, "account_details": []}})
+    .to_string();
+    let stream = json!({"name": "NAME", "cluster": cluster, "state": {"last_seq": 9, "messages": 9},
+        "consumer_detail": [{"name": "worker", "cluster": cluster}]})
+    .to_string();
+    let streams: Vec<String> =
+        (0..streams).map(|number| stream.replace("NAME", &format!("STREAM_{number}"))).collect();
+    let long =
+        short.replace("[]", &format!(r#"[{{"id":"A","name":"A","stream_detail":[{}]}}]"#, streams.join(",")));
+    let mut packed = Vec::new();
+    flate2::read::GzEncoder::new(long.as_bytes(), flate2::Compression::fast()).read_to_end(&mut packed)?;
+    Ok((short, packed))
+}
+
+/// Answers for three servers in an ordinary account of one real server.
+async fn simulated(count: usize) -> io::Result<String> {
+    let mut layout = Layout { extra: "max_payload: 8MB\n".to_owned(), ..Layout::cluster(1) };
+    layout.nodes[0].jetstream = false;
+    let (cluster, mut servers) = (Cluster::start(layout).await?, tokio::task::JoinSet::new());
+    for name in SERVERS {
+        let (client, (short, long)) = (cluster.client("app").await?, replies(name, count / 2)?);
+        let mut requests = client.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.map_err(io::Error::other)?;
+        servers.spawn(async move {
+            let mut gzip = async_nats::HeaderMap::new();
+            gzip.insert("Content-Encoding", "gzip");
+            while let Some(async_nats::Message { reply: Some(reply), payload, .. }) = requests.next().await {
+                let wanted =
+                    serde_json::from_slice::<Value>(&payload).unwrap_or_default()["server_name"].take();
+                if wanted.is_null() {
+                    client.publish(reply, short.clone().into()).await.ok();
+                } else if wanted == name {
+                    client.publish_with_headers(reply, gzip.clone(), long.clone().into()).await.ok();
+                }
+            }
+        });
+    }
+    let (binary, url, login) =
+        (tools::metawatch()?, cluster.url("s1"), ["--user", "app", "--password", "app"]);
+    let watcher = Sidecar::start(&cluster, &binary, "w", &url, &login)?;
+    let saved = || fs::read_to_string(cluster.folder().join("w.state.inventory")).ok();
+    until("an inventory", || saved().filter(|text| text.matches("listed_ns").count() == 3)).await?;
+    let tool = |words: &[&str]| {
+        tools::Tool::new("metawatch", &binary, &[words, &login, &["--server", &url]].concat())
+    };
+    let impact = tools::cpu_of_runs(&tool(&["impact"]), &cluster.folder(), 3).await?;
+    let begun = Instant::now();
+    let status = tool(&["ok-to-stop", "s2"]).command(&cluster.folder()).status().await?;
+    Ok(format!(
+        "| {count} | {impact:.2} s | {:.1?} ({status}) | {:.1} MB |",
+        begun.elapsed(),
+        peak_mb(&watcher)
+    ))
+}
