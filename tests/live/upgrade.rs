@@ -52,7 +52,8 @@ async fn surface_of_watchers(
     let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let watchers = ["a", "b"].map(|name| {
         let page = free();
-        let listen = ["--listen", &page.to_string()];
+        // Only with a given name does a system always have an alias.
+        let listen = ["--listen", &page.to_string(), "--system", "test"];
         (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)
     });
     let mut surface = Surface::default();

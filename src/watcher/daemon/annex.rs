@@ -6,7 +6,6 @@ use serde::de::DeserializeOwned;
 use super::{Annex, Daemon, Line};
 use crate::election::{ANNEX_BYTES_MAX, Annexes};
 
-#[allow(dead_code)]
 impl Daemon {
     /// Has a document saved and, if this watcher is active, sent to the others.
     pub(crate) fn keep_annex(&mut self, annex: Annex, document: &impl Serialize) {
