@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::Severity;
 use crate::event::Outgoing;
 use crate::stamp::{Stamp, parse_wall_ns};
-pub(crate) use record::{Harm, Record};
+pub(crate) use record::Record;
 
 /// How many incidents are kept ...
 const RECORDS_MAX: usize = 1_000;

@@ -9,6 +9,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::alert::State;
 use crate::check::Severity;
+use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{LIST_MAX, Outgoing};
 use crate::stamp::parse_wall_ns;
@@ -54,9 +55,9 @@ pub(crate) struct Record {
     pub(crate) rule: Option<String>,
     pub(crate) summary: String,
 
-    /// The largest impact.
+    /// The largest impact, without names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) impact: Option<Harm>,
+    pub(crate) impact: Option<AssetImpact>,
     /// These two events as they were published, by their seq.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
@@ -72,36 +73,6 @@ pub(crate) struct Period {
     pub(crate) ended: Option<String>,
 }
 
-/// The numbers of an event's `impact`, ordered by how bad they are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Harm {
-    streams: Harmed,
-    consumers: Harmed,
-    complete: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Harmed {
-    unavailable: u64,
-    no_margin: u64,
-}
-
-impl Harm {
-    /// Reads them from the JSON of an event.
-    pub(crate) fn of(event: &Value) -> Option<Self> {
-        Self::deserialize(&event["impact"]).ok()
-    }
-}
-
-impl std::fmt::Display for Harm {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let least = if self.complete { "" } else { "at least " };
-        let words =
-            |of: Harmed| format!("{least}{} unavailable, {} without margin", of.unavailable, of.no_margin);
-        write!(f, "streams: {}; consumers: {}", words(self.streams), words(self.consumers))
-    }
-}
-
 impl Record {
     /// Returns what one event tells of its incident.
     pub(super) fn of(outgoing: &Outgoing) -> Self {
@@ -109,6 +80,8 @@ impl Record {
         let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
             ActiveIncident::reported_by(event);
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
+        // The impact in an end is what other faults leave.
+        let impact = outgoing.details().impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
         let ended = (state == State::Resolved).then(|| event.timestamp.clone());
         Self {
@@ -135,7 +108,7 @@ impl Record {
             cause: word(&json["cause"]["kind"]).filter(|cause| cause != "unknown"),
             rule: word(&json["rule"]),
             summary: event.summary.clone(),
-            impact: Harm::of(&json),
+            impact: impact.map(|impact| AssetImpact { worst: Vec::new(), ..impact }),
             events: to_raw_value(&outgoing.document()).map(|raw| (seq, raw.into())).into_iter().collect(),
         }
     }
@@ -152,7 +125,17 @@ impl Record {
         }
         newer.since = newer.since.min(older.since);
         newer.duration_ms = duration_ms(&newer.since, newer.ended.as_deref());
-        newer.impact = newer.impact.max(older.impact);
+        newer.impact = newer.impact.into_iter().chain(older.impact).max_by_key(|impact| {
+            let AssetImpact { streams, consumers, complete, age_ms, .. } = *impact;
+            (
+                streams.unavailable,
+                consumers.unavailable,
+                streams.no_margin,
+                consumers.no_margin,
+                complete,
+                age_ms,
+            )
+        });
         newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
         newer.events.extend(older.events);
         newer.events.retain(|seq, _| [newer.described_by, newer.seq].contains(seq));

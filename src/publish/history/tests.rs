@@ -84,3 +84,18 @@ fn limits_cost_the_least_severe_and_the_old() {
     log.prune(at(10).plus(KEPT_FOR));
     assert!(!log.incidents.contains_key("a") && log.incidents.len() == RECORDS_MAX - 1);
 }
+
+#[test]
+fn the_worst_impact_is_kept() {
+    let log = log_of([(1, Firing, 3), (2, Firing, 58), (3, Firing, 7), (4, Resolved, 99)].map(
+        |(seq, state, count)| {
+            let counts = serde_json::json!({"unavailable": count, "no_margin": 0});
+            let impact =
+                serde_json::json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 0});
+            let mut one = event("a", seq, state);
+            one.update_details(|details| details.impact = serde_json::from_value(impact).unwrap());
+            one
+        },
+    ));
+    assert_eq!(log.incidents["a"].impact.as_ref().unwrap().streams.unavailable, 58);
+}

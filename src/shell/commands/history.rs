@@ -124,7 +124,12 @@ fn paragraph(record: &Record) -> String {
         format!("{since} UTC  {severity:9}  {}  {subject}  {cause}  {lasted}", record.check),
         format!("    {}", record.summary),
     ];
-    lines.extend(record.impact.map(|impact| format!("    at worst, {impact}")));
+    let impact = record.impact.as_ref().and_then(|impact| impact.words());
+    lines.extend(
+        impact
+            .filter(|impact| !record.summary.contains(impact))
+            .map(|impact| format!("    at worst, {impact}")),
+    );
     if record.flaps > 0 {
         lines.push(format!("    it happened {} times in a row", u64::from(record.flaps) + 1));
     }

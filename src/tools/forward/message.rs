@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, advised};
 use crate::advice::Advice;
+use crate::decide::impact::AssetImpact;
 use crate::name::{printable, shortened};
-use crate::publish::history::Harm;
 
 /// The longest name and the longest `dedup_key` of PagerDuty, in bytes.
 const NAME_MAX: usize = 255;
@@ -49,7 +49,9 @@ pub(crate) struct Message {
 
 /// Returns the `impact` of an event in words.
 pub(super) fn impact_of(event: &Value) -> Option<String> {
-    Harm::of(event).map(|harm| harm.to_string())
+    let impact = AssetImpact::deserialize(&event["impact"]).ok()?;
+    let (words, names) = (impact.words()?, impact.worst.iter().map(ToString::to_string).collect::<Vec<_>>());
+    Some(if names.is_empty() { words } else { format!("{words}; worst: {}", names.join(", ")) })
 }
 
 impl Message {

@@ -196,6 +196,22 @@ fn an_alertmanager_with_another_clock_sees_an_alert_open_and_ended_at_once() {
 }
 
 #[test]
+fn an_alertmanager_gets_the_impact_with_the_worst_names() {
+    let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+    let counts = json!({"unavailable": 58, "no_margin": 0});
+    let worst = json!([{"account": "APP", "stream": "ORDERS", "replicas": 1, "online": 0}]);
+    let impact =
+        json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 0, "worst": worst});
+    stage.forward.event(&event("a", 1, State::Firing), &json!({"impact": impact}).to_string(), at(0));
+    stage.post(|_| OK);
+    let body: Value = serde_json::from_str(&stage.posts[0].1.body).unwrap();
+    assert_eq!(
+        body[0]["annotations"]["impact"],
+        "58 streams and 58 consumers unavailable; worst: APP/ORDERS"
+    );
+}
+
+#[test]
 fn a_suspicion_that_becomes_a_fault_ends_as_a_warning_and_begins_as_critical() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
     stage.event("a", 1, State::Suspected);
