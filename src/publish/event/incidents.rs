@@ -375,7 +375,9 @@ impl Incidents {
         let same = self.systems.iter().filter(|(_, system)| system.shows_the_same(nameless));
         let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
         if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
-            nameless.twin = Some(twin.clone());
+            // Nobody needs to be warned that these two share their subjects.
+            (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
+            self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
         }
     }
 

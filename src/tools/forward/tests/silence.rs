@@ -179,7 +179,8 @@ impl Stage {
                 beat.groups = vec![event("a", 1, State::Firing).group];
                 beat.groups[0].leader = Some((*leader).to_owned());
                 (beat.system, beat.monitor.instance) = (system.map(str::to_owned), format!("{system:?}"));
-                self.forward.heartbeat(&beat, at(self.now));
+                let lines = self.forward.heartbeat(&beat, at(self.now));
+                self.tell(lines);
             }
             self.post(|_| OK);
         }
@@ -220,6 +221,7 @@ fn sidecars_that_are_replaced_one_by_one_are_not_missed_but_another_system_is() 
             let mut stage = Stage::new(&[ReceiverKind::Webhook]);
             stage.hear(10, &[first]);
             stage.hear(100, &[first, second]);
+            assert_eq!(stage.lines.len(), missed, "{:?}", stage.lines);
             if restarts {
                 stage.restart(&[ReceiverKind::Webhook], 1);
             }
