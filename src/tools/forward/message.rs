@@ -6,9 +6,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, advised};
+use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, advised, impact_of};
 use crate::advice::Advice;
-use crate::decide::impact::AssetImpact;
 use crate::name::{printable, shortened};
 
 /// The longest name and the longest `dedup_key` of PagerDuty, in bytes.
@@ -45,13 +44,6 @@ pub(crate) struct Message {
     details: Vec<String>,
     /// The document itself.
     event: Value,
-}
-
-/// Returns the `impact` of an event in words.
-pub(super) fn impact_of(event: &Value) -> Option<String> {
-    let impact = AssetImpact::deserialize(&event["impact"]).ok()?;
-    let (words, names) = (impact.words()?, impact.worst.iter().map(ToString::to_string).collect::<Vec<_>>());
-    Some(if names.is_empty() { words } else { format!("{words}; worst: {}", names.join(", ")) })
 }
 
 impl Message {

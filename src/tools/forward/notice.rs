@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::alertmanager::{Annotations, Labels};
-use super::message::impact_of;
 use crate::advice::Advice;
 use crate::alert::State;
 use crate::check::Severity;
+use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::name::{printable, shortened};
@@ -260,4 +261,11 @@ pub(super) fn advised(advice: &Advice) -> String {
         .command
         .as_ref()
         .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
+}
+
+/// Returns the `impact` of an event in words.
+pub(super) fn impact_of(event: &Value) -> Option<String> {
+    let impact = AssetImpact::deserialize(&event["impact"]).ok()?;
+    let (words, names) = (impact.words()?, impact.worst.iter().map(ToString::to_string).collect::<Vec<_>>());
+    Some(if names.is_empty() { words } else { format!("{words}; worst: {}", names.join(", ")) })
 }
