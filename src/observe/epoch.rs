@@ -7,6 +7,7 @@
 mod announced;
 mod conflict;
 mod gathered;
+mod key;
 mod last_replies;
 mod plan;
 mod servers;
@@ -23,9 +24,9 @@ use servers::{MemberCoverage, Replies, Servers};
 
 pub use conflict::{Conflict, ConflictKind};
 pub use gathered::{Counts, Ended, EpochData, Late, Respondent};
+pub use key::ServerKey;
 pub use last_replies::LastReplies;
 pub use plan::{Expected, Plan};
-pub use servers::ServerKey;
 
 /// An epoch ends when it has more replies than this.
 pub const REPLIES_MAX: usize = 65_536;

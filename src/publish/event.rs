@@ -27,9 +27,10 @@ pub use build::{EventContext, Explained, alert_event, event_group, explain};
 pub(crate) use build::{event_epoch, evidence, opinion};
 pub(crate) use details::{Details, Extended};
 pub use heartbeat::Heartbeat;
+pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
-pub use truncate::{Fit, fit_heartbeat, fit_to, header_bytes};
+pub use truncate::{Fit, fit_to, header_bytes};
 
 /// The beginning of the type of every alert event. The word of the check follows.
 pub const EVENT_TYPE: &str = "io.metawatch.meta.alert.v1";

@@ -5,6 +5,7 @@ mod feed;
 mod format;
 mod receiver;
 mod saver;
+mod setup;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -25,9 +26,9 @@ use crate::shell::listen::overdue;
 use crate::shell::state_file::StateLocation;
 use crate::stamp::Stamp;
 use feed::Feed;
-use format::receivers;
 use receiver::{Outcome, Receiver};
 use saver::Saver;
+use setup::receivers;
 
 /// How long it may take to post what is left after the command was stopped.
 const LEAVE_MAX: Duration = Duration::from_secs(3);

@@ -1,39 +1,14 @@
 //! The servers of an open epoch, and what arrived from each. The numbers that the epoch needs after each
 //! reply are updated with every change, so nothing iterates over all servers before the end.
 
-use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Expected, Respondent};
+use super::{Expected, Respondent, ServerKey};
 use crate::name::{Name, PeerId};
-use crate::wire::{Meta, Reply, Server};
-
-/// The key of a server. It contains the domain, because names repeat from domain to domain (`nats-0` in every
-/// Kubernetes cluster). Keys are ordered by domain first, so the servers of a group lie side by side in every
-/// list, and merging a group touches little memory.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ServerKey {
-    /// The JetStream domain; empty if there is none.
-    pub domain: Name,
-    /// The hash of the server's name.
-    pub peer: PeerId,
-}
-
-impl ServerKey {
-    /// Returns the key of the server that sent a message.
-    pub fn of(server: &Server) -> Self {
-        Self { domain: server.domain.clone(), peer: server.peer }
-    }
-
-    /// Compares it with the key of the server that sent a message.
-    #[inline]
-    pub(crate) fn compare(&self, server: &Server) -> Ordering {
-        (&self.domain, self.peer).cmp(&(&server.domain, server.peer))
-    }
-}
+use crate::wire::{Meta, Reply};
 
 /// What an open epoch knows about one server.
 #[derive(Debug, Default)]

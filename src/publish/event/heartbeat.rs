@@ -1,5 +1,7 @@
 //! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If it stays away, nobody is watching.
 
+pub(super) mod fit;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

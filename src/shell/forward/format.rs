@@ -1,20 +1,11 @@
-//! The kinds of receivers: how each is given, and which body it takes.
+//! The kinds of receivers, and which body each takes.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 
-use super::receiver::{Header, Receiver, trust};
-use super::{ForwardExtras, ForwardOptions};
 use crate::forward::ReceiverKind;
 use crate::forward::message::Message;
-use crate::forward::template::{BYTES_MAX, Template};
-use crate::shell::config::{Env, Secret, pointed_to, reason};
-use crate::shell::failure::{Failure, FailureKind};
-
-const PAGERDUTY: &str = "https://events.pagerduty.com";
-const ROUTING_KEY_LENGTH: usize = 32;
+use crate::forward::template::Template;
+use crate::shell::config::Secret;
 
 /// What a receiver takes.
 #[derive(Clone)]
@@ -60,96 +51,4 @@ impl Format {
             }),
         }
     }
-}
-
-/// Returns all receivers, Alertmanagers first.
-pub(super) fn receivers(
-    options: &ForwardOptions,
-    extras: &ForwardExtras,
-    env: &Env,
-) -> Result<Vec<Receiver>, Failure> {
-    let bad = |message: &str, hint: &str| Err(Failure::new(FailureKind::Config, message, hint));
-    let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
-        given.iter().map(|text| Header::parse(flag, text, env)).collect()
-    };
-    let (templates, webhooks) = (extras.templates.len(), options.webhooks.len());
-    if templates > webhooks || (2..webhooks).contains(&templates) {
-        let hint = "give one template for all webhooks, or one for each in the same order; `none` stands for no template";
-        return bad(&format!("{templates} --webhook-template for {webhooks} --webhook"), hint);
-    }
-    if extras.pagerduty_url.is_some() && extras.pagerduty.is_empty() {
-        return bad("--pagerduty-url is given without a key", "add --pagerduty KEY");
-    }
-    let mut given = Vec::new();
-    for address in &options.alertmanagers {
-        given.push((
-            Format::Alertmanager,
-            address,
-            headers("--alertmanager-header", &options.alertmanager_headers)?,
-        ));
-    }
-    let mut paths = extras.templates.iter().cycle();
-    for address in &options.webhooks {
-        let headers = headers("--webhook-header", &options.webhook_headers)?;
-        let is_json = headers.iter().all(Header::allows_json);
-        let path = paths.next().filter(|path| path.as_os_str() != "none");
-        given.push((
-            Format::Webhook(path.map(|path| template(path, is_json)).transpose()?),
-            address,
-            headers,
-        ));
-    }
-    given.extend(extras.slack.iter().map(|address| (Format::Slack, address, Vec::new())));
-    let pagerduty = extras.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
-    for key in &extras.pagerduty {
-        given.push((Format::PagerDuty(routing_key(key, env)?), &pagerduty, Vec::new()));
-    }
-    if given.is_empty() {
-        return bad(
-            "no receiver is given",
-            "give --alertmanager http://HOST:9093, --slack URL, --pagerduty KEY or --webhook URL",
-        );
-    }
-    let tls = trust(options.tls_ca.as_deref())?;
-    let mut receivers: Vec<Receiver> = Vec::new();
-    for (format, address, headers) in given {
-        let place = receivers.iter().filter(|other| other.format.words() == format.words()).count() + 1;
-        receivers.push(Receiver::parse(format, address, headers, &tls, env).map_err(
-            |failure| match place {
-                1 => failure,
-                _ => Failure::new(failure.kind(), format!("{failure} (address {place})"), failure.hint()),
-            },
-        )?);
-    }
-    Ok(receivers)
-}
-
-fn routing_key(given: &Secret, env: &Env) -> Result<Secret, Failure> {
-    let key = pointed_to("--pagerduty", given.expose(), env)?;
-    let key = key.expose().trim();
-    if key.len() != ROUTING_KEY_LENGTH {
-        let message = format!("--pagerduty has {} characters instead of {ROUTING_KEY_LENGTH}", key.len());
-        return Err(Failure::new(
-            FailureKind::Config,
-            message,
-            "give the key of an Events API v2 integration",
-        ));
-    }
-    Ok(key.into())
-}
-
-fn template(path: &Path, is_json: bool) -> Result<Arc<Template>, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-    let template = match (read, str::from_utf8(&bytes)) {
-        (Err(error), _) => Err(format!("it cannot be read: {}", reason(&error))),
-        (Ok(length), _) if length > BYTES_MAX => Err(format!("it has more than {BYTES_MAX} bytes")),
-        (_, Err(error)) => Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
-        (_, Ok(source)) => Template::new(source, is_json),
-    };
-    template.map(Arc::new).map_err(|why| {
-        let hint =
-            "write values like \"{{ summary }}\"; `metawatch example discord.json.j2` prints a template";
-        Failure::new(FailureKind::Config, format!("--webhook-template {}: {why}", path.display()), hint)
-    })
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Daemon;
-use super::effect::Line;
+use crate::base::log::Line;
 use crate::epoch::{Ended, EpochData};
 use crate::stamp::Stamp;
 

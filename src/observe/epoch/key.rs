@@ -1,0 +1,30 @@
+//! What tells one server from another.
+
+use std::cmp::Ordering;
+
+use crate::name::{Name, PeerId};
+use crate::wire::Server;
+
+/// The key of a server. It contains the domain, because names repeat from domain to domain (`nats-0` in every
+/// Kubernetes cluster). Keys are ordered by domain first, so the servers of a group lie side by side in every
+/// list, and merging a group touches little memory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServerKey {
+    /// The JetStream domain; empty if there is none.
+    pub domain: Name,
+    /// The hash of the server's name.
+    pub peer: PeerId,
+}
+
+impl ServerKey {
+    /// Returns the key of the server that sent a message.
+    pub fn of(server: &Server) -> Self {
+        Self { domain: server.domain.clone(), peer: server.peer }
+    }
+
+    /// Compares it with the key of the server that sent a message.
+    #[inline]
+    pub(crate) fn compare(&self, server: &Server) -> Ordering {
+        (&self.domain, self.peer).cmp(&(&server.domain, server.peer))
+    }
+}
