@@ -1,10 +1,14 @@
 //! The state of the system for people and scrapers: reports, the status page, metrics, the terminal.
 
 mod assessment;
+#[cfg(feature = "shell")]
+pub(crate) mod assets;
 pub mod page;
 mod peers;
 pub mod report;
 pub mod screen;
+#[cfg(feature = "shell")]
+pub(crate) mod served;
 pub mod status;
 pub mod table;
 mod text;

@@ -24,6 +24,11 @@ pub fn document(status: Option<&SystemStatus>) -> String {
 
 /// Returns the current page.
 pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
+    around(&document(status.map(AsRef::as_ref)), &text(status, now_ns), version)
+}
+
+/// Returns what the page shows without scripts.
+pub(super) fn text(status: Option<&Arc<SystemStatus>>, now_ns: i64) -> String {
     let mut viewer = Viewer::default();
     if let Some(status) = status {
         viewer.take(Arc::clone(status));
@@ -32,12 +37,16 @@ pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> S
     let mut lines: Vec<String> = lines.iter().map(|line| line.text()).collect();
     // The last line explains the keys.
     lines.pop();
-    let text = lines.join("\n");
+    lines.join("\n").trim_end().to_owned()
+}
+
+/// Returns the page around a document and its text.
+pub(super) fn around(document: &str, text: &str, version: &str) -> String {
     let parts = [
         ("style", STYLE.to_owned()),
-        ("text", escaped(text.trim_end())),
+        ("text", escaped(text)),
         ("version", escaped(version)),
-        ("status", in_script(&document(status.map(AsRef::as_ref)))),
+        ("status", in_script(document)),
         ("script", SCRIPT.to_owned()),
     ];
     filled(PAGE, &parts)

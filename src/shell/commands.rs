@@ -39,6 +39,7 @@ const FLAGS: &[(&[&str], Flags)] = &[
     (&["run", "doctor"], impact::InventoryFlags::augment_args),
     (&["forward"], forward::ReceiverFlags::augment_args),
     (&["check"], check::DeadlineFlags::augment_args),
+    (&["check", "view"], look::AssetFlags::augment_args),
 ];
 
 /// The commands that are no variants of [`Command`].

@@ -101,7 +101,7 @@ pub(crate) async fn run_with(
     let clock = Clock::new();
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
-    let page = page.map(Page::start).transpose()?;
+    let page = Page::start(page)?;
     let interval = settings.rules.interval;
     let config = &config.watching_every(interval);
     let recorder = record.as_deref().map(|path| Recorder::open(path, interval)).transpose()?;
@@ -257,7 +257,7 @@ struct Driver {
     /// The service on each of `clients`, by index. Empty while this watcher does not answer requests.
     services: Vec<Service>,
     prefix: String,
-    page: Option<Page>,
+    page: Page,
     /// The flags with which the `nats` CLI reaches the same servers.
     login: String,
     instance: String,
@@ -351,9 +351,8 @@ impl Driver {
             self.requests.epoch_ended(step, self.daemon.epochs(), alerts);
         }
         let news = ended.is_some() || self.daemon.role() != role;
-        if let Some(page) = &mut self.page {
-            page.show(&self.daemon, news, &self.login, self.clients.first(), self.clock.now());
-        }
+        let (roster, client) = (&self.peers.roster, self.clients.first());
+        self.page.show(&self.daemon, roster, news, &self.login, client, self.clock.now());
         self.inventory.attend(&mut self.daemon, self.clock.now());
         self.annex_files.save(&mut self.daemon);
         let mut over = false;

@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::present::served::Served;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::Stamp;
@@ -30,7 +31,7 @@ use crate::status::SystemStatus;
 use crate::status::numbers::Numbers;
 use crate::status::vitals::Vitals;
 use answer::Site;
-use body::{Answer, Snapshot};
+use body::{Content, Snapshot};
 use connections::{Connections, IsLive};
 use stream::Deadlined;
 
@@ -103,8 +104,12 @@ impl HttpServer {
 
     /// Publishes a snapshot, which is shown from now on.
     pub fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
+        self.serve(Served { status, numbers, ..Served::default() });
+    }
+
+    pub(crate) fn serve(&self, served: Served) {
         if let Some(snapshots) = &self.snapshots {
-            snapshots.send_replace(Arc::new(Snapshot::new(status, numbers)));
+            snapshots.send_replace(Arc::new(Snapshot::new(served)));
         }
     }
 
@@ -170,7 +175,7 @@ async fn connection(stream: TcpStream, site: Arc<Site>, live: IsLive) {
     let io = TokioIo::new(Deadlined::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
         let answer = site.answer(&request);
-        live.fetch_or(matches!(answer.body(), Answer::Events(_)), Ordering::Relaxed);
+        live.fetch_or(matches!(answer.body(), Content::Events(_)), Ordering::Relaxed);
         async move { Ok::<_, std::convert::Infallible>(answer) }
     });
     let served = http1::Builder::new()

@@ -1,5 +1,7 @@
 //! The status page of `metawatch run --listen` in a browser, while a real cluster loses a server.
 
+mod sidecars;
+
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};

@@ -85,6 +85,13 @@
     return lines;
   };
 
+  const number = (term, value, of, kind) => el('div', {}, el('dt', {}, term),
+    el('dd', { class: kind }, value, of && el('span', { class: 'of' }, of)));
+  const onHost = ({ instance }) => {
+    const host = status.watchers?.find(one => one.instance === instance)?.host;
+    return host ? ` on ${host}` : '';
+  };
+
   const head = () => {
     const lost = stale();
     const word = lost ? 'STALE' : status ? status.status : 'WAITING';
@@ -94,7 +101,8 @@
     const facts = status ? [
       `epoch ${status.epoch.number}, `, age(status.timestamp, '', ' ago'),
       status.system ? ` · system ${status.system}` : '', ` · ${plural(status.counts.servers, 'server')}`,
-    ] : 'metawatch is still connecting, or another watcher is active.';
+      status.source ? ` · from the active watcher${onHost(status.source)}` : '',
+    ] : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
       : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
     return [
@@ -138,6 +146,27 @@
       more > 0 && el('p', { class: 'soft' }, `and ${more} more`)];
   };
 
+  const harms = ({ streams, consumers }) => [
+    ['Streams unavailable', streams.unavailable, 'bad'], ['Consumers unavailable', consumers.unavailable, 'bad'],
+    ['Streams without margin', streams.no_margin, 'warn'], ['Consumers without margin', consumers.no_margin, 'warn'],
+  ];
+  const assets = () => {
+    const asset = one => el('li', {},
+      el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
+      `: ${one.online} of ${plural(one.replicas, 'replica')} online`);
+    const hurt = ({ group, impact }) => [
+      el('dl', { class: 'numbers' }, harms(impact).map(([term, count, kind]) =>
+        number(term, count, !impact.complete && ' or more', count > 0 && kind))),
+      impact.worst && details(`assets ${group}`, 'the worst of them', el('ul', { class: 'notes said' }, impact.worst.map(asset))),
+      el('p', { class: 'soft small' }, `By an inventory that is ${ago(impact.age_ms)} old. `, el('code', {}, 'metawatch impact'), ' lists them all.')];
+    const progress = one => el('label', {}, one.summary,
+      el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
+    const cards = (status.assets || []).filter(one => one.summary || one.catch_up.length).map(one => el('article', { class: 'card' },
+      status.counts.groups > 1 && el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)),
+      one.summary && hurt(one), one.catch_up.map(progress)));
+    return cards.length ? [el('h2', {}, 'Streams and consumers'), cards] : [];
+  };
+
   const peer = (group, one) => {
     const kind = verdicts[one.verdict] || 'unknown';
     const lines = said(one.opinions, one.more_opinions, one.routes);
@@ -155,8 +184,6 @@
   };
   const group = one => {
     const left = one.failures_left;
-    const number = (term, value, of, bad) => el('div', {}, el('dt', {}, term),
-      el('dd', { class: bad ? 'bad' : '' }, value, of && el('span', { class: 'of' }, of)));
     const dots = one.peers.slice(0, 24).map(peer => el('i', {
       class: `fg-${verdicts[peer.verdict] || 'unknown'} ${peer.verdict === 'clear' ? '' : 'hollow'}`,
       title: `${peer.name === null ? peer.id : peer.name}: ${peer.verdict}`,
@@ -174,7 +201,7 @@
         el('div', {}, el('dt', {}, 'Leader'), el('dd', { class: one.leader ? 'name' : 'bad' }, one.leader || 'none')),
         number('Online', known(one.online), ` of ${known(one.size)}`),
         number('Quorum', known(one.quorum)),
-        number('Failures left', none, '', left !== null && (left < 0 || (left === 0 && one.size > 2))),
+        number('Failures left', none, '', left !== null && (left < 0 || (left === 0 && one.size > 2)) && 'bad'),
         number('Answering', one.answering)),
       one.leaderless && el('p', { class: 'soft small' }, one.leaderless),
       el('table', {}, el('thead', {}, el('tr', {}, heads.map(text =>
@@ -189,6 +216,61 @@
     return [el('h2', {}, title), status.groups.map(group),
       counts.groups === 0 && el('p', { class: 'card' }, 'No meta group found: no server reports one.'),
       more > 0 && el('p', { class: 'soft' }, `and ${more} more; the worst are shown`)];
+  };
+
+  const spans = [['10 min', 6e5], ['1 h', 36e5], ['24 h', 864e5], ['7 d', 6048e5]];
+  let chosen = 0;
+  const date = at => new Date(at).toLocaleString([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+  const gravity = record => (record.fired && record.severity === 'critical' ? 'critical' : 'warning');
+  // An incident whose end nobody saw is drawn up to its last event.
+  const end = (record, period) => (period.ended || record.end_unknown ? Date.parse(period.ended || record.updated) : now());
+  const timeline = (records, span) => {
+    const tracks = new Map();
+    const track = (group, id, name) => {
+      const key = JSON.stringify([group, id]);
+      if (!tracks.has(key)) tracks.set(key, [status.counts.groups > 1 ? `${group}: ${name}` : name, el('div', { class: 'track' })]);
+      return tracks.get(key)[1];
+    };
+    const hurt = status.groups.filter(one => records.some(record => record.group === one.group));
+    for (const one of hurt) for (const peer of one.peers) track(one.group, peer.id, peer.name ?? `peer ${peer.id}`);
+    const back = at => Math.min(100, Math.max(0, (now() - at) / span * 100));
+    for (const record of records) for (const period of record.periods) {
+      const [from, to] = [Date.parse(period.since), end(record, period)];
+      const title = `${date(from)}, ${ago(to - from)}: ${record.summary}`;
+      const bar = el('span', { class: `fg-${gravity(record)}`, role: 'img', title });
+      Object.assign(bar.style, { right: `${back(to)}%`, width: `${back(from) - back(to)}%` });
+      track(record.group, record.peer, record.peer ? record.name : 'whole group').append(bar);
+    }
+    const rows = [...tracks.values()].sort(([one], [other]) => one.localeCompare(other, [], { numeric: true }));
+    return el('div', { class: 'timeline' }, rows.map(([name, bars]) => [el('b', { class: 'name' }, name), bars]),
+      el('div', { class: 'axis' }, el('span', {}, date(now() - span)), el('span', {}, 'now')));
+  };
+  const past = record => {
+    const lasted = record.ended ? `lasted ${ago(record.duration_ms)}` : record.end_unknown ? 'its end is not known' : age(record.since, 'open for ');
+    const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
+    const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
+      record.flaps > 0 && `came back ${plural(record.flaps, 'time')}`,
+      ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
+    return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
+      el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
+      el('span', { class: 'what' }, record.summary, el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
+  };
+  const history = () => {
+    const all = status.history?.incidents || [];
+    if (!all.length) return [];
+    const reach = Math.min(864e5, Math.max(...all.map(record => now() - Date.parse(record.since))));
+    const span = chosen || (spans.find(([, ms]) => ms >= reach) || spans[2])[1];
+    const records = all.filter(record => end(record, record) >= now() - span).reverse();
+    const choice = ([label, ms]) => {
+      const button = el('button', { type: 'button', 'aria-pressed': String(ms === span), 'data-key': `span ${ms}` }, label);
+      button.addEventListener('click', () => { chosen = ms; soon(); });
+      return button;
+    };
+    const list = some => el('ol', { class: 'events past' }, some.map(past));
+    return [el('h2', {}, 'History'), el('div', { class: 'card' }, el('div', { class: 'spans' }, spans.map(choice)),
+      records.length ? timeline(records, span) : el('p', { class: 'soft' }, 'No incident is on record for this time.'),
+      list(records.slice(0, 8)), records.length > 8 && details('history', `${records.length - 8} earlier`, list(records.slice(8))),
+      status.history.left_out > 0 && el('p', { class: 'soft small' }, `${status.history.left_out} more are left out: see `, el('code', {}, 'metawatch history')))];
   };
 
   const recent = () => {
@@ -211,13 +293,26 @@
     const all = [missing.length ? `no answer: ${silent}` : '', ...status.notes].filter(Boolean);
     return all.length ? [el('h2', {}, 'Notes'), el('div', { class: 'card' }, el('ul', { class: 'notes' }, all.map(text => el('li', {}, text))))] : [];
   };
+  const watchers = () => {
+    if (!(status.watchers?.length > 1)) return [];
+    const row = one => el('tr', {},
+      el('td', {}, el('b', { class: 'name' }, one.host || '?'), one.instance === status.watcher.instance && ' (this page)'),
+      el('td', { class: 'verdict' }, one.role === 'active' ? pill('active', 'ok') : words(one.role)),
+      el('td', { 'data-label': 'Name' }, one.name), el('td', { 'data-label': 'Connected to' }, one.server || '–'),
+      el('td', { 'data-label': 'Last heard' }, age(one.heard, '', ' ago')));
+    const heads = ['Host', 'Role', 'Name', 'Connected to', 'Last heard'].map(text => el('th', { scope: 'col' }, text));
+    const more = status.watcher.publishing.watchers - status.watchers.length;
+    return [el('h2', {}, 'All watchers'), el('div', { class: 'card' },
+      el('table', {}, el('thead', {}, el('tr', {}, heads)), el('tbody', {}, status.watchers.map(row))),
+      more > 0 && el('p', { class: 'soft small' }, `and ${more} more`))];
+  };
   const watcher = () => {
     const one = status.watcher;
     const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
     const roles = { active: 'active: it publishes', standby: 'standby: another watcher publishes', reserve: 'reserve: others watch and publish', joining: 'joining', taking_over: 'taking over' };
-    return [el('h2', {}, 'The watcher'), el('div', { class: 'card' }, el('dl', { class: 'facts' },
-      fact('Name', one.name),
+    return [el('h2', {}, 'This watcher'), el('div', { class: 'card' }, el('dl', { class: 'facts' },
+      fact('Name', one.name + onHost(one)),
       p && fact('Role', roles[p.role] || p.role), p && fact('Watchers', p.watchers),
       fact('Running for', age(one.since)), fact('Epochs', one.epochs), one.blind_epochs > 0 && fact('Blind epochs', one.blind_epochs, true),
       fact('Last epoch', `${status.epoch.heard} of ${status.epoch.expected} in ${status.epoch.elapsed_ms} ms`),
@@ -239,6 +334,8 @@
     if (status) {
       const parts = {
         incidents: [incidents, [status.incidents, status.counts]], groups: [groups, [status.groups, status.counts]],
+        assets: [assets, status.assets], watchers: [watchers, status.watchers],
+        history: [history, [status.history?.incidents, chosen, Math.floor(now() / 5000)]],
         recent: [recent, status.recent], notes: [notes, [status.notes, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
       };
       for (const [id, [make, of]] of Object.entries(parts)) {
@@ -273,13 +370,15 @@
   const take = text => {
     let next;
     try { next = JSON.parse(text); } catch { return; }
-    heard = performance.now();
+    // A reserve repeats the last state that it got.
+    const repeats = next !== null && next.timestamp === status?.timestamp;
+    if (!repeats) heard = performance.now();
     status = next;
     if (next === null) return soon();
     const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.map(one => `incident ${one.incident}`)));
-    opened = new Set([...opened].filter(key => keys.has(key)));
+    opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|incident) /.test(key)));
     const at = Date.parse(status.timestamp);
-    if (!Number.isNaN(at)) offset = at - Date.now();
+    if (!repeats && !Number.isNaN(at)) offset = at - Date.now();
     soon();
   };
   let source = null;

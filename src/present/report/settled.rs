@@ -72,6 +72,10 @@ impl Settled {
 /// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
 /// without the peer, for long enough. A flag that was meant for a namesake usually goes away in that time.
 fn settles(step: &Step, finding: &Finding) -> bool {
+    // A missing route counts only after some seconds.
+    if finding.check == "META_104" {
+        return finding.verdict == Verdict::Unknown;
+    }
     let group = step.view.group(&finding.group);
     let peer = finding.peer.and_then(|id| group?.peer(id));
     peer.is_some_and(|peer| match finding.verdict {

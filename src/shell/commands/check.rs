@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use super::look::{Depth, observe};
+use super::look::{Depth, assets, observe};
 use super::place::Place;
+use crate::event::Extended;
+use crate::present::assets::Assets;
+use crate::report::exposition::{Exposition, Format};
 use crate::report::style::folded;
-use crate::report::{CheckReport, json, nagios, prometheus, selection, text};
+use crate::report::{CheckReport, Status, json, nagios, prometheus, selection, text};
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
+use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
 use crate::shell::report::{self, Out};
 
@@ -22,9 +26,9 @@ pub(super) fn run(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Resul
     let usual =
         if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
     let format = flags.format.unwrap_or(usual);
-    let (report, failure) = match check_report(flags, format, place) {
-        Ok(report) => (report, None),
-        Err(failure) => (CheckReport::failed(&failure.to_string()), Some(failure)),
+    let (report, assets, failure) = match check_report(flags, format, place) {
+        Ok((report, assets)) => (report, assets, None),
+        Err(failure) => (CheckReport::failed(&failure.to_string()), Assets::default(), Some(failure)),
     };
     let login = if flags.from.is_none() {
         place.config().map(|config| config.login()).unwrap_or_default()
@@ -37,13 +41,17 @@ pub(super) fn run(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Resul
     let report = if whole { report } else { report.only_problems() };
     let style = out.style();
     let text = match format {
-        CheckFormat::Nagios => nagios::page(&report),
-        CheckFormat::Json => json::document(&report, out.is_terminal())?,
-        CheckFormat::Prometheus => prometheus::page(&report),
-        CheckFormat::Text if out.is_terminal() && flags.outfile.is_none() => {
-            folded(&text::page(&report, style), out.columns())
+        CheckFormat::Nagios => assets.below_first_line(nagios::page(&report)),
+        CheckFormat::Json => json::document(&Extended { base: &report, more: &assets }, out.is_terminal())?,
+        CheckFormat::Prometheus => {
+            let mut page = Exposition::resume(Format::Prometheus, prometheus::page(&report));
+            assets.metrics(&mut page, report.groups.iter());
+            page.into_text()
         }
-        CheckFormat::Text => text::page(&report, style),
+        CheckFormat::Text if out.is_terminal() && flags.outfile.is_none() => {
+            folded(&assets.below_first_line(text::page(&report, style)), out.columns())
+        }
+        CheckFormat::Text => assets.below_first_line(text::page(&report, style)),
     };
     match &flags.outfile {
         Some(path) => report::write_file(path, &text)?,
@@ -66,14 +74,24 @@ pub(super) fn run(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Resul
 }
 
 /// Looks at the system, and returns a report with as much as this format shows.
-fn check_report(flags: &CheckFlags, format: CheckFormat, place: &Place<'_>) -> Result<CheckReport, Failure> {
+fn check_report(
+    flags: &CheckFlags,
+    format: CheckFormat,
+    place: &Place<'_>,
+) -> Result<(CheckReport, Assets), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
-    let depth = Depth::Verdict(place.flags::<DeadlineFlags>()?.deadline);
+    let (clock, deadline) = (Clock::new(), place.flags::<DeadlineFlags>()?.deadline);
+    let (began, depth) = (clock.now(), Depth::Verdict(deadline));
     let mut observation = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut observation.step, &flags.selection.groups)?;
     let judge = if only_problems { CheckReport::of_problems } else { CheckReport::new };
-    let report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
+    let mut report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
+    // Listing the assets is dear for the servers, and a monitoring system checks all day.
+    let is_wanted = flags.from.is_none() && (report.status != Status::Ok || format == CheckFormat::Text);
+    let left = deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
+    let assets = if is_wanted { assets(&observation, place, left)? } else { Assets::default() };
+    assets.add_to_report(&mut report);
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
-    Ok(report)
+    Ok((report, assets))
 }

@@ -6,11 +6,57 @@ use std::time::Duration;
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
+use crate::event::PREFIX;
 use crate::pipeline::Settings;
-use crate::shell::cli::RuleFlags;
+use crate::present::assets::Assets;
+use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
+use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, Observation, ObserveUntil};
 use crate::shell::{offline, report};
+
+/// How long the streams and consumers may take. The verdict does not depend on them.
+const ASSETS_WITHIN: Duration = Duration::from_secs(4);
+
+#[derive(clap::Args, Default)]
+pub(super) struct AssetFlags {
+    /// Do not ask which streams and consumers are hurt, or still catch up
+    #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    no_impact: bool,
+    /// The --prefix of a running watcher, which knows what offline servers hold [default: metawatch]
+    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Impact")]
+    #[arg(value_name = "SUBJECT", value_parser = values::prefix)]
+    prefix: Option<String>,
+}
+
+impl AssetFlags {
+    /// Returns the prefix under which to ask a watcher; `None` if the assets are not wanted.
+    pub(super) fn wanted(self) -> Option<String> {
+        (!self.no_impact).then(|| self.prefix.unwrap_or_else(|| PREFIX.to_owned()))
+    }
+}
+
+/// Asks what is hurt and what still catches up, in the time that is `left`.
+pub(super) fn assets(
+    seen: &Observation,
+    place: &Place<'_>,
+    left: Option<Duration>,
+) -> Result<Assets, Failure> {
+    let limit = left.map_or(ASSETS_WITHIN, |left| left.min(ASSETS_WITHIN));
+    let Some(prefix) = place.flags::<AssetFlags>()?.wanted().filter(|_| !limit.is_zero()) else {
+        return Ok(Assets::default());
+    };
+    let config = place.config()?;
+    block_on(async {
+        let reports =
+            tokio::time::timeout(limit, inventory::look(&config, &prefix, &seen.step, &seen.alerts)).await;
+        if reports.is_err() {
+            report::warn("the servers did not list their streams in time: see `metawatch impact`");
+        }
+        Ok(Assets::new(&reports.unwrap_or_default(), &seen.step.view))
+    })
+}
 
 /// How long to look.
 #[derive(Clone, Copy)]

@@ -1,10 +1,12 @@
 //! `metawatch view`.
 
-use super::look::{Depth, observe};
+use super::look::{AssetFlags, Depth, assets, observe};
 use super::place::Place;
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings};
+use crate::event::Extended;
 use crate::pipeline::Settings;
+use crate::present::assets::Assets;
 use crate::report::selection::{self, ChosenGroups};
 use crate::report::table::{self, Shown};
 use crate::report::{json, lines};
@@ -22,16 +24,22 @@ pub(super) fn run(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result
         let config = place.config()?;
         let mut settings = one_shot_settings(&flags.rules, monitor(config.name.clone(), instance()));
         settings.rules.interval = flags.interval;
-        return watch(&config, settings, flags, out);
+        return watch(&config, settings, place.flags()?, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
-    let Observation { mut step, alerts, .. } = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::only_groups(&mut step, &flags.selection.groups)?;
+    let mut seen = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
+    selection::only_groups(&mut seen.step, &flags.selection.groups)?;
+    let assets =
+        if flags.from.is_none() && !flags.once { assets(&seen, place, None)? } else { Assets::default() };
+    let Observation { step, alerts, .. } = seen;
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {
-        ViewFormat::Table => out.write(&table::report_with(&step, &alerts, shown, out.style())),
+        ViewFormat::Table => {
+            out.write(&assets.below_first_line(table::report_with(&step, &alerts, shown, out.style())))
+        }
         ViewFormat::Json => {
-            let document = json::document(&table::document(&step, &alerts, shown), out.is_terminal())?;
+            let base = table::document(&step, &alerts, shown);
+            let document = json::document(&Extended { base, more: assets }, out.is_terminal())?;
             out.write(&document)
         }
     }
@@ -41,6 +49,7 @@ pub(super) fn run(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result
 fn watch(
     config: &ConnectConfig,
     settings: Settings,
+    assets: AssetFlags,
     flags: &ViewFlags,
     out: &mut Out,
 ) -> Result<(), Failure> {
@@ -49,7 +58,8 @@ fn watch(
     let drawn = out.is_drawn_on() && format == ViewFormat::Table;
     let selection = &flags.selection;
     block_on(async {
-        let looking = Observer::start(config, settings, ChosenGroups::new(&selection.groups)).await?;
+        let mut looking = Observer::start(config, settings, ChosenGroups::new(&selection.groups)).await?;
+        looking.0.show_assets(assets.wanted());
         if drawn {
             return watch::on_terminal(looking, selection.problems, style, leave_signal()).await;
         }

@@ -1,31 +1,48 @@
 //! The status page of a watcher, and how often the loop shows that it is alive.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_nats::Client;
+use tokio::task::JoinSet;
 
 use crate::daemon::Daemon;
+use crate::election::Role;
+use crate::present::assets::Assets;
+use crate::present::served::{More, Relayed, Served, critical_peers};
+use crate::publish::history::Query;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
+use crate::shell::peer_channel::Roster;
 use crate::stamp::Stamp;
 use crate::status::Limits;
 
 /// The loop runs at least this often, so that health checks can detect that it hangs. While this watcher
 /// collects no epochs, the page is updated as often.
 pub(super) const TURN_MAX: Duration = Duration::from_secs(2);
+/// How far the history on the page goes back, and its largest size in bytes.
+const HISTORY: (&str, usize) = ("7d", 48 << 10);
+/// A reserve rests this long for each watcher between two requests, so the active one answers at most 50 a
+/// second.
+const REST_PER_WATCHER: Duration = Duration::from_millis(20);
+/// How long the page of the active watcher is shown without a newer one: longer than a takeover.
+const RELAYED_FOR: Duration = Duration::from_secs(10);
 
-/// The HTTP server of one watcher.
-#[derive(Debug)]
+/// The page of one watcher. Without an HTTP server, it is made only for reserves that ask for it.
+#[derive(Debug, Default)]
 pub(super) struct Page {
-    server: HttpServer,
+    server: Option<HttpServer>,
     /// When the page was last updated.
     shown: Option<Stamp>,
+    asking: JoinSet<Option<Relayed>>,
+    /// The page of the active watcher, and when it came.
+    relayed: Option<(Stamp, Arc<Relayed>)>,
 }
 
 impl Page {
-    pub(super) fn start(options: HttpOptions) -> Result<Self, Failure> {
-        Ok(Self { server: HttpServer::start(options)?, shown: None })
+    pub(super) fn start(options: Option<HttpOptions>) -> Result<Self, Failure> {
+        Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
     }
 
     /// Updates the page when there is `news`. While this watcher collects no epochs, it does so every
@@ -34,20 +51,60 @@ impl Page {
     pub(super) fn show(
         &mut self,
         daemon: &Daemon,
-        news: bool,
+        roster: &Roster,
+        mut news: bool,
         login: &str,
         client: Option<&Client>,
         now: Stamp,
     ) {
-        self.server.beat(daemon.vitals(now));
-        let waits =
-            daemon.answers_requests(now) || self.shown.is_some_and(|shown| now.since(shown) < TURN_MAX);
-        if !news && waits {
+        if let Some(server) = &self.server {
+            server.beat(daemon.vitals(now));
+        }
+        if let Some(Ok(Some(relayed))) = self.asking.try_join_next() {
+            (self.relayed, news) = (Some((now, Arc::new(relayed))), true);
+        }
+        if !news && self.shown.is_some_and(|shown| now.since(shown) < TURN_MAX) {
             return;
         }
         self.shown = Some(now);
+        let own = || own(daemon, roster, login, now);
+        roster.answer(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
+        let Some(server) = self.server.as_ref().filter(|_| news || !daemon.answers_requests(now)) else {
+            return;
+        };
         let connects = client.map_or(0, |client| client.statistics().connects.load(Ordering::Relaxed));
-        let numbers = daemon.numbers(connects.saturating_sub(1), now);
-        self.server.publish(daemon.status(login, Limits::PAGE, now), Some(numbers));
+        let (served, numbers) = (own(), daemon.numbers(connects.saturating_sub(1), now));
+        let rest = REST_PER_WATCHER * u32::try_from(numbers.publishing.watchers).unwrap_or(u32::MAX);
+        if served.status.is_none() && self.asking.is_empty() {
+            let roster = roster.clone();
+            self.asking.spawn(async move {
+                tokio::time::sleep(rest).await;
+                roster.ask().await
+            });
+        }
+        self.relayed.take_if(|(came, _)| served.status.is_some() || now.since(*came) > RELAYED_FOR + rest);
+        server.serve(Served {
+            relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
+            numbers: Some(numbers),
+            critical: critical_peers(daemon.pipeline().alert_table()),
+            ..served
+        });
+    }
+}
+
+/// Returns the status that this watcher knows from its own epochs.
+fn own(daemon: &Daemon, roster: &Roster, login: &str, now: Stamp) -> Served {
+    let Some((step, mut status)) = daemon.current(now).zip(daemon.status(login, Limits::PAGE, now)) else {
+        return Served::default();
+    };
+    let assets = Assets::new(daemon.pipeline().assets(), &step.view);
+    assets.add_to_status(&mut status);
+    let (since, bytes) = HISTORY;
+    let history =
+        daemon.history(&Query { since: Some(since.to_owned()), ..Query::default() }, bytes, now).ok();
+    Served {
+        status: Some(status),
+        more: More { assets, history, watchers: roster.watchers() },
+        ..Served::default()
     }
 }

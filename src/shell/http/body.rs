@@ -11,9 +11,9 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::present::served::Served;
 use crate::report::exposition::Format;
-use crate::status::numbers::Numbers;
-use crate::status::{SystemStatus, metrics, page};
+use crate::status::metrics;
 
 /// After this time without news, a comment shows that the connection still works.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
@@ -25,16 +25,15 @@ const RETRY: &str = "retry: 2000\n\n";
 /// The data to show after an epoch. Each format is written once, and only on request.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
-    status: Option<Arc<SystemStatus>>,
+    served: Served,
     document: OnceLock<Bytes>,
     event: OnceLock<Bytes>,
-    numbers: Option<Numbers>,
     metrics: [OnceLock<String>; 2],
 }
 
 impl Snapshot {
-    pub(super) fn new(status: Option<SystemStatus>, numbers: Option<Numbers>) -> Self {
-        Self { status: status.map(Arc::new), numbers, ..Self::default() }
+    pub(super) fn new(served: Served) -> Self {
+        Self { served, ..Self::default() }
     }
 
     /// Returns the metrics as text, including whether the watcher is ready now.
@@ -44,19 +43,17 @@ impl Snapshot {
             Format::Prometheus => plain,
             Format::OpenMetrics => open,
         };
-        let version = env!("CARGO_PKG_VERSION");
-        let text = text.get_or_init(|| metrics::page(self.numbers.as_ref(), version, format));
+        let text = text.get_or_init(|| self.served.metrics(format));
         metrics::whole(text, ready, format)
     }
 
-    /// Returns the status; `None` before the first epoch.
-    pub(super) fn status(&self) -> Option<&Arc<SystemStatus>> {
-        self.status.as_ref()
+    pub(super) fn page(&self, now_ns: i64) -> String {
+        self.served.page(now_ns)
     }
 
     /// Returns the status as JSON.
     pub(super) fn document(&self) -> Bytes {
-        self.document.get_or_init(|| page::document(self.status.as_deref()).into()).clone()
+        self.document.get_or_init(|| self.served.document().into()).clone()
     }
 
     /// Returns the status as a server-sent event. The JSON contains no line breaks, so it fits on one `data`
@@ -74,14 +71,14 @@ impl Snapshot {
 
 /// The body of an answer.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum Content {
     /// A complete body.
     Whole(Option<Bytes>),
     /// A stream of snapshots.
     Events(mpsc::Receiver<Bytes>),
 }
 
-impl Answer {
+impl Content {
     /// Sends each snapshot from now on. At most one snapshot waits for a slow client, which misses those in
     /// between.
     pub(super) fn events(
@@ -117,7 +114,7 @@ impl Answer {
     }
 }
 
-impl Body for Answer {
+impl Body for Content {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -4,6 +4,8 @@
 //! Separate tasks receive messages, send the latest message, send states, and receive heartbeats, so that
 //! none waits for another.
 
+mod roster;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,8 +20,10 @@ use tokio::time::timeout;
 
 use crate::daemon::Wake;
 use crate::election::{Audience, MESSAGE_VERSION, PeerMessage};
+use crate::event::Extended;
 use crate::name::{printable, subject_token};
 use crate::shell::clock::Clock;
+pub(crate) use roster::Roster;
 
 /// How many messages may wait for the daemon. Further ones are dropped and counted: later messages repeat
 /// their content.
@@ -52,6 +56,7 @@ pub struct PeerChannel {
     sent: mpsc::Receiver<bool>,
     refused: Arc<AtomicU64>,
     heartbeats: String,
+    pub(crate) roster: Roster,
     tasks: JoinSet<()>,
 }
 
@@ -71,7 +76,9 @@ impl PeerChannel {
         let (report, sent) = mpsc::channel(BATCHES_MAX);
         let (returned, returns) = watch::channel(0);
         let refused = Arc::new(AtomicU64::new(0));
+        let roster = Roster::new(client.clone(), clock, prefix);
         let hearer = Hearer {
+            roster: roster.clone(),
             client: client.clone(),
             subjects: subjects.clone(),
             instance: instance.to_owned(),
@@ -80,7 +87,7 @@ impl PeerChannel {
             returned,
             refused: refused.clone(),
         };
-        let sender = Sender { client, clock, subjects, returns };
+        let sender = Sender { client, clock, subjects, returns, roster: roster.clone() };
         let mut tasks = JoinSet::new();
         // Our first message must come back to us, so the server must know of the subscription before it is
         // sent.
@@ -89,7 +96,19 @@ impl PeerChannel {
         tasks.spawn(sender.clone().say(latest_message));
         tasks.spawn(sender.tell(ordered, report));
         let heartbeats = format!("{prefix}.heartbeat");
-        Self { heard, news, tell_news, subscribes_to_all, latest, batches, sent, refused, heartbeats, tasks }
+        Self {
+            heard,
+            news,
+            tell_news,
+            subscribes_to_all,
+            latest,
+            batches,
+            sent,
+            refused,
+            heartbeats,
+            roster,
+            tasks,
+        }
     }
 
     /// Starts to receive heartbeats on this connection.
@@ -192,6 +211,7 @@ impl Subscribed {
 
 /// Receives the messages of the other watchers.
 struct Hearer {
+    roster: Roster,
     client: Client,
     subjects: Subjects,
     instance: String,
@@ -251,13 +271,17 @@ impl Hearer {
 
     fn take(&self, message: &Message) {
         // A command asks for the inventory.
-        if message.subject.ends_with(".watcher.inventory") {
+        if message.subject.contains(".watcher.inventory") {
+            return;
+        }
+        if self.roster.take_request(message) {
             return;
         }
         let payload = &message.payload;
         let read = (payload.len() <= BYTES_MAX).then(|| serde_json::from_slice::<PeerMessage>(payload).ok());
         let taken = match read.flatten() {
             Some(message) => {
+                self.roster.hear(&message, payload);
                 let is_own = message.instance == self.instance;
                 if is_own && message.chunk.is_some() {
                     self.returned.send_replace(message.sent_ns);
@@ -294,6 +318,7 @@ fn other_version(payload: &[u8]) -> Option<String> {
 /// Sends messages to the other watchers.
 #[derive(Clone)]
 struct Sender {
+    roster: Roster,
     client: Client,
     clock: Clock,
     subjects: Subjects,
@@ -355,7 +380,7 @@ impl Sender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = self.client.server_info().server_name.chars().take(SERVER_MAX / 4).collect();
-        match serde_json::to_vec(&message) {
+        match serde_json::to_vec(&Extended { base: &message, more: self.roster.greeting(&message) }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)

@@ -22,10 +22,11 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::alert::AlertTable;
+use crate::event::Monitor;
 use crate::event::heartbeat::{ActiveIncident, Status, worst_first};
-use crate::event::{Monitor, Snapshot};
 use crate::pipeline::{Settings, Step};
 use crate::report::CheckReport;
+use crate::report::table::{self, Shown};
 use crate::shell::clock::Clock;
 use crate::shell::connect::{LinkEvent, Operation};
 use micro::{Answer, Endpoint, Micro, PendingRequest, QUEUE, Refusal, Verb};
@@ -166,7 +167,7 @@ impl Requests {
         alerts: &AlertTable,
     ) -> Result<Bytes, Refusal> {
         let written = || match topic {
-            Topic::View => written(&Snapshot::new(&step.view, &step.findings, &step.heartbeat.monitor)),
+            Topic::View => written(&table::document(step, alerts, Shown::All)),
             Topic::Alerts => written(&overview(step, alerts)),
             Topic::History => refusal(501, "this watcher keeps no history"),
             Topic::Check => written(&CheckReport::new(step, epochs, alerts)),

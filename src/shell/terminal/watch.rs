@@ -3,6 +3,7 @@
 //! Epochs run in a task, and separate threads read keys and draw. So neither a slow server nor a stuck
 //! terminal delays the end.
 
+mod assets;
 mod terminal;
 
 use std::future::Future;
@@ -24,6 +25,7 @@ use crate::shell::failure::Failure;
 use crate::shell::follow_up::FollowUpTask;
 use crate::stamp::Stamp;
 use crate::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
+use assets::AssetWatch;
 use terminal::{Input, Terminal};
 
 /// The shortest time between two epochs when an announcement brings the next one forward.
@@ -55,6 +57,7 @@ pub struct Observer {
     totals: Totals,
     since: Stamp,
     number: u64,
+    assets: AssetWatch,
 }
 
 impl Observer {
@@ -84,6 +87,7 @@ impl Observer {
             totals: Totals::default(),
             since: clock.now(),
             number: 0,
+            assets: AssetWatch::default(),
         };
         let (step, trouble) = observer.epoch().await;
         match trouble {
@@ -94,6 +98,11 @@ impl Observer {
                 Ok((observer, seen))
             }
         }
+    }
+
+    /// With the prefix of the watchers, it also shows what is hurt and what still catches up.
+    pub(crate) fn show_assets(&mut self, prefix: Option<String>) {
+        self.assets.prefix = prefix;
     }
 
     async fn epoch(&mut self) -> (Step, Option<Failure>) {
@@ -125,7 +134,7 @@ impl Observer {
             limits: Limits::SCREEN,
         };
         Seen {
-            status: Arc::new(SystemStatus::of_groups(step, &self.chosen, &context)),
+            status: Arc::new(self.assets.added_to(SystemStatus::of_groups(step, &self.chosen, &context))),
             trouble: trouble.map(ToString::to_string),
         }
     }
@@ -146,6 +155,7 @@ impl Observer {
             {
                 self.follow_ups.ask(follow_up);
             }
+            self.assets.update(&step, self.pipeline.alert_table(), &self.chosen, &self.config);
             results.send_replace(self.seen(&step, trouble.as_ref()));
             due = opened.plus(step.next_in);
             // The answers of the servers to further questions are in the next status.

@@ -138,13 +138,7 @@ impl Daemon {
     fn publishing(&self) -> PublishingStatus {
         let outbox = self.outbox();
         PublishingStatus {
-            role: match self.role() {
-                Role::Joining => "joining",
-                Role::Standby => "standby",
-                Role::Reserve => "reserve",
-                Role::Candidate => "taking_over",
-                Role::Active => "active",
-            },
+            role: self.role().word(),
             watchers: self.coordinator.watchers(),
             prefix: self.pipeline.settings().prefix.clone(),
             connected: self.dispatcher.is_connected(),
@@ -154,6 +148,19 @@ impl Daemon {
             losses: self.losses.totals(),
             unreplicated: self.coordinator.unreplicated(),
             unsaved: self.persistence.is_failing(),
+        }
+    }
+}
+
+impl Role {
+    /// Returns its word in the status and the metrics.
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Joining => "joining",
+            Self::Standby => "standby",
+            Self::Reserve => "reserve",
+            Self::Candidate => "taking_over",
+            Self::Active => "active",
         }
     }
 }

@@ -37,6 +37,15 @@ pub(super) struct Timing {
     pub(super) unit: Duration,
 }
 
+#[cfg(feature = "shell")]
+impl super::PeerMessage {
+    /// How long its sender counts as a watcher without another message.
+    pub(crate) fn counts_for(&self) -> Duration {
+        let is_slow = matches!(self.role, super::Role::Reserve | super::Role::Joining);
+        Timing::new(Duration::from_millis(self.interval_ms)).counted(is_slow, self.watchers)
+    }
+}
+
 impl Timing {
     pub(super) fn new(interval: Duration) -> Self {
         Self { unit: interval.clamp(LEASE_UNIT_MIN, LEASE_UNIT_MAX) }

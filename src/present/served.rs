@@ -1,0 +1,134 @@
+//! Everything that a watcher serves over HTTP after an epoch: the status with its further fields, and the
+//! metrics.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::assets::Assets;
+use super::page;
+use super::report::exposition::{Exposition, Format};
+use super::status::numbers::Numbers;
+use super::status::{SystemStatus, WatcherStatus, metrics};
+use crate::alert::AlertTable;
+use crate::check::{self, Severity};
+use crate::event::Extended;
+use crate::publish::history::Excerpt;
+
+/// What is served.
+#[derive(Debug, Default)]
+pub(crate) struct Served {
+    pub(crate) status: Option<SystemStatus>,
+    pub(crate) more: More,
+    /// What the active watcher shows. It stands in for a missing status, but never for metrics.
+    pub(crate) relayed: Option<Arc<Relayed>>,
+    pub(crate) numbers: Option<Numbers>,
+    /// The groups and ids of the peers whose META_001 is critical.
+    pub(crate) critical: BTreeSet<(String, String)>,
+}
+
+/// The fields that the document has beyond those of [`SystemStatus`].
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct More {
+    #[serde(flatten)]
+    pub(crate) assets: Assets,
+    pub(crate) history: Option<Excerpt>,
+    pub(crate) watchers: Vec<Watcher>,
+}
+
+/// One of the watchers of a system, by its last message.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Watcher {
+    pub(crate) instance: String,
+    pub(crate) name: String,
+    /// `null` if it does not tell.
+    pub(crate) host: Option<String>,
+    /// The server that it is connected to.
+    pub(crate) server: String,
+    pub(crate) role: &'static str,
+    /// When it was last heard. RFC 3339, UTC.
+    pub(crate) heard: String,
+}
+
+/// The page of the active watcher, as it is sent to a reserve.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Relayed {
+    document: Map<String, Value>,
+    text: String,
+}
+
+/// Returns the value of [`Served::critical`]. It follows the alerts alone, so that a standby never calls a
+/// planned stop critical before the active watcher has decided.
+pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
+    let critical =
+        alerts.active().filter(|alert| alert.severity() == Severity::Critical).map(|alert| &alert.identity);
+    let offline =
+        critical.filter(|about| check::by_code(about.check).is_some_and(check::is_about_peers_online));
+    offline
+        .filter_map(|about| Some((about.group.as_str().to_owned(), about.peer?.as_str().to_owned())))
+        .collect()
+}
+
+impl Served {
+    /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.
+    pub(crate) fn document(&self) -> String {
+        let Some((relayed, own)) = self.relayed.as_ref().zip(self.numbers.clone()) else {
+            return serde_json::to_string(&self.own()).unwrap_or_else(|_| "null".to_owned());
+        };
+        // `watcher` is always the one that was asked.
+        let Numbers { monitor, since, totals, publishing, .. } = own;
+        let watcher =
+            WatcherStatus { monitor, since: since.to_string(), totals, publishing: Some(publishing) };
+        let mut document = relayed.document.clone();
+        let source = document.insert("watcher".to_owned(), json!(watcher));
+        document.insert("source".to_owned(), source.into());
+        Value::Object(document).to_string()
+    }
+
+    fn own(&self) -> Option<impl Serialize> {
+        self.status.as_ref().map(|base| Extended { base, more: &self.more })
+    }
+
+    /// Returns what the page shows without scripts.
+    fn text(&self, now_ns: i64) -> String {
+        if let Some(relayed) = &self.relayed {
+            return relayed.text.clone();
+        }
+        let status = self.status.clone().map(|mut status| {
+            status.notes.extend(self.more.assets.notes());
+            Arc::new(status)
+        });
+        page::text(status.as_ref(), now_ns)
+    }
+
+    pub(crate) fn page(&self, now_ns: i64) -> String {
+        page::around(&self.document(), &self.text(now_ns), env!("CARGO_PKG_VERSION"))
+    }
+
+    /// Returns the own page for reserves; `None` without a status.
+    pub(crate) fn to_relay(&self, now_ns: i64) -> Option<Relayed> {
+        let Ok(Value::Object(document)) = serde_json::to_value(self.own()) else { return None };
+        Some(Relayed { document, text: self.text(now_ns) })
+    }
+
+    /// Returns the metrics that do not depend on the time of the scrape.
+    pub(crate) fn metrics(&self, format: Format) -> String {
+        let numbers = self.numbers.as_ref();
+        let mut page = Exposition::resume(format, metrics::page(numbers, env!("CARGO_PKG_VERSION"), format));
+        if let Some(seen) = numbers.and_then(|numbers| numbers.seen.as_ref()) {
+            let help = "Whether the peer's META_001 is open and critical; 0 during a planned stop.";
+            let mut family = page.gauge("metawatch_meta_peer_critical", help);
+            for peer in &seen.peers {
+                let labels = [("domain", peer.domain.as_str()), ("group", &peer.group), ("peer", &peer.id)];
+                family.sample(
+                    &labels,
+                    u8::from(self.critical.contains(&(peer.group.clone(), peer.id.clone()))),
+                );
+            }
+            self.more.assets.metrics(&mut page, seen.groups.iter().map(|group| &group.numbers));
+        }
+        page.into_open_text()
+    }
+}

@@ -1,0 +1,165 @@
+//! What watchers exchange for their status pages alone: their hosts, and the page of the active one.
+//!
+//! A reserve asks for the page on `<prefix>.watcher.page`, which needs no further permission. Watchers that
+//! tell no host would count such a request as a lost message, so the active one invites requests only while
+//! none of those hears that subject.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_nats::{Client, Message, Subject};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::election::{PeerMessage, Role};
+use crate::name::shortened;
+use crate::present::served::{Relayed, Watcher};
+use crate::shell::clock::Clock;
+use crate::shell::nats::service::may_answer;
+use crate::stamp::Stamp;
+
+/// How many watchers are remembered, and how many may wait for the page.
+const WATCHERS_MAX: usize = 1_024;
+/// How many watchers a page lists.
+const LISTED_MAX: usize = 32;
+/// The longest name of a watcher, a host or a server, in bytes.
+const NAME_MAX: usize = 128;
+/// How long a reserve waits for the page. The active watcher answers after its next epoch, or within 3 s.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+static HOST: LazyLock<String> = LazyLock::new(|| {
+    let uname =
+        || String::from_utf8(std::process::Command::new("uname").arg("-n").output().ok()?.stdout).ok();
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+    name.or_else(|| std::env::var("COMPUTERNAME").ok()).or_else(uname).unwrap_or_default().trim().to_owned()
+});
+
+/// Further fields of a message between watchers. A part of a state has no room for them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Greeting {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
+    /// Whether the sender may be asked for its page.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    page: bool,
+}
+
+/// The watchers that were heard lately, including this one.
+#[derive(Clone, Debug)]
+pub(crate) struct Roster {
+    client: Client,
+    clock: Clock,
+    prefix: String,
+    heard: Arc<Mutex<Heard>>,
+}
+
+#[derive(Debug, Default)]
+struct Heard {
+    watchers: BTreeMap<String, Entry>,
+    /// Where to send the next page.
+    waiting: Vec<Subject>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    watcher: Watcher,
+    role: Role,
+    invites: bool,
+    until: Stamp,
+}
+
+impl Roster {
+    pub(super) fn new(client: Client, clock: Clock, prefix: &str) -> Self {
+        Self { client, clock, prefix: format!("{prefix}."), heard: Arc::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Heard> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn current(&self) -> MutexGuard<'_, Heard> {
+        let (mut heard, now) = (self.lock(), self.clock.now());
+        heard.watchers.retain(|_, entry| !now.has_reached(entry.until));
+        heard
+    }
+
+    /// Returns what to add to a message of this watcher.
+    pub(super) fn greeting(&self, message: &PeerMessage) -> Greeting {
+        if message.chunk.is_some() {
+            return Greeting::default();
+        }
+        let minds = |entry: &Entry| entry.watcher.host.is_none() && entry.role != Role::Reserve;
+        let page = !self.current().watchers.values().any(minds) && message.role == Role::Active;
+        Greeting { host: Some(HOST.clone()), page }
+    }
+
+    /// Notes the sender of a message.
+    pub(super) fn hear(&self, message: &PeerMessage, payload: &[u8]) {
+        if message.chunk.is_some() {
+            return;
+        }
+        let Greeting { host, page } = serde_json::from_slice(payload).unwrap_or_default();
+        let (now, role, short) = (self.clock.now(), message.role, |name: &String| shortened(name, NAME_MAX));
+        let [instance, name, server] = [&message.instance, &message.name, &message.server].map(short);
+        let watchers = &mut self.lock().watchers;
+        watchers.remove(&instance);
+        // The last places are kept for those that matter most.
+        let room = if role == Role::Reserve || role == Role::Joining {
+            WATCHERS_MAX - LISTED_MAX
+        } else {
+            WATCHERS_MAX
+        };
+        if !message.leaving && watchers.len() < room {
+            let (key, host) = (instance.clone(), host.as_ref().map(short));
+            let watcher = Watcher { instance, name, host, server, role: role.word(), heard: now.to_string() };
+            watchers
+                .insert(key, Entry { watcher, role, invites: page, until: now.plus(message.counts_for()) });
+        }
+    }
+
+    /// Returns the first watchers: the active one, its standbys, and then the others.
+    pub(crate) fn watchers(&self) -> Vec<Watcher> {
+        let heard = self.current();
+        let mut entries: Vec<&Entry> = heard.watchers.values().collect();
+        entries.sort_by_key(|one| (one.role != Role::Active, one.role != Role::Standby, &one.watcher.host));
+        entries.into_iter().take(LISTED_MAX).map(|entry| entry.watcher.clone()).collect()
+    }
+
+    /// Notes a request for the page. Returns false for every other message.
+    pub(super) fn take_request(&self, message: &Message) -> bool {
+        let is_request = message.subject.strip_prefix(&self.prefix) == Some("watcher.page");
+        let waiting = &mut self.lock().waiting;
+        if is_request && waiting.len() < WATCHERS_MAX {
+            waiting.extend(message.reply.clone().filter(|reply| may_answer(reply, &self.prefix)));
+        }
+        is_request
+    }
+
+    /// Ends all waiting requests: with the page, if there is one. It is made only if somebody waits.
+    pub(crate) fn answer(&self, page: impl FnOnce() -> Option<Relayed>) {
+        let waiting = std::mem::take(&mut self.lock().waiting);
+        let page = (!waiting.is_empty()).then(page).flatten();
+        let Some(page) = page.and_then(|page| serde_json::to_vec(&page).ok()).map(Bytes::from) else {
+            return;
+        };
+        let client = self.client.clone();
+        tokio::spawn(timeout(PATIENCE, async move {
+            for reply in waiting {
+                if let Err(error) = client.publish(reply, page.clone()).await {
+                    tracing::debug!(%error, "cannot send the page to a reserve");
+                }
+            }
+        }));
+    }
+
+    /// Asks the active watcher for its next page.
+    pub(crate) async fn ask(&self) -> Option<Relayed> {
+        self.current().watchers.values().any(|entry| entry.invites).then_some(())?;
+        // An inbox of its own ends with the request, also if no reply comes.
+        let request = async_nats::Request::new().inbox(self.client.new_inbox());
+        let reply = self.client.send_request(format!("{}watcher.page", self.prefix), request);
+        serde_json::from_slice(&timeout(PATIENCE, reply).await.ok()?.ok()?.payload).ok()
+    }
+}

@@ -1,0 +1,160 @@
+//! An outage of a cluster with streams, in every output and on the page of a reserve.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+
+use metawatch::name::PeerId;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::Command;
+
+use super::{Browser, free};
+use crate::cluster::LONG;
+use crate::cluster::application::{Application, assets};
+use crate::cluster::sidecar::Sidecar;
+use crate::core::metrics::Samples;
+use crate::live::recipes::with_accounts;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
+const LEAST: [&str; 6] = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+
+async fn get(address: SocketAddr, path: &str) -> Option<String> {
+    let (mut stream, mut answer) = (TcpStream::connect(address).await.ok()?, String::new());
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
+    stream.read_to_string(&mut answer).await.ok()?;
+    Some(answer.split_once("\r\n\r\n")?.1.to_owned())
+}
+
+/// Returns the first of these watchers whose status fits, with that status.
+async fn status_of(addresses: &[SocketAddr], fits: impl Fn(&Value) -> bool) -> (SocketAddr, Value) {
+    let mut last = Value::Null;
+    let found = tokio::time::timeout(LONG, async {
+        for address in addresses.iter().cycle() {
+            last = get(*address, "/status.json").await.map_or(Value::Null, |text| text.parse().unwrap());
+            if fits(&last) {
+                return *address;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+        unreachable!("there are watchers")
+    });
+    (found.await.unwrap_or_else(|_| panic!("{last:#}")), last)
+}
+
+fn command(url: &str, words: &str) -> Command {
+    let mut command = Command::new(BINARY);
+    command
+        .args(words.split(' '))
+        .args(LEAST)
+        .args(["--no-context", "-s", url])
+        .env_clear()
+        .kill_on_drop(true);
+    command
+}
+
+async fn said(url: &str, words: &str) -> String {
+    String::from_utf8(command(url, words).output().await.unwrap().stdout).unwrap()
+}
+
+async fn commands_show(url: &str, assets: &Value) {
+    let (words, streams) = (assets["summary"].as_str().unwrap(), &assets["impact"]["streams"]);
+    let asked = [
+        "check",
+        "check --format text",
+        "view",
+        "check --format json",
+        "view --format json",
+        "check --no-impact",
+    ];
+    let answers = futures_util::future::join_all(asked.map(|words| said(url, words))).await;
+    for text in &answers[..3] {
+        assert_eq!(text.lines().nth(1), Some(format!("  impact  {words}").as_str()), "{text}");
+    }
+    for json in &answers[3..5] {
+        assert_eq!(json.parse::<Value>().unwrap()["assets"][0]["impact"]["streams"], *streams, "{json}");
+    }
+    assert!(answers[5].starts_with("CRITICAL") && !answers[5].contains(words), "{}", answers[5]);
+    let mut watch = command(url, "view --watch --format json").stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let shown = async { while !lines.next_line().await.unwrap().unwrap().contains(words) {} };
+    tokio::time::timeout(LONG, shown).await.expect("the impact in view --watch");
+}
+
+#[tokio::test]
+async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
+    let mut cluster = with_accounts("user.conf").await;
+    let app = Application(cluster.client("app").await.unwrap());
+    app.create(&assets(&[(1, 12), (3, 4)]), "file").await.unwrap();
+    let lost = cluster.follower("s1").await.unwrap();
+    let (url, addresses) = (cluster.url("s1"), [free(), free(), free(), free()]);
+    let _sidecars = [0, 1, 2, 3].map(|number| {
+        let listen = addresses[number].to_string();
+        let flags = [&LEAST[..], &["--listen", &listen]].concat();
+        Sidecar::start(&cluster, Path::new(BINARY), &format!("watcher-{number}"), &url, &flags).unwrap()
+    });
+    let is = |status: &Value, role: &str| status["watcher"]["publishing"]["role"] == role;
+    let (_, well) = status_of(&addresses, |status| {
+        is(status, "reserve")
+            && status["assets"][0]["impact"]["complete"] == true
+            && status["watchers"][3]["role"] == "reserve"
+    })
+    .await;
+    let host = String::from_utf8(Command::new("uname").arg("-n").output().await.unwrap().stdout).unwrap();
+    assert!(well["watchers"].as_array().unwrap().iter().all(|one| one["host"] == host.trim()), "{well:#}");
+    assert_eq!(well["source"]["publishing"]["role"], "active");
+
+    cluster.kill(&lost).unwrap();
+    let is_hurt = |status: &Value| {
+        let records = status["history"]["incidents"].as_array();
+        status["status"] == "CRITICAL"
+            && records
+                .is_some_and(|all| all.iter().any(|one| one["fired"] == true && one["impact"].is_object()))
+    };
+    let (reserve, outage) = status_of(&addresses, |status| is(status, "reserve") && is_hurt(status)).await;
+    let (assets, offline) = (&outage["assets"][0], format!("{lost} is offline"));
+    assert_eq!(assets["impact"]["streams"]["no_margin"], 4, "{outage:#}");
+    assert!(
+        get(reserve, "/").await.unwrap().contains(&format!("<pre>CRITICAL  {offline}")),
+        "without scripts"
+    );
+    let (active, _) = status_of(&addresses, |status| is(status, "active") && is_hurt(status)).await;
+    let samples = Samples::read(&get(active, "/metrics").await.unwrap());
+    assert_eq!(samples.value("metawatch_streams_no_margin", &[]), "4");
+    assert_eq!(
+        samples.value("metawatch_streams_unavailable", &[]).parse().ok(),
+        assets["impact"]["streams"]["unavailable"].as_u64()
+    );
+    assert_eq!(
+        samples.value("metawatch_meta_peer_critical", &[("peer", PeerId::of_server(&lost).as_str())]),
+        "1"
+    );
+    assert_eq!(samples.value("metawatch_lost_total", &[("kind", "peer_messages")]), "0");
+    commands_show(&url, assets).await;
+
+    if let Some(mut browser) = Browser::start() {
+        browser.helper.tell(json!(["open", format!("http://{reserve}/")])).await;
+        browser.wait("document.querySelector('.track .fg-critical') !== null").await;
+        let text = browser.text().await;
+        for words in [&offline, "Streams without margin", "open for", "(this page)", host.trim()] {
+            assert!(text.contains(words), "no {words:?} in {text}");
+        }
+        browser.picture("reserve").await;
+        cluster.boot(&lost).unwrap();
+        browser.wait("document.title.startsWith('OK') && /lasted .*without margin: 4/.test(document.body.innerText)").await;
+        let tracks = "[...document.querySelectorAll('.track:has(.fg-critical)')].map(track => track.previousSibling.innerText)";
+        assert_eq!(browser.helper.tell(json!(["tell", tracks])).await, json!([lost]));
+        assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
+        browser.helper.end().await;
+    }
+
+    // Without a quorum, the final verdict takes 11 s.
+    for name in ["s2", "s3"] {
+        if cluster.runs(name) {
+            cluster.kill(name).unwrap();
+        }
+    }
+    let hurried = said(&url, "check --deadline 2s").await;
+    assert!(!hurried.starts_with("OK") && hurried.contains("deadline of 2s"), "{hurried}");
+}
