@@ -211,8 +211,14 @@ fn event(message: &async_nats::Message) -> Seen {
     let summary = headers.get("Metawatch-Summary").map(ToString::to_string).unwrap_or_default();
     let event: AlertEvent = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
     // What was sent must contain nothing that the types, and so the schema, do not know.
-    let sent: serde_json::Value = serde_json::from_slice(&message.payload).expect("an alert event is JSON");
-    assert_eq!(serde_json::to_value(&event).ok(), Some(sent), "the event is not what its schema says");
+    let mut sent: serde_json::Value =
+        serde_json::from_slice(&message.payload).expect("an alert event is JSON");
+    let (typed, schema) = (serde_json::json!(event), AlertEvent::schema());
+    // The schema also has fields that the public type cannot get.
+    let is_detail =
+        |key: &String| typed.get(key).is_none() && schema.as_value()["properties"].get(key).is_some();
+    sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
+    assert_eq!(typed, sent, "the event is not what its schema says");
     Seen { at: Instant::now(), subject: message.subject.to_string(), summary, event }
 }
 
