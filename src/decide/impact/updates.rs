@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{AssetReports, Counts};
 use crate::alert::{Alert, AlertTable, Identity, State, Transition};
 use crate::check::{self, Finding, Verdict};
-use crate::name::PeerId;
+use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 
 /// While an alert is this young, a better inventory updates it. Later only another failure does, so that
@@ -38,7 +38,7 @@ impl Updates {
         transitions: &mut Vec<Transition>,
         now: Stamp,
     ) {
-        let current = |group| {
+        let current = |group: &Name| {
             let report = reports.get(group)?;
             Some(Told {
                 counts: [report.impact.streams, report.impact.consumers],
@@ -50,6 +50,10 @@ impl Updates {
             self.0.insert(identity.clone(), current(&identity.group));
         }
         self.0.retain(|identity, _| alerts.get(identity).is_some_and(Alert::is_open));
+        // The watcher that handed an alert over has told its impact, if it handed over an inventory.
+        for Alert { identity, .. } in alerts.active().filter(|alert| carries_impact(alert.identity.check)) {
+            self.0.entry(identity.clone()).or_insert_with(|| current(&identity.group));
+        }
         let mut updates = Vec::new();
         let faults = findings.iter().enumerate().take_while(|_| !reports.is_empty());
         for (index, finding) in
@@ -58,10 +62,7 @@ impl Updates {
             let identity = Identity::of(finding);
             let Some((alert, new)) = alerts.get(&identity).zip(current(&finding.group)) else { continue };
             let is_young = now.since(alert.since) < YOUNG;
-            // Of an alert that was taken over, it is not known what was told.
-            let assumed =
-                || Told { counts: if is_young { Default::default() } else { new.counts }, ..new.clone() };
-            let told = self.0.entry(identity.clone()).or_insert_with(|| Some(assumed()));
+            let Some(told) = self.0.get_mut(&identity) else { continue };
             let is_news = told.as_ref().is_none_or(|told| {
                 let is_confirmed = |peer: &PeerId| {
                     let mut peers = check::peers_of(check::of_group(findings, &finding.group));
