@@ -44,7 +44,7 @@ pub(crate) struct Ruling {
     pub(crate) meta: Vec<Quorum>,
     /// The assets that forbid the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
-    /// The assets of one or two replicas that are unavailable during the stop.
+    /// The assets of one or two replicas that are unavailable during the stop, unless they block.
     pub(crate) interrupted: Vec<AssetQuorum>,
     /// The assets on these servers whose members are changing, so that they cannot be judged.
     pub(crate) changing: Vec<AssetQuorum>,
@@ -147,17 +147,14 @@ impl Stop {
             let size = members.len().max(asset.configured);
             let in_sync = &case.in_sync(key, asset) - &case.stopping;
             let is_touched = !members.is_disjoint(&case.stopping);
-            let lists = if size < REPLICATED {
-                [
-                    is_touched.then_some(&mut ruling.interrupted),
-                    (is_touched && self.strict).then_some(&mut ruling.blocking),
-                ]
+            let list = if size < REPLICATED {
+                is_touched.then_some(if self.strict { &mut ruling.blocking } else { &mut ruling.interrupted })
             } else if case.is_changing(key, asset) {
-                [is_touched.then_some(&mut ruling.changing), None]
+                is_touched.then_some(&mut ruling.changing)
             } else {
-                [(in_sync.len() < quorum(size)).then_some(&mut ruling.blocking), None]
+                (in_sync.len() < quorum(size)).then_some(&mut ruling.blocking)
             };
-            for list in lists.into_iter().flatten() {
+            if let Some(list) = list {
                 list.push(case.describe(key, asset, size, &in_sync));
             }
         }
