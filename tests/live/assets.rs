@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use metawatch::event::heartbeat::Status;
+use nkeys::KeyPair;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -74,28 +75,33 @@ async fn connect(url: &str, user: &str) -> async_nats::Client {
 #[tokio::test]
 async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_with_its_server() {
     let mut cluster = with_accounts("user.conf").await;
-    let url = cluster.url("s1");
-    let (app, all) = (Application(connect(&url, "app").await), assets(&[(1, 24), (2, 2), (3, 2)]));
+    let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(1, 6), (2, 2), (3, 2)]));
     app.create(&all, "file").await.unwrap();
     app.fill(&all, 50).await.unwrap();
-    let foretold = names(&allowed(&url, LEAST, "s3").await["interrupted"]);
+    // The victim holds a stream that no survivor knows of.
+    let info = app.insist("$JS.API.STREAM.INFO.R1_0", &json!({})).await.unwrap();
+    let mut servers = ["s1", "s2", "s3"];
+    servers.sort_by_key(|name| info["cluster"]["leader"] == *name);
+    let [survivor, third, victim] = servers;
+    let url = cluster.url(survivor);
+    let foretold = names(&allowed(&url, LEAST, victim).await["interrupted"]);
     let flags: Vec<&str> = LEAST.split(' ').collect();
     let start = |name| Sidecar::start(&cluster, Path::new(BINARY), name, &cluster.url(name), &flags).unwrap();
-    let mut active = start("s3");
+    let mut active = start(victim);
     cluster.observe(Watching::default()).await.unwrap().expect_status(Status::Ok).await;
-    let mut standby = start("s1");
-    let copy = cluster.folder().join("s1.state.inventory");
+    let mut standby = start(survivor);
+    let copy = cluster.folder().join(format!("{survivor}.state.inventory"));
     let saved = || fs::read_to_string(&copy).unwrap_or_default();
     eventually(async || (saved().matches("listed_ns").count() == 3, json!(active.log()))).await;
     let admin = connect(&url, "admin").await;
-    let mut events = admin.subscribe("metawatch.alert.META_001.*.s3.*").await.unwrap();
+    let mut events = admin.subscribe(format!("metawatch.alert.META_001.*.{victim}.*")).await.unwrap();
 
     active.kill().unwrap();
-    cluster.kill("s3").unwrap();
+    cluster.kill(victim).unwrap();
     let impact = next_event(&mut events, |event| event["state"] == "firing").await["impact"].take();
     let count = |kind: &str| impact[kind]["unavailable"].as_u64().unwrap() as usize;
     assert_eq!((count("streams") + count("consumers"), &impact["complete"]), (foretold.len(), &json!(true)));
-    assert!(names(&refused(&url, LEAST, "s2").await["blocking"]).contains("R3_0"));
+    assert!(names(&refused(&url, LEAST, third).await["blocking"]).contains("R3_0"));
 
     standby.kill().unwrap();
     let (_, alone) = ask(&url, LEAST, "impact").await;
@@ -112,10 +118,10 @@ async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_wi
     })
     .await;
 
-    cluster.boot("s3").unwrap();
+    cluster.boot(victim).unwrap();
     let resolved = next_event(&mut events, |event| event["state"] == "resolved").await;
-    assert_eq!(resolved["catch_up"]["peer"], "s3", "{resolved:#}");
-    let log = fs::read_to_string(cluster.folder().join("s1/log")).unwrap();
+    assert_eq!(resolved["catch_up"]["peer"], victim, "{resolved:#}");
+    let log = fs::read_to_string(cluster.folder().join(format!("{survivor}/log"))).unwrap();
     assert!(!log.contains("Violation"), "{log}");
 }
 
@@ -193,7 +199,7 @@ async fn many_accounts_odd_names_and_a_reply_above_max_pending() {
 
     // Keys are random, so these configurations stay large when they are compressed.
     for name in (0..8).map(|number| format!("LARGE{number}")) {
-        let noise: String = (0..200).map(|_| nkeys::KeyPair::new_user().seed().unwrap()).collect();
+        let noise: String = (0..200).map(|_| KeyPair::new_user().seed().unwrap()).collect();
         let config = json!({"name": name, "num_replicas": 3, "metadata": {"noise": noise}});
         app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &config).await.unwrap();
     }
@@ -223,4 +229,39 @@ async fn a_supercluster_is_judged_across_gateways_and_a_partition_is_safe_from_n
     {
         assert_ne!(code, 0, "{answer:#}");
     }
+}
+
+#[tokio::test]
+async fn under_an_operator_an_account_is_told_by_its_key_and_its_name() {
+    let operator = KeyPair::new_operator();
+    let signed = |issuer: &KeyPair, subject: &KeyPair, name: &str, mut nats: Value| {
+        nats["version"] = 2.into();
+        super::connect::jwt(issuer, subject, name, nats, 0)
+    };
+    let [(system, system_jwt, admin), (shop, shop_jwt, user)] = [("SYS", 0), ("Shop", -1)].map(|(name, room)| {
+        let (account, user) = (KeyPair::new_account(), KeyPair::new_user());
+        let limits = json!({"subs": -1, "conn": -1, "data": -1, "payload": -1, "mem_storage": room, "disk_storage": room});
+        let rights = signed(&account, &user, "u", json!({"type": "user", "subs": -1, "data": -1, "payload": -1}));
+        let creds = format!(
+            "-----BEGIN NATS USER JWT-----\n{rights}\n------END NATS USER JWT------\n\n\
+             -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+            user.seed().unwrap()
+        );
+        (account.public_key(), signed(&operator, &account, name, json!({"type": "account", "limits": limits})), creds)
+    });
+    let accounts = Some(format!(
+        "operator: {}\nsystem_account: {system}\nresolver: MEMORY\n\
+         resolver_preload: {{ {system}: {system_jwt}, {shop}: {shop_jwt} }}\n",
+        signed(&operator, &operator, "O", json!({"type": "operator"}))
+    ));
+    let layout = Layout { accounts, ..Layout::cluster(3) }.version(tested_version().as_deref());
+    let mut cluster = Cluster::prepare(layout).await.unwrap();
+    cluster.names().iter().for_each(|name| cluster.boot(name).unwrap());
+    let (url, creds) = (cluster.url("s1"), cluster.folder().join("admin.creds"));
+    fs::write(&creds, admin).unwrap();
+    let options = async_nats::ConnectOptions::with_credentials(&user).unwrap().retry_on_initial_connect();
+    Application(options.connect(&url).await.unwrap()).create(&assets(&[(2, 1)]), "file").await.unwrap();
+    let answer = refused(&url, &format!("--creds {}", creds.display()), "s1 s2 --strict").await;
+    let first = &answer["blocking"][0];
+    assert_eq!((&first["account"], &first["account_name"]), (&json!(shop), &json!("Shop")), "{answer:#}");
 }

@@ -193,7 +193,13 @@ async fn an_nkey_signs_and_its_file_is_read_anew() {
 }
 
 /// Returns a signed JWT like those of nsc. The server does not check its id.
-fn jwt(issuer: &KeyPair, subject: &KeyPair, name: &str, nats: serde_json::Value, expires: u64) -> String {
+pub(super) fn jwt(
+    issuer: &KeyPair,
+    subject: &KeyPair,
+    name: &str,
+    nats: serde_json::Value,
+    expires: u64,
+) -> String {
     let part = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let claims = serde_json::json!({
         "jti": "x", "iat": 1, "iss": issuer.public_key(), "sub": subject.public_key(), "name": name, "nats": nats,

@@ -3,11 +3,14 @@
 //! The subject is one of the watchers' own, so it needs no further permission and, unlike the micro service,
 //! is offered in no other account. A request holds an offset, and the reply the next bytes of the gzipped
 //! JSON; none at the end. If the inventory changes between two pages, the checksum of gzip fails.
+//!
+//! Replies use such a subject, too. A watcher gets each request twice, once through `<prefix>.watcher.*`, and
+//! the server then refuses the reply that `allow_responses` would permit (measured on 2.15.1).
 
 use std::io::{BufReader, Read};
 use std::time::Duration;
 
-use async_nats::{Client, RequestErrorKind};
+use async_nats::Client;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
@@ -18,7 +21,6 @@ use tokio::time::timeout;
 use crate::observe::inventory::Inventories;
 use crate::shell::nats::census::{aside, broken};
 use crate::shell::nats::connect::Link;
-use crate::shell::nats::service::may_answer;
 
 /// The largest page, in bytes: small enough not to hold up the observing connection.
 const PAGE_MAX: usize = 64 << 10;
@@ -39,9 +41,9 @@ pub(super) async fn serve(client: Client, prefix: String, mut current: watch::Re
         return;
     }
     let Ok(mut requests) = client.queue_subscribe(subject(&prefix), "q".to_owned()).await else { return };
-    let (mut packed, own) = (Bytes::new(), format!("{prefix}."));
+    let (mut packed, own) = (Bytes::new(), subject(&prefix) + "-");
     while let Some(request) = requests.next().await {
-        let Some(reply) = request.reply.filter(|reply| may_answer(reply, &own)) else { continue };
+        let Some(reply) = request.reply.filter(|reply| reply.starts_with(&own)) else { continue };
         let Ok(offset) = serde_json::from_slice::<usize>(&request.payload) else { continue };
         if packed.is_empty() || current.has_changed().unwrap_or(false) {
             let inventories = current.borrow_and_update().clone();
@@ -82,11 +84,16 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str) -> Option<Inventories> 
 
 /// Returns the pages that arrive in time; `None` if no watcher runs.
 async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
-    let mut packed = Vec::new();
+    let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
+    let (mut replies, mut packed) = (client.subscribe(inbox.clone()).await.ok()?, Vec::new());
     while packed.len() < BYTES_MAX {
-        match timeout(PATIENCE, client.request(subject(prefix), packed.len().to_string().into())).await {
-            Ok(Ok(page)) if !page.payload.is_empty() => packed.extend_from_slice(&page.payload),
-            Ok(Err(error)) if error.kind() == RequestErrorKind::NoResponders => return None,
+        client
+            .publish_with_reply(subject(prefix), inbox.clone(), packed.len().to_string().into())
+            .await
+            .ok()?;
+        match timeout(PATIENCE, replies.next()).await {
+            Ok(Some(page)) if page.status.is_some() => return None,
+            Ok(Some(page)) if !page.payload.is_empty() => packed.extend_from_slice(&page.payload),
             _ => break,
         }
     }
