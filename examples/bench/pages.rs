@@ -24,15 +24,17 @@ enum Situation {
     LateJoiner,
     Balancer,
     Second,
+    Together,
 }
 
-const SITUATIONS: [(Situation, &str); 6] = [
+const SITUATIONS: [(Situation, &str); 7] = [
     (Situation::Another, "another server"),
     (Situation::Own, "its own server"),
     (Situation::Tls, "its own, TLS by name"),
     (Situation::LateJoiner, "its own, the others joined late"),
     (Situation::Balancer, "its own, behind a load balancer"),
     (Situation::Second, "a second of three, right after the first page"),
+    (Situation::Together, "two of three at once"),
 ];
 
 /// Measures the situations whose name holds `only`. In every other round the victim leads the meta group.
@@ -79,6 +81,9 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     if situation == Situation::Second {
         cluster.kill("s3")?;
         pager.paged("s3", Instant::now()).await?;
+    }
+    if situation == Situation::Together {
+        cluster.kill("s3")?;
     }
     let killed = Instant::now();
     cluster.kill(victim)?;
