@@ -221,7 +221,16 @@ impl Pipeline {
 
     /// Returns what to ask in the next epoch, and which servers to wait for.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        self.history.plan(number, now, timeout)
+        // Only the routes themselves end an alert about one, whichever watcher opened it.
+        let open =
+            self.alert_table.active().filter(|alert| alert.identity.check == check::ROUTE_MISSING.code);
+        self.history.plan_with_routes(number, now, timeout, open.map(|alert| &alert.domain).collect())
+    }
+
+    /// Lets the next epoch ask all servers for their routes. Returns whether it will.
+    #[cfg(feature = "shell")]
+    pub(crate) fn survey_next(&mut self) -> bool {
+        check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.survey_next()
     }
 
     /// Whether the last answer may change what the next epoch shows.

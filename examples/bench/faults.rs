@@ -6,7 +6,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use metawatch::alert::State;
+use metawatch::check::CHECKS;
 use metawatch::event::heartbeat::Status;
+use metawatch::rules::Rules;
 
 use crate::cluster::tiny_disk::can_mount;
 use crate::cluster::watch::{Seen, Watch, Watching};
@@ -286,7 +288,11 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
     // All tools observe through one server, which never fails, unless that is the fault.
     let mut stays = cluster.names().into_iter().next().unwrap_or_default();
     let servers = if fault == Fault::FreezeOwn { cluster.urls() } else { cluster.url(&stays) };
-    let watching = Watching { servers, interval: INTERVAL, ..Watching::default() };
+    // The rounds would be a crash loop, which holds the alerts open.
+    let checks =
+        CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
+    let rules = Rules { checks: Some(checks.collect()), ..Rules::default() };
+    let watching = Watching { servers, rules, interval: INTERVAL, ..Watching::default() };
     let watching = if fault == Fault::KillSeenByJszAlone {
         Watching { user: "jsz", inbox_prefix: Some("_METAWATCH"), ..watching }
     } else {

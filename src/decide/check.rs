@@ -18,8 +18,11 @@ mod meta_007;
 mod meta_008;
 mod meta_101;
 mod meta_102;
+mod meta_103;
+mod meta_104;
 mod meta_105;
 mod meta_106;
+mod returning;
 mod server_002;
 mod server_008;
 mod server_017;
@@ -90,6 +93,8 @@ pub const CHECKS: &[Check] = &[
     meta_007::CHECK,
     meta_008::CHECK,
     meta_102::CHECK,
+    meta_103::CHECK,
+    meta_104::CHECK,
     meta_105::CHECK,
     meta_106::CHECK,
     server_002::CHECK,
@@ -320,7 +325,7 @@ pub(crate) fn evaluate_in(
         for check in &chosen {
             (check.run)(check, group, &context, &mut found);
         }
-        keep_announced(&mut found, group, context.now, known.announced);
+        keep_announced(&mut found, group, &context, known.announced);
         findings.extend(found.drain(..));
     }
     findings.drain(..left);
@@ -331,6 +336,11 @@ pub(crate) fn evaluate_in(
 
 /// Returns the name of the rule that gave a finding, if its check names its rules.
 pub(crate) fn rule_of(finding: &Finding, view: &ClusterView, context: &Context<'_>) -> Option<&'static str> {
+    if let Some(check) = [meta_103::CHECK, meta_104::CHECK].iter().find(|check| check.code == finding.check) {
+        return finding.verdict.is_bad().then_some(check.event);
+    }
+    // Only an open alert can keep a healthy peer from being clear.
+    let context = &Context { open: &|_| finding.verdict != Verdict::Clear, ..*context };
     let group = view.group(&finding.group).filter(|_| finding.check == meta_001::CHECK.code)?;
     Some(meta_001::rule(group, group.peer(finding.peer?)?, context))
 }
@@ -341,6 +351,9 @@ pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
     let count = findings[start..].partition_point(|finding| finding.group == *group);
     &findings[start..start + count]
 }
+
+/// The check that needs the routes of healthy servers.
+pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
 
 /// Whether this is the check that shows which peers are offline.
 pub fn is_about_peers_online(check: &Check) -> bool {

@@ -199,7 +199,9 @@ impl<'a> Look<'a> {
             }
             let step = self.last.insert(self.pipeline.step(&gathered));
             let ObserveUntil::UntilSettled { progress } = &mut self.how else { break };
+            let surveys = self.epochs == 1 && self.pipeline.survey_next();
             match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
+                More::No if surveys => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;

@@ -13,6 +13,7 @@ mod doctor;
 mod faults;
 mod forward;
 mod forward_restart;
+mod grey;
 mod hardship;
 mod harness;
 mod helper;

@@ -85,6 +85,9 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             let back = case.bring_back("the servers that were removed", start);
             back.into_iter().chain([remove_nobody()]).collect()
         }
+        CauseKind::PartlyCutOff => {
+            check_own_routes().into_iter().chain(for_group(CauseKind::TooFewMembers, case)).collect()
+        }
         CauseKind::LeaderAlone => for_a_lone_leader(),
         CauseKind::NoLeaderElected => without_a_leader(case),
         CauseKind::TooFewMembers if case.may_never_have_been_whole() => without_a_leader(case),
@@ -169,5 +172,16 @@ pub fn for_disagreement() -> Vec<Advice> {
         run("see which leader each member follows", "nats server request raft --group _meta_"),
         say("look for a network partition between the members"),
         say("do not change any stream until they agree"),
+    ]
+}
+
+/// Returns the advice for a watcher whose own server has no routes.
+pub(super) fn check_own_routes() -> [Advice; 2] {
+    [
+        say("run `metawatch check` at another server first: the others may work"),
+        say(
+            "if they do, look in the log of the server without routes: check its `routes`, its cluster name and \
+             certificates, and its network",
+        ),
     ]
 }

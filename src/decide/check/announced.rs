@@ -1,9 +1,15 @@
 //! The causes that were announced earlier, by a previous run or by another watcher. An alert must not change
 //! its cause only because the present watcher has seen less.
 
-use super::{CauseKind, Finding};
+use std::time::Duration;
+
+use super::returning::has_returned;
+use super::{CauseKind, Context, Finding};
 use crate::stamp::Stamp;
 use crate::view::{GroupView, PeerView};
+
+/// For this long after its first answer, a new run may be slow and still flagged (measured: up to 11 s).
+const STARTING_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the first announced cause for the subject of a finding; `None` if none was announced.
 pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
@@ -13,21 +19,40 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 pub(super) fn keep_announced(
     findings: &mut [Finding],
     group: &GroupView,
-    now: Stamp,
+    context: &Context<'_>,
     announced: Announced<'_>,
 ) {
     for finding in findings {
         let Some(kind) = finding.cause() else { continue };
-        let known = announced(finding).filter(|known| *known != kind && says_little(kind));
-        let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| knows_less(peer, kind, now));
+        let known = announced(finding).filter(|known| *known != kind);
+        let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| {
+            (says_little(kind) && knows_less(peer, kind, context.now))
+                || is_starting(group, peer, kind, context)
+        });
         let (Some(known), Some(_)) = (known, peer) else { continue };
         let mut problem = finding.problem.take();
         if let Some(cause) = &mut problem.cause {
-            cause.kind = known;
+            (cause.kind, problem.words) = (known, None);
             cause.because.insert(0, "this is the cause that was reported first".to_owned());
         }
         finding.problem = problem.into();
     }
+}
+
+/// Whether the cause only describes a server that has been started again and is not quite back.
+fn is_starting(group: &GroupView, peer: &PeerView, kind: CauseKind, context: &Context<'_>) -> bool {
+    use CauseKind::*;
+    let is_vague = matches!(
+        kind,
+        Unknown
+            | CrashedOrUnreachable
+            | FrozenOrPartitioned
+            | PartlyCutOff
+            | HiddenFromUs
+            | MonitoringStuck
+            | FlagContradicted
+    );
+    is_vague && has_returned(group, peer, STARTING_MAX, context)
 }
 
 fn knows_less(peer: &PeerView, kind: CauseKind, now: Stamp) -> bool {

@@ -39,12 +39,12 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         let (verdict, grounds) = rule.verdict(context.rules.basis);
         let mut finding = Finding::new(check, group, Some(peer.id), verdict);
         if verdict.is_bad() {
-            let (witnesses, cause) = (case.facts.witnesses(rule.needs), Some(causes::most_likely(&case)));
+            let (witnesses, (cause, words)) = (case.facts.witnesses(rule.needs), causes::most_likely(&case));
             let announced = peer.symptoms.announced.map(|(at, _)| at);
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
             let since = Some(since.unwrap_or(context.opened));
-            finding.problem = Problem { grounds, witnesses, cause, since, words: None }.into();
+            finding.problem = Problem { grounds, witnesses, cause: Some(cause), since, words }.into();
         }
         findings.push(finding);
     }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::returning::is_behind_a_catch_up;
 use super::{
     Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
 };
@@ -41,10 +42,15 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     let hidden = group.leaderless.filter(|streak| {
         streak.duration() >= LEADERLESS_MIN && group.followed && group.unreadable_leader.is_none()
     });
+    let leader = group.silent_leader.and_then(|id| group.peer(id));
+    let hidden =
+        hidden.filter(|_| !leader.is_some_and(|leader| is_behind_a_catch_up(group, leader, context)));
     // A leader that was just elected has not heard from all its peers yet, so a shortage must last for a
     // while to count. A leader that is the only peer has no others to hear from.
     let alone = group.size == Some(1);
     let short = group.short.filter(|streak| alone || (lasts(*streak) && streak.duration() >= SHORT_MIN));
+    // Of two contradicting lists, neither outweighs a quorum that follows the leader.
+    let short = short.filter(|_| !(group.led && context.history.has_two_leader_answers(group)));
     // These are the numbers that are shown with every alert. They include the findings of META_001.
     let online = super::impact(group, findings).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
@@ -62,11 +68,15 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     if let (Verdict::Suspect, Some(streak)) = (verdict, hidden) {
         problem.witnesses.push(Witness::Leaderless);
         problem.since = Some(streak.since);
-        problem.cause = Some(hidden_leader(group, streak));
+        problem.cause = Some(hidden_leader(group, streak, context));
     }
     if let Some(streak) = leaderless {
         problem.witnesses.push(Witness::Leaderless);
         problem.cause = Some(without_a_leader(group, streak));
+    }
+    if let (Some(cause), Some(own)) = (&mut problem.cause, context.history.started_alone(group)) {
+        cause.kind = CauseKind::PartlyCutOff;
+        cause.because.insert(0, format!("{} has no routes", own.label()));
     }
     if short.is_some() {
         problem.witnesses.push(Witness::Short);
@@ -97,11 +107,13 @@ fn lasts(streak: Streak) -> bool {
 }
 
 /// Explains a leader that members follow but that we cannot hear.
-fn hidden_leader(group: &GroupView, streak: Streak) -> Cause {
+fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Cause {
+    let leader = group.silent_leader.and_then(|id| group.peer(id));
+    let is_loaded = leader.is_some_and(|leader| context.history.is_flooding(group, leader));
     let named =
         join_some(group.named_leaders.values().flatten().map(Name::to_string).collect::<BTreeSet<_>>());
     Cause {
-        kind: CauseKind::HiddenFromUs,
+        kind: if is_loaded { CauseKind::PendingHigh } else { CauseKind::HiddenFromUs },
         because: vec![
             format!("{named} is the leader for the other members ({} answering)", group.answering),
             format!("it has not answered metawatch for {}", human_duration(streak.duration())),

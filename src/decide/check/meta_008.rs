@@ -4,11 +4,12 @@
 //! requests (nats-server 2.10.21 to 2.15, `server/monitor.go`, `Jsz`). A burst fills the queue for a moment,
 //! so it must be long in two consecutive epochs. Beyond 10,000 requests the server drops the whole queue.
 
-use super::level::{compare, without_data};
+use super::level::{compare, fault, without_data};
 use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
 use crate::name::thousands;
 use crate::rare::Rare;
 use crate::rules::STANDING_EPOCHS_MIN;
+use crate::stamp::human_duration;
 use crate::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
@@ -25,7 +26,9 @@ pub(super) const CHECK: Check = Check {
 
 fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
-        findings.extend(without_data(check, group, None, context));
+        findings.extend(
+            too_busy_to_answer(check, group, context).or_else(|| without_data(check, group, None, context)),
+        );
         return;
     };
     let finding = Finding::new(check, group, None, Verdict::Unknown);
@@ -54,4 +57,28 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         finding = finding.since(group.pending_over.map(|over| over.since));
     }
     findings.push(finding);
+}
+
+/// The longer the queue, the less likely the leader reports it. So a leader that runs, shows load, and leaves
+/// our own requests waiting for longer than a pause counts too.
+fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<Finding> {
+    let leader = group.peer(group.silent_leader?)?;
+    let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
+    let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();
+    let load = match group.pending_over {
+        Some(_) if runs => "its last answer had more waiting requests than the limit",
+        _ if context.history.is_flooding(group, leader) => {
+            "it has sent hundreds of messages a second meanwhile"
+        }
+        _ => return None,
+    };
+    let words = format!(
+        "{}, the leader of meta group {}, is probably overloaded: it does not report its waiting requests",
+        leader.label(),
+        group.key
+    );
+    let because =
+        vec![format!("it has not answered for {}", human_duration(silence.duration())), load.to_owned()];
+    let finding = Finding::new(check, group, None, Verdict::Fault);
+    Some(fault(finding, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

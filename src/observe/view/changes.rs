@@ -42,6 +42,11 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    /// Returns the last leader whose list an epoch showed.
+    pub(super) fn last_leader(&self) -> Option<PeerId> {
+        self.leader.as_ref().map(|(id, _)| *id)
+    }
+
     /// Remembers the peers of a complete list that the last one lacked.
     pub(super) fn record_joined(&mut self, new: impl Iterator<Item = PeerId>, now: Stamp) {
         self.joined.extend(new.map(|id| (now, id)));

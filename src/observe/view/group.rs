@@ -13,6 +13,7 @@ use super::leader::{
 use super::membership::{
     MembershipEvidence, forget_absent, forget_surplus, learn_names, outsiders, peer_ids,
 };
+use super::mesh::MESH_MAX;
 use super::opinions::Opinions;
 use super::peer::PeerEvidence;
 use super::reply_index::ReplyIndex;
@@ -203,9 +204,34 @@ impl Merge<'_> {
         self.finish(&mut view, group, &members);
         let pending = leader.and_then(|(_, meta)| meta.usage.pending.get());
         group.changes.finish(&mut view, pending, self.gathered, self.rules);
+        group.two_leader_answers = leader.is_some_and(|(reply, _)| {
+            let namesakes =
+                replies.members.iter().filter(|(other, _)| other.server.peer == reply.server.peer);
+            self.is_contradicted(reply) || namesakes.count() > 1
+        });
+        self.track_restarts_and_routes(&view, group);
         let mut gone = forget_absent(group, &view.peers);
         gone.extend(forget_surplus(group, &view.peers));
         (view, gone)
+    }
+
+    fn track_restarts_and_routes(&self, view: &GroupView, group: &mut GroupHistory) {
+        let (mut servers, mut reports) = (self.history.servers_in(&view.domain), BTreeMap::new());
+        for peer in view.peers.iter().filter(|peer| peer.member) {
+            for (_, stop) in self.reply_index.announcements_of(peer.id) {
+                if stop.server.domain == view.domain {
+                    group.restarts.on_stop(&stop.server.id);
+                }
+            }
+            let new = servers(peer.id).and_then(|server| server.runs.new_run());
+            group.restarts.update(view, peer, new, group.changes.last_leader(), self.gathered.closed);
+            if peer.symptoms.answers_statsz && view.peers.len() <= MESH_MAX {
+                let mut all = self.reply_index.statsz(&view.domain, &peer.cluster).iter();
+                let own = all.find(|own| own.server.peer == peer.id && own.unreadable_routes == 0);
+                reports.extend(own.map(|own| (peer.id, *own)));
+            }
+        }
+        group.mesh.update(view, &reports, self.gathered);
     }
 
     /// Whether any member of the group gave a sign of life in this epoch, even if its JetStream is off.

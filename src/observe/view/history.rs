@@ -3,6 +3,7 @@
 mod answers;
 mod domains;
 mod plan;
+mod recall;
 mod saved;
 
 use std::cmp::Reverse;
@@ -13,6 +14,8 @@ use std::time::Duration;
 use super::changes::Changes;
 use super::contact::Tenure;
 use super::load::{RunHistory, StorageHistory};
+use super::mesh::Mesh;
+use super::restarts::Restarts;
 use super::stores::Stores;
 use super::trackers::Trackers;
 use super::{Streak, UnagreedRemoval};
@@ -57,6 +60,11 @@ pub struct History {
     last_informative: Option<Stamp>,
     /// The end of the last period in which we could not receive anything, including events.
     blind_until: Option<Stamp>,
+    /// The server through which the last epoch asked.
+    connected_to: Option<PeerId>,
+    /// When the routes were last surveyed; before that, when we began to watch.
+    surveyed: Option<Stamp>,
+    survey_wanted: bool,
     openings: VecDeque<(u64, Stamp)>,
     /// The number and the end of the last epoch.
     last: Option<(u64, Stamp)>,
@@ -135,6 +143,10 @@ pub(super) struct GroupHistory {
     pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
     pub(super) changes: Changes,
+    pub(super) restarts: Restarts,
+    pub(super) mesh: Mesh,
+    /// Whether different answers came under the leader's name in the last epoch.
+    pub(super) two_leader_answers: bool,
     pub(super) first_heard: Option<Stamp>,
     /// When a member last gave a sign of life; before that, when it was taken over from saved alerts.
     pub(super) last_heard: Option<Stamp>,
@@ -170,6 +182,7 @@ impl GroupHistory {
         if let Some(held) = &mut self.unagreed_removal {
             held.streak.since = held.streak.until;
         }
+        self.mesh.after_gap();
         self.without_list.clear();
         for peer in self.peers.values_mut().filter(|peer| !peer.trackers.is_default()) {
             peer.trackers.change(Trackers::after_gap);
@@ -207,11 +220,6 @@ impl History {
 
     pub(super) fn group(&self, key: &Name) -> Option<&GroupHistory> {
         self.groups.get(key).map(|group| &**group)
-    }
-
-    /// Returns when a silent peer last gave another sign of life than an answer.
-    pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
-        self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
     }
 
     pub(super) fn group_of(&self, key: &ServerKey) -> Option<&Name> {
@@ -322,6 +330,10 @@ impl History {
         }
         if !gathered.replies.is_empty() {
             self.last_informative = Some(gathered.closed);
+        }
+        self.connected_to = gathered.connected_to;
+        if self.surveyed.is_none() || (gathered.asked_statsz && self.is_survey_due(gathered.opened)) {
+            (self.surveyed, self.survey_wanted) = (Some(gathered.opened), false);
         }
         self.openings.push_back((gathered.number, gathered.opened));
         if self.openings.len() > OPENINGS_MAX {

@@ -80,6 +80,17 @@ struct EarlierRuns {
     /// same name, or a late answer.
     ids: [Name; EARLIER_MAX],
     restart: Option<Restart>,
+    new: Option<NewRun>,
+}
+
+/// The last change of the run, whatever its reason.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct NewRun {
+    pub(super) at: Stamp,
+    /// The run before it, and when that was last heard.
+    pub(super) after: Name,
+    pub(super) last_heard: Stamp,
+    pub(super) is_upgrade: bool,
 }
 
 impl StaticDefault for EarlierRuns {
@@ -115,6 +126,10 @@ impl RunHistory {
             && !earlier.ids.contains(&server.id);
         earlier.ids.rotate_right(1);
         earlier.ids[0] = id.clone();
+        if is_new {
+            let is_upgrade = !self.version.is_empty() && self.version != server.version;
+            earlier.new = Some(NewRun { at: closed, after: id.clone(), last_heard, is_upgrade });
+        }
         if is_new && self.version == server.version {
             let lately = earlier.restart.filter(|restart| closed.since(restart.at) <= CHANGE_SHOWN);
             earlier.restart = Some(Restart {
@@ -126,6 +141,10 @@ impl RunHistory {
         self.earlier = earlier.into();
         // A restart with a new version was intended.
         self.version = server.version.clone();
+    }
+
+    pub(super) fn new_run(&self) -> Option<&NewRun> {
+        self.earlier.new.as_ref()
     }
 
     pub(super) fn view(&self, now: Stamp) -> Run {

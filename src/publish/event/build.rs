@@ -263,6 +263,11 @@ fn advice_for(
     impact: Impact,
     diagnosis: &[Diagnosis],
 ) -> Vec<Advice> {
+    // What a peer says about itself comes first.
+    let is_diagnosed = diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
+    if let Some(advice) = advice::for_grey_failure(finding, group).filter(|_| !is_diagnosed) {
+        return advice;
+    }
     let cause = finding.cause().unwrap_or(check::CauseKind::Unknown);
     if let Some(peer) = finding.peer.and_then(|id| group.peer(id)) {
         if check::is_about_memory(finding) {

@@ -123,8 +123,8 @@ Exit codes:
 OK covers the meta group only. It is no gate for restarts: streams may still be
 catching up, and stopping the next server then can lose their messages.
 
-Some checks (META_003, META_007, META_102, SERVER_008) look at changes over time
-and need a running watcher: metawatch run, or view --watch.";
+Some checks (META_003, META_007, META_102, META_103, SERVER_008) look at changes
+over time and need a running watcher: metawatch run, or view --watch.";
 
 pub(super) const VIEW: &str = "\
 Examples:

@@ -2,7 +2,7 @@ use super::*;
 use crate::check::Verdict;
 use crate::report::settled::{EPOCHS_MIN, SETTLED};
 use crate::shell::collect::fake::{Fake, fake, jsz, statsz};
-use crate::shell::collect::{PING_JSZ, Trouble};
+use crate::shell::collect::{PING_JSZ, PING_STATSZ, Trouble};
 use crate::shell::config::{ConnectFlags, Env};
 use crate::shell::connect::LinkEvent;
 
@@ -43,14 +43,15 @@ fn millis(outcome: &Outcome) -> u128 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_takes_one_epoch() {
+async fn health_takes_one_epoch_and_one_for_the_routes() {
     let outcome = check(|fake| {
+        fake.answers(PING_STATSZ, ["s1", "s2", "s3"].map(|name| (1, statsz(name))).into());
         let reply = |name| jsz(name, Some("s1"), &[]);
         fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
     })
     .await;
     assert!(verdicts(&outcome).iter().all(|verdict| *verdict == Verdict::Clear), "{:?}", verdicts(&outcome));
-    assert_eq!(outcome.observation.unwrap().epochs, 1);
+    assert_eq!(outcome.observation.unwrap().epochs, 2);
     assert!(outcome.took < Duration::from_millis(20), "{:?}", outcome.took);
     assert!(outcome.reported.is_empty());
 }
@@ -140,7 +141,7 @@ async fn a_connection_lost_before_anything_was_seen_is_waited_for_within_the_tim
         let took = outcome.took;
         match outcome.observation {
             Ok(observation) => {
-                assert!(seen && observation.epochs == 1 && took < Duration::from_secs(3), "{took:?}")
+                assert!(seen && observation.epochs == 2 && took < Duration::from_secs(3), "{took:?}")
             }
             Err(failure) => {
                 assert!(!seen && took == Duration::from_secs(5), "{took:?}");

@@ -190,6 +190,7 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["standalone"] => server.answers = Answers::Standalone,
         ["unreadable"] => server.answers = Answers::Unreadable,
         ["sends", "an", "error"] => server.answers = Answers::Error,
+        ["loses", "its", "route", "to", other] => server.without_route_to.extend([(*other).to_owned()]),
         ["cut"] => server.cut = true,
         ["names", "nobody"] => server.follows = Some(None),
         ["names", leader] => server.follows = Some(Some((*leader).to_owned())),

@@ -12,6 +12,7 @@
 //! `FIRST_SEED=17` sets the first seed. `WHOLE=1` reports broken trials at once and without shortening them.
 
 mod explanations;
+mod grey;
 mod judge;
 mod limits;
 mod raft;

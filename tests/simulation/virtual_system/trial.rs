@@ -137,7 +137,9 @@ impl Trial {
             return stops;
         }
         let removal = self.happenings.iter().any(|happening| matches!(happening.what, What::Removed(_)));
-        let settles = if removal { 360_000 } else { 60_000 };
+        // The manual promises the end of a crash loop after five calm minutes.
+        let crashes = self.happenings.iter().filter(|happening| matches!(happening.what, What::Crashes(_)));
+        let settles = if removal || crashes.count() >= 3 { 360_000 } else { 60_000 };
         self.calm_from() + settles + 10 * self.interval
     }
 }

@@ -7,7 +7,7 @@ use crate::check::{Cause, CauseKind as Kind};
 use crate::name::{Name, join_some, printable};
 use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, Contact, PeerView, Route};
+use crate::view::{Answer, Contact, MESH_MAX, PeerView, Route};
 
 /// Words one reason for a cause, if it applies.
 type Reason = fn(&Case<'_>) -> Option<String>;
@@ -17,14 +17,19 @@ type Row = (Kind, &'static [Fact], &'static [Fact], &'static [Reason]);
 pub(super) const CAUSES: &[Row] = &[
     // cause                     needs all of                   unless one of  reasons
     (Kind::DamagedId,            &[BadId],                      &[],           &[bad_id]),
+    (Kind::Unknown,              &[ListDisputed],               &[],           &[disputed, answers]),
     (Kind::Unlisted,             &[Unlisted],                   &[],           &[follows, not_in_list]),
     (Kind::FlagContradicted,     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
     (Kind::JetstreamDisabled,    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
+    (Kind::Renamed,              &[NamesChanged],               LIVES,         &[silence, new_names]),
+    (Kind::HiddenFromUs,         &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
     (Kind::Ghost,                &[LongGone],                   LIVES,         &[long_gone]),
     (Kind::Replaced,             &[HasSuccessor],               LIVES,         &[silence, successors]),
     (Kind::Stopping,             &[StopKnown],                  &[],           &[stop]),
     (Kind::DownBeforeTerm,       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
+    (Kind::PendingHigh,          &[Overloaded],                 &[],           &[silence, held, flood]),
     (Kind::MonitoringStuck,      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
+    (Kind::MonitoringStuck,      &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
     (Kind::HiddenFromUs,         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
     (Kind::PartlyCutOff,         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
     (Kind::FrozenOrPartitioned,  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
@@ -32,14 +37,16 @@ pub(super) const CAUSES: &[Row] = &[
     (Kind::CrashedOrUnreachable, &[RoutesClosed],               &[Answers],    &[silence, closed]),
     (Kind::CrashedOrUnreachable, &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
     (Kind::Unknown,              &[ComingBack],                 &[],           &[coming_back]),
-    (Kind::FrozenOrPartitioned,  &[ContactLost],                &[],           &[answers_only_us]),
+    (Kind::PartlyCutOff,         &[ContactLost],                &[],           &[answers_only_us]),
+    (Kind::Restarted,            &[Looping],                    &[],           &[looping]),
 ];
 const OTHERWISE: Row = (Kind::Unknown, &[], &[], &[|_| say("the cause is not known")]);
 /// A peer with a sign of life is never gone for good: the advice for that is to remove it.
 const LIVES: &[Fact] = &[Answers, OtherSignOfLife, OthersReceive];
 
-/// Returns the most likely cause for a peer that there is evidence against.
-pub(super) fn most_likely(case: &Case<'_>) -> Cause {
+/// Returns the most likely cause for a peer that there is evidence against, and a headline if the usual
+/// one of its kind would mislead.
+pub(super) fn most_likely(case: &Case<'_>) -> (Cause, Option<String>) {
     let (peer, shown, mut facts) = (case.peer, &*case.peer.symptoms, case.facts);
     facts.set(Answers, peer.answer != Answer::None);
     facts.set(AnswersOff, peer.answer == Answer::Disabled);
@@ -57,10 +64,32 @@ pub(super) fn most_likely(case: &Case<'_>) -> Cause {
     let unannounced = peer.watched_since_heard || peer.row.as_ref().is_some_and(|row| !row.offline);
     facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer));
     facts.set(ComingBack, peer.is_coming_back(case.context.now));
+    let (group, history) = (case.group, case.context.history);
+    facts.set(Overloaded, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer));
+    facts.set(NamesChanged, new_names(case).is_some());
+    facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));
     let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
     let (kind, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
     let because = reasons.iter().filter_map(|reason| reason(case)).chain(removed_in_vain(case)).collect();
-    Cause { kind, because }
+    (Cause { kind, because }, headline(kind, facts, case).map(|words| format!("{} {words}", peer.label())))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have one meaning")]
+fn headline(kind: Kind, facts: Facts, case: &Case<'_>) -> Option<String> {
+    match kind {
+        Kind::Unknown if facts.has(ListDisputed) => Some(format!("answers, but {}", disputed(case)?)),
+        Kind::HiddenFromUs if facts.has(WeAreCutOff) => {
+            Some(format!("is out of sight ({})", no_routes(case)?))
+        }
+        Kind::MonitoringStuck if facts.has(AnswersStatsz) => None,
+        Kind::MonitoringStuck | Kind::PendingHigh => {
+            say("runs, but does not answer in time (probably overloaded)")
+        }
+        Kind::PartlyCutOff if facts.has(Answers) => say("runs, but the leader has lost contact with it"),
+        Kind::Renamed => say("is offline (probably renamed)"),
+        Kind::Restarted => say("runs again, but is in a crash loop"),
+        _ => None,
+    }
 }
 
 fn has_reopened(peer: &PeerView) -> bool {
@@ -248,4 +277,35 @@ fn coming_back(_: &Case<'_>) -> Option<String> {
 
 fn answers_only_us(_: &Case<'_>) -> Option<String> {
     say("it answers metawatch, but the leader has no contact with it")
+}
+
+fn disputed(case: &Case<'_>) -> Option<String> {
+    Some(format!(
+        "contradicting answers came under the name of the leader {}",
+        case.group.authority.as_ref()?.name
+    ))
+}
+
+fn new_names(case: &Case<'_>) -> Option<String> {
+    let group = Some(case.group)
+        .filter(|group| (1..=MESH_MAX).contains(&group.outsiders.len()) && group.quorum_gone())?;
+    // A server that answered beside the peer is another one.
+    let is_new = |other: &&PeerView| case.context.history.first_heard(group, other.id) > case.peer.last_heard;
+    let new = group.peers.iter().filter(|other| other.outsider).filter(is_new).count();
+    let missing = group.peers.iter().filter(|other| other.member && other.answer == Answer::None).count();
+    let names = names(group.outsiders.iter()).filter(|_| new >= missing)?;
+    Some(format!("{names} answer instead, but no member lists them"))
+}
+
+fn no_routes(case: &Case<'_>) -> Option<String> {
+    let own = case.context.history.started_alone(case.group)?.label();
+    Some(format!("metawatch's server {own} has no routes and may be the one that is cut off"))
+}
+
+fn flood(_: &Case<'_>) -> Option<String> {
+    say("it has sent hundreds of messages a second meanwhile")
+}
+
+fn looping(_: &Case<'_>) -> Option<String> {
+    say("it has not yet run for twice the time between its last restarts")
 }

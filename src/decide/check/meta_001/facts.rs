@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use self::Fact::*;
-use crate::check::{Context, Witness};
+use crate::check::returning::is_behind_a_catch_up;
+use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
 use crate::rules::{
-    LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN,
-    STANDSTILL_MIN, UNLISTED_MIN,
+    HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN,
+    STANDING_EPOCHS_MIN, STANDSTILL_MIN, UNLISTED_MIN,
 };
 use crate::stamp::Stamp;
 use crate::view::{Answer, Contact, GroupView, PeerView, Streak};
@@ -20,12 +21,12 @@ pub(super) enum Fact {
     Flagged, ContactLost, Silent, Disconnected, Disabled, Announced, Hearsay, Unlisted, Standstill, OutOfStorage,
     // Circumstances.
     AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief,
-    Unled, QuorumGone, ContactLostEarlier,
+    Unled, QuorumGone, ContactLostEarlier, WeAreCutOff, RouteMissing, CatchingUp, Looping, Busy,
     // Combinations of these.
-    Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused,
+    Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent,
     // What only tells causes apart.
     Answers, AnswersOff, AnswersStatsz, OthersReceive, BadId, DefiesFlag, LongGone, HasSuccessor, StopKnown,
-    NeverHeard, RoutesHeld, RoutesClosed, ClosedAtOnce, ComingBack,
+    NeverHeard, RoutesHeld, RoutesClosed, ClosedAtOnce, ComingBack, Overloaded, NamesChanged, ListDisputed,
 }
 
 const WITNESSES: [(Fact, Witness); 10] = [
@@ -72,6 +73,7 @@ impl Facts {
         self.set(FlagDoubted, self.has(AnswersAsMember) && self.has(FlagIsNew));
         self.set(Corroborated, self.has(Hearsay) || self.has(Announced) || self.has(ContactLostEarlier));
         self.set(Accused, WITNESSES.iter().any(|(fact, _)| self.has(*fact) && !matches!(fact, Flagged)));
+        self.set(OnlySilent, WITNESSES.iter().all(|(fact, _)| self.has(*fact) == matches!(fact, Silent)));
         self
     }
 
@@ -140,7 +142,36 @@ impl<'a> Case<'a> {
         facts.set(Unled, lasts(group.leaderless, LEADERLESS_MIN) && !group.followed);
         facts.set(QuorumGone, group.quorum_gone());
         facts.set(ContactLostEarlier, shown.contact_lost_earlier);
-        Self { group, peer, context, facts: facts.combined() }
+        let mut case = Self { group, peer, context, facts };
+        if is_mute {
+            case.add_our_path();
+        }
+        case.facts.set(Looping, case.is_looping());
+        Self { facts: case.facts.combined(), ..case }
+    }
+
+    /// Adds what is known of the path between us and a peer that does not answer.
+    fn add_our_path(&mut self) {
+        let Self { group, peer, context: &Context { history, rules, .. }, .. } = *self;
+        let (shown, own) = (&peer.symptoms, history.own_server(group).map(|own| own.id));
+        let was_down = shown.routes_closed || shown.flag_announced;
+        self.facts.set(WeAreCutOff, history.started_alone(group).is_some() && !was_down);
+        // META_104 reports the route, in the same words from every server.
+        let lacks_route = history.mesh(group).zip(own).is_some_and(|(mesh, own)| mesh.lacks(own, peer.id));
+        let votes = shown.leader_still_hears && peer.leader_heard.is_some_and(|ago| ago <= HEARD_LATELY);
+        self.facts.set(RouteMissing, lacks_route && votes && meta_104::CHECK.is_chosen(rules));
+        let sends = !shown.still_receive.is_empty() || history.is_flooding(group, peer);
+        self.facts
+            .set(Busy, (sends || peer.has_other_sign_of_life()) && history.is_within_reach(group, peer));
+        self.facts.set(CatchingUp, is_behind_a_catch_up(group, peer, self.context));
+    }
+
+    /// Whether the peer has an open alert that its next crash would open again.
+    fn is_looping(&self) -> bool {
+        let Self { group, peer, context, .. } = *self;
+        context.history.restarts(group).is_some_and(|restarts| restarts.is_unstable(peer.id, context.now))
+            && meta_103::CHECK.is_chosen(context.rules)
+            && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
     }
 }
 

@@ -16,9 +16,13 @@ pub(super) const TABLE: &[Rule] = &[
     rule("disk_full",           &[Disabled, OutOfStorage],      &[],               Fault),
     rule("stopping",            &[Announced, ContactLost],      &[],               Fault),
     rule("unreachable",         &[Out, ContactLost],            &[MayPause],       Fault),
+    rule("out_of_sight",        &[Accused, WeAreCutOff],        &[Announced],      Suspect),
     rule("lost_without_leader", &[Unled, Out, Corroborated],    &[],               Fault),
     rule("lost_with_quorum",    &[Unled, Out, QuorumGone],      &[BrieflyMissing], Fault),
+    rule("route_missing",       &[OnlySilent, RouteMissing],    &[Looping],        Clear),
+    rule("catching_up",         &[OnlySilent, CatchingUp],      &[],               Unknown),
     rule("suspected",           &[Accused],                     &[],               Suspect),
+    rule("crash_loop",          &[AnswersAsMember, Looping],    &[],               Suspect),
     rule("well",                &[AnswersAsMember, InContact],  &[],               Clear),
 ];
 pub(super) const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);

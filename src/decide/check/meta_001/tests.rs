@@ -63,6 +63,15 @@ fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
     }
 }
 
+#[test]
+fn no_peer_that_answers_is_frozen_or_crashed() {
+    use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
+    for (kind, _, unless, _) in causes::CAUSES {
+        let is_down = matches!(kind, Crashed | CrashedOrUnreachable | FrozenOrPartitioned);
+        assert!(!is_down || Facts::of(unless).has(Answers), "{kind}");
+    }
+}
+
 fn read(file: &str) -> String {
     std::fs::read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).expect(file)
 }
@@ -70,9 +79,11 @@ fn read(file: &str) -> String {
 #[test]
 fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/how-it-decides.md");
-    let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused];
+    let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent];
+    let grey = [WeAreCutOff, RouteMissing, CatchingUp, Looping];
     let words = |facts: Facts| {
-        let own: Vec<Fact> = combined.iter().chain(PLAIN).copied().filter(|fact| facts.has(*fact)).collect();
+        let own: Vec<Fact> =
+            combined.iter().chain(PLAIN).chain(&grey).copied().filter(|fact| facts.has(*fact)).collect();
         assert_eq!(Facts::of(&own), facts, "this test lacks a fact");
         own.iter().for_each(|fact| assert!(manual.contains(&format!("\n| {fact:?} |")), "{fact:?}"));
         own.iter().map(|fact| format!(" {fact:?}")).collect::<Vec<_>>().join(",")

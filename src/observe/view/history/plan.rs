@@ -8,6 +8,7 @@ use super::{ANSWERED_MIN, GroupHistory, History, OUTSIDER_EXPECTED, ServerHistor
 use crate::epoch::{Expected, Plan, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
+use crate::view::mesh::MESH_MAX;
 
 /// The minimum and usual patience: how long an epoch waits for a server that answered the last one.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
@@ -18,10 +19,25 @@ const OUTSIDERS_AWAITED_MAX: usize = 64;
 /// At most this many domains are asked for their routes one by one. Every server receives every request, and
 /// then applies its filter (nats-server `server/events.go`, `filterRequest`).
 const STATSZ_DOMAINS_MAX: usize = 8;
+/// How often the servers of a healthy system are asked for their routes.
+const SURVEY_EVERY: Duration = Duration::from_secs(10);
+/// How long a survey waits for routes after the last other reply.
+const SURVEY_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
     /// Returns the plan of the next epoch: who should answer, whom to wait for, and for how long at most.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
+        self.plan_with_routes(number, now, timeout, BTreeSet::new())
+    }
+
+    /// Does the same as [`Self::plan`], and also asks for the routes in these domains.
+    pub(crate) fn plan_with_routes<'a>(
+        &'a self,
+        number: u64,
+        now: Stamp,
+        timeout: Duration,
+        mut domains: BTreeSet<&'a Name>,
+    ) -> Plan {
         let (expected, delays) = self.expected(now);
         let learning = !expected.iter().any(|(_, expected)| expected.awaited);
         let slowest = |is_awaited: bool| {
@@ -34,18 +50,38 @@ impl History {
         // A silent server gets the time that it needed itself, whatever the others need. Otherwise one slow
         // server would delay every alert.
         let settle = slowest(false) * 2;
-        let silent = self.domains_with_silent_members();
-        let (ask_statsz, statsz_domains) = (!silent.is_empty(), self.statsz_domains(silent));
+        domains.extend(self.domains_in_doubt());
+        if self.is_survey_due(now) {
+            domains.extend(self.group_of.keys());
+        }
+        let (ask_statsz, statsz_domains) = (!domains.is_empty(), self.statsz_domains(domains));
+        // While nobody is missing, no alert waits for this epoch.
+        let is_survey = ask_statsz && expected.iter().all(|(_, expected)| expected.awaited);
+        let settle = if is_survey { settle.max(SURVEY_SETTLE) } else { settle };
         self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 
-    /// Returns the domains in which a member of a group has missed the last epoch.
-    fn domains_with_silent_members(&self) -> BTreeSet<&Name> {
+    /// A missing route between two other servers shows in no answer to `JSZ`.
+    pub(super) fn is_survey_due(&self, now: Stamp) -> bool {
+        self.servers.len() <= MESH_MAX
+            && (self.survey_wanted || self.surveyed.is_some_and(|last| now.since(last) >= SURVEY_EVERY))
+    }
+
+    /// Makes a survey due, if it can show anything. Returns whether it can.
+    #[cfg(feature = "shell")]
+    pub(crate) fn survey_next(&mut self) -> bool {
+        self.survey_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
+        self.survey_wanted
+    }
+
+    /// Returns the domains in which a member of a group has missed the last epoch, or may lack routes.
+    fn domains_in_doubt(&self) -> BTreeSet<&Name> {
         let has_one = |group: &GroupHistory| {
             let silent = |peer: &PeerId| {
                 group.peers.get(peer).is_some_and(|peer| peer.trackers.silence.streak().is_some())
             };
-            !group.settled && group.members.iter().any(silent)
+            let is_alone = group.leaderless.is_some() && group.members.len() == 1;
+            is_alone || group.mesh.has_gaps() || (!group.settled && group.members.iter().any(silent))
         };
         self.groups.values().filter(|group| has_one(group)).map(|group| &group.domain).collect()
     }

@@ -19,6 +19,7 @@ use crate::stamp::{Stamp, millis};
 use crate::view::ages::{HistoryTimes, Saved};
 use crate::view::contact::TermStart;
 use crate::view::load::RunHistory;
+use crate::view::restarts::Restarts;
 use crate::view::{Streak, UnagreedRemoval};
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
@@ -82,6 +83,8 @@ struct SavedGroup {
     /// A removal that too few members could agree on: its age, the reported size, and the removed peers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
+    #[serde(flatten)]
+    restarts: Saved,
     peers: Vec<SavedPeer>,
 }
 
@@ -198,6 +201,7 @@ impl SavedGroup {
                 .map(|term| (age(term.after), age(term.seen))),
             unheard_ms: group.last_heard.filter(is_old).map(age),
             unagreed: unagreed.map(|held| (age(held.streak.since), held.reported, held.lacks.clone())),
+            restarts: group.restarts.save(now),
             peers: shown.map(|(id, peer)| SavedPeer::of(*id, peer, group, history, now)).collect(),
         }
     }
@@ -238,6 +242,7 @@ impl SavedGroup {
                 let streak = Streak { since: at.ago(age), until: at.confirmed, epochs: 1 };
                 UnagreedRemoval { streak, reported, lacks }
             }),
+            restarts: Restarts::restore(&self.restarts, at),
             first_heard: Some(heard),
             last_heard: Some(heard),
             ..GroupHistory::default()

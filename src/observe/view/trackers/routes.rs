@@ -12,7 +12,9 @@ use std::time::Duration;
 use super::silence::Silence;
 use crate::epoch::EpochData;
 use crate::name::Name;
-use crate::rules::{DISCONNECTED_MIN, HEARD_LATELY, RECONNECT_MAX, SILENCE_MIN, STANDING_EPOCHS_MIN};
+use crate::rules::{
+    DISCONNECTED_MIN, HEARD_LATELY, RECONNECT_MAX, SILENCE_MIN, STANDING_EPOCHS_MIN, STANDSTILL_MIN,
+};
 use crate::stamp::Stamp;
 use crate::view::Symptoms;
 use crate::view::ages::Saved;
@@ -21,6 +23,8 @@ use crate::wire::Server;
 
 /// At most this many servers have their counters remembered for one peer.
 const COUNTED_MAX: usize = 256;
+/// From this many messages a second on one route, a server counts as loaded. An idle one sends a few.
+const FLOOD_MIN: u128 = 500;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Routes {
@@ -29,6 +33,7 @@ pub(crate) struct Routes {
     closed_epochs: u32,
     were_held: bool,
     were_lost: bool,
+    flooded: bool,
     /// How many messages each run of a server has received from it.
     received: BTreeMap<Name, Count>,
     /// The cluster of the servers that held a route to it, if it had not answered by then.
@@ -61,6 +66,11 @@ struct Count {
 impl Routes {
     pub(crate) fn cluster(&self) -> Option<&Name> {
         self.cluster.as_ref()
+    }
+
+    /// Whether it has sent a flood of messages in this silence, and has not come to a standstill since.
+    pub(crate) fn is_flooding(&self) -> bool {
+        self.flooded && self.received.values().any(|count| count.until.since(count.since) < STANDSTILL_MIN)
     }
 
     pub(crate) fn on_route_from(&mut self, cluster: &Name) {
@@ -116,6 +126,8 @@ impl Routes {
     pub(crate) fn on_count(&mut self, by: &Server, messages: u64, gathered: &EpochData) {
         let (since, until) = (gathered.closed, gathered.opened);
         if let Some(known) = self.received.get_mut(&by.id) {
+            let more = u128::from(messages.saturating_sub(known.messages));
+            self.flooded |= more * 1_000 > FLOOD_MIN * since.since(known.until).as_millis();
             known.until = until;
             if known.messages != messages {
                 // If the number decreases, it belongs to new connections and shows nothing yet.

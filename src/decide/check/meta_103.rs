@@ -1,0 +1,59 @@
+//! META_103: servers of a meta group restart again and again without an announcement. Each restart may be over
+//! before META_001 can count a silence. The alert is about the group, because a loop may hit whoever leads.
+//! This check is in no published catalogue; the code is our own.
+
+use std::collections::BTreeSet;
+
+use super::level::{fault, without_data};
+use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use crate::name::join_some;
+use crate::stamp::human_duration;
+use crate::view::{GroupView, LOOP_WINDOW, Loop, Restarts};
+
+pub(super) const CHECK: Check = Check {
+    code: "META_103",
+    title: "NATS Crash Loop",
+    category: "Health",
+    severity: Severity::Warning,
+    event: "crash_loop",
+    usual: true,
+    about: Subject::Condition,
+    well: "{} runs without restarts",
+    run,
+};
+
+fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+    let Some(restarts) = context.history.restarts(group) else { return };
+    if let Some(found) = restarts.running_loop(context.now) {
+        findings.push(explain(Finding::new(check, group, None, Verdict::Fault), group, restarts, found));
+    } else if let Some(open) = without_data(check, group, None, context) {
+        // A watcher that only knows the alert must see a calm window for itself.
+        let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
+        let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
+        let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
+        findings.push(if is_over { Finding { verdict: Verdict::Clear, ..open } } else { open });
+    }
+}
+
+fn explain(finding: Finding, group: &GroupView, restarts: &Restarts, found: Loop) -> Finding {
+    let recent = restarts.recent();
+    let names: BTreeSet<String> = recent.iter().map(|crash| group.label_of(crash.peer)).collect();
+    let is = if names.len() == 1 { "is" } else { "are" };
+    let within = human_duration(recent.back().map_or(found.since, |last| last.at).since(found.since));
+    let (names, count) = (join_some(names), found.restarts);
+    let words = format!("{names} {is} in a crash loop: {count} unannounced restarts in {within}");
+    let leaders = recent.iter().filter(|crash| crash.cost_leader).count();
+    let mut costs = Vec::new();
+    if leaders > 0 {
+        let of = recent.len();
+        costs.push(format!(
+            "{leaders} of the last {of} hit the leader, which stops the JetStream API for seconds"
+        ));
+    }
+    if recent.iter().any(|crash| crash.cost_margin) {
+        costs.push("the group could not have lost another member meanwhile".to_owned());
+    }
+    let severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
+    costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
+    fault(Finding { severity, ..finding }, CauseKind::Restarted, words, costs).since(Some(found.since))
+}

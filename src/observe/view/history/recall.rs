@@ -1,0 +1,82 @@
+//! What checks may ask of the history, beyond the view.
+
+use super::{History, ServerHistory};
+use crate::epoch::ServerKey;
+use crate::name::{Name, PeerId};
+use crate::stamp::Stamp;
+use crate::view::mesh::Mesh;
+use crate::view::restarts::Restarts;
+use crate::view::{Answer, GroupView, PeerView, Route};
+
+impl History {
+    fn server_of(&self, group: &GroupView, peer: PeerId) -> Option<&ServerHistory> {
+        self.server(&ServerKey { peer, domain: group.domain.clone() })
+    }
+
+    /// Returns when a silent peer last gave another sign of life than an answer.
+    pub(crate) fn last_sign_of_life(&self, group: &Name, peer: PeerId) -> Option<Stamp> {
+        self.group(group)?.peers.get(&peer)?.trackers.silence.last_sign_of_life()
+    }
+
+    pub(crate) fn restarts(&self, group: &GroupView) -> Option<&Restarts> {
+        Some(&self.group(&group.key)?.restarts)
+    }
+
+    pub(crate) fn mesh(&self, group: &GroupView) -> Option<&Mesh> {
+        Some(&self.group(&group.key)?.mesh)
+    }
+
+    /// Whether different answers came under the leader's name in the last epoch.
+    pub(crate) fn has_two_leader_answers(&self, group: &GroupView) -> bool {
+        self.group(&group.key).is_some_and(|group| group.two_leader_answers)
+    }
+
+    /// Returns the peer that we ask through.
+    pub(crate) fn own_server<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
+        group.peer(self.connected_to?)
+    }
+
+    /// Returns when a peer first answered, if this watcher saw that.
+    pub(crate) fn first_heard(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
+        self.server_of(group, peer)?.first_heard
+    }
+
+    pub(crate) fn restarted_at(&self, group: &GroupView, peer: PeerId) -> Option<Stamp> {
+        Some(self.server_of(group, peer)?.runs.new_run()?.at)
+    }
+
+    /// Returns the only member that answers, if it has had no route since it started. The silence of the
+    /// others then says nothing about them.
+    pub(crate) fn started_alone<'a>(&self, group: &'a GroupView) -> Option<&'a PeerView> {
+        let (id, knows_nobody) = self.mesh(group)?.alone()?;
+        let others = || group.peers.iter().filter(|peer| peer.id != id);
+        let never_met = match others().filter_map(|peer| peer.last_heard).max() {
+            Some(heard) => self.restarted_at(group, id) > Some(heard),
+            None => knows_nobody,
+        };
+        let may_run = |peer: &PeerView| {
+            let shown = &peer.symptoms;
+            shown.announced.is_none() && !shown.flag_announced && !shown.routes_closed
+        };
+        // Without enough others that may run, the quorum is lost on either side.
+        let down = others().filter(|peer| peer.member && !may_run(peer)).count() as u64;
+        let may_work = group.size? > group.quorum? + down;
+        group.peer(id).filter(|_| never_met && may_work && group.authority.is_none())
+    }
+
+    /// Whether a peer does not answer although our own server holds a route to it.
+    pub(crate) fn is_within_reach(&self, group: &GroupView, peer: &PeerView) -> bool {
+        let own = self.own_server(group).filter(|own| own.id != peer.id && own.cluster == peer.cluster);
+        let is_lost = |own: &PeerView| {
+            own.name.as_ref().and_then(|name| peer.symptoms.routes.get(name)) == Some(&Route::Lost)
+                || self.mesh(group).is_some_and(|mesh| mesh.lacks(own.id, peer.id))
+        };
+        peer.answer == Answer::None && peer.symptoms.routes_held && own.is_some_and(|own| !is_lost(own))
+    }
+
+    /// Whether a silent peer within reach has sent a flood of messages in this silence, and still sends.
+    pub(crate) fn is_flooding(&self, group: &GroupView, peer: &PeerView) -> bool {
+        let known = self.group(&group.key).and_then(|group| group.peers.get(&peer.id));
+        known.is_some_and(|known| known.trackers.routes.is_flooding()) && self.is_within_reach(group, peer)
+    }
+}

@@ -1,0 +1,125 @@
+//! The routes that are missing between running members. A server passes no message on from one route to
+//! another, so each pair in a cluster needs its own.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Answer, GroupView, PeerView, Streak};
+use crate::epoch::EpochData;
+use crate::name::PeerId;
+use crate::stamp::Stamp;
+use crate::wire::Statsz;
+
+/// Routes are compared in groups of up to this many peers, and surveyed in systems of up to this many servers.
+pub(crate) const MESH_MAX: usize = 64;
+/// A route is missing after this long. A lost one recovers by itself in 1.0 to 1.6 s (measured).
+const MISSING_MIN: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mesh {
+    /// By their ends, the smaller id first.
+    gaps: BTreeMap<[PeerId; 2], Gap>,
+    /// Whether we saw a missing route come back.
+    mended: bool,
+    /// The last epoch that showed that no route is missing.
+    whole_at: Option<Stamp>,
+    /// The only member that answers, if it has no connection to any server; and whether it knows of none.
+    alone: Option<(PeerId, bool)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Gap {
+    /// It may still close by itself, or one end may be dead.
+    New(Streak),
+    /// Missing since then, until an end reports it or leaves the group.
+    Lasting(Stamp),
+}
+
+impl Mesh {
+    /// Returns the ends of each missing route, and since when it has been missing.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = ([PeerId; 2], Stamp)> {
+        self.gaps.iter().filter_map(|(ends, gap)| match gap {
+            Gap::New(_) => None,
+            Gap::Lasting(since) => Some((*ends, *since)),
+        })
+    }
+
+    /// Returns the ends of the routes that were not there lately, and may turn out to be missing.
+    pub(crate) fn doubtful(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
+        let is_new =
+            move |gap: &Gap| matches!(gap, Gap::New(streak) if now.since(streak.until) < MISSING_MIN);
+        self.gaps.iter().filter(move |(_, gap)| is_new(gap)).map(|(ends, _)| ends)
+    }
+
+    pub(crate) fn lacks(&self, one: PeerId, other: PeerId) -> bool {
+        self.gaps.contains_key(&[one.min(other), one.max(other)])
+    }
+
+    pub(crate) fn is_whole(&self, now: Stamp) -> bool {
+        self.whole_at == Some(now)
+    }
+
+    pub(super) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
+        self.alone
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        self.gaps.retain(|_, gap| matches!(gap, Gap::Lasting(_)));
+    }
+
+    /// `reports`: the routes of each member that gave a readable list of them in this epoch.
+    pub(super) fn update(
+        &mut self,
+        group: &GroupView,
+        reports: &BTreeMap<PeerId, &Statsz>,
+        gathered: &EpochData,
+    ) {
+        let Some((id, first)) = reports.first_key_value() else {
+            self.alone = self.alone.filter(|_| group.answering <= 1);
+            return;
+        };
+        let is_alone = group.answering <= 1 && first.routes.is_empty() && first.gateways.is_empty();
+        self.alone = is_alone.then_some((*id, first.active_servers == 1));
+        let members: Vec<&PeerView> = group.peers.iter().filter(|peer| peer.member).collect();
+        let holds = |from: &PeerView, to: &PeerView| Some(reports.get(&from.id)?.route_to(to.id).is_some());
+        // An end without any route is down or cut off, which is not the fault of one route.
+        let is_linked = |end: &PeerView| {
+            reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())
+                || members.iter().any(|third| holds(third, end) == Some(true))
+        };
+        let before = std::mem::take(&mut self.gaps);
+        for (place, one) in members.iter().enumerate() {
+            for other in members[place + 1..].iter().filter(|other| other.cluster == one.cluster) {
+                let ends = [one.id, other.id];
+                let held = holds(one, other).into_iter().chain(holds(other, one)).min();
+                let streak = match (before.get(&ends), held) {
+                    (Some(Gap::Lasting(_)), Some(true)) => {
+                        self.mended = true;
+                        continue;
+                    }
+                    (Some(gap @ Gap::Lasting(_)), _) | (Some(gap), None) => {
+                        self.gaps.insert(ends, *gap);
+                        continue;
+                    }
+                    _ if held != Some(false) || !is_linked(one) || !is_linked(other) => continue,
+                    (Some(Gap::New(streak)), _) => Streak::again(Some(*streak), gathered),
+                    (None, _) => Streak::again(None, gathered),
+                };
+                let lasts = gathered.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
+                self.gaps.insert(ends, if lasts { Gap::Lasting(streak.since) } else { Gap::New(streak) });
+            }
+        }
+        if self.gaps.is_empty() && (reports.len() == members.len() || (self.mended && reports.len() > 1)) {
+            self.whole_at = Some(gathered.closed);
+        }
+    }
+}
+
+/// The routes of a frozen server time out one by one, so an open route does not show that it runs.
+fn runs(peer: &PeerView) -> bool {
+    peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
+}

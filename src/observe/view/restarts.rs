@@ -1,0 +1,147 @@
+//! The unannounced restarts in a group, and whether they form a crash loop.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::ages::{HistoryTimes, Saved};
+use super::load::NewRun;
+use super::{Answer, GroupView, PeerView};
+use crate::name::{Name, PeerId};
+use crate::stamp::{Stamp, millis};
+
+/// This many restarts within [`LOOP_WINDOW`] are a loop.
+const LOOP_MIN: usize = 3;
+/// A loop ends after this long without a restart.
+pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
+/// At most this many restarts and announced stops are remembered.
+const KEPT_MAX: usize = 32;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Restarts {
+    recent: VecDeque<Crash>,
+    /// The runs whose stop was announced.
+    stopped: VecDeque<Name>,
+    last_loop: Option<Loop>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Crash {
+    /// When the next run was first heard.
+    pub(crate) at: Stamp,
+    pub(crate) peer: PeerId,
+    pub(crate) cost_leader: bool,
+    /// Whether the group could not have lost another member meanwhile.
+    pub(crate) cost_margin: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Loop {
+    pub(crate) since: Stamp,
+    pub(crate) restarts: u64,
+    /// The last restart, or a later time at which one of its servers was down.
+    until: Stamp,
+}
+
+fn keep<T>(list: &mut VecDeque<T>, item: T) {
+    list.push_back(item);
+    list.drain(..list.len().saturating_sub(KEPT_MAX));
+}
+
+impl Restarts {
+    pub(crate) fn recent(&self) -> &VecDeque<Crash> {
+        &self.recent
+    }
+
+    pub(crate) fn running_loop(&self, now: Stamp) -> Option<Loop> {
+        self.last_loop.filter(|found| now.since(found.until) <= LOOP_WINDOW)
+    }
+
+    pub(crate) fn has_seen_a_loop(&self) -> bool {
+        self.last_loop.is_some()
+    }
+
+    /// Whether a peer loops by itself, and has not yet run for twice the time between its restarts.
+    pub(crate) fn is_unstable(&self, peer: PeerId, now: Stamp) -> bool {
+        let mut own = self.recent.iter().rev().filter(|crash| crash.peer == peer);
+        let (Some(last), Some(third)) = (own.next(), own.nth(LOOP_MIN - 2)) else { return false };
+        now.since(last.at) <= last.at.since(third.at).min(LOOP_WINDOW)
+    }
+
+    pub(super) fn on_stop(&mut self, run: &Name) {
+        if !self.stopped.contains(run) {
+            keep(&mut self.stopped, run.clone());
+        }
+    }
+
+    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen.
+    pub(super) fn update(
+        &mut self,
+        group: &GroupView,
+        peer: &PeerView,
+        new: Option<&NewRun>,
+        leader: Option<PeerId>,
+        now: Stamp,
+    ) {
+        if peer.answer == Answer::None {
+            if peer.symptoms.flag_announced {
+                self.on_stop(&peer.server_id);
+            }
+            // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
+            let waits =
+                self.recent.iter().any(|crash| crash.peer == peer.id && now.since(crash.at) <= LOOP_WINDOW);
+            if let Some(found) = self.running_loop(now).filter(|_| waits) {
+                self.last_loop = Some(Loop { until: now, ..found });
+            }
+        }
+        let Some(new) = new.filter(|new| new.at == now) else { return };
+        if new.is_upgrade || self.stopped.contains(&new.after) || peer.symptoms.flag_announced {
+            return;
+        }
+        let was_replaced =
+            group.leader_changes.iter().any(|it| it.from.0 == peer.id && it.at > new.last_heard);
+        self.on_crash(Crash {
+            at: now,
+            peer: peer.id,
+            cost_leader: leader == Some(peer.id) || was_replaced,
+            cost_margin: group.quorum >= Some(group.answering.saturating_sub(1)),
+        });
+    }
+
+    fn on_crash(&mut self, crash: Crash) {
+        keep(&mut self.recent, crash);
+        if let Some(found) = self.running_loop(crash.at) {
+            self.last_loop =
+                Some(Loop { restarts: found.restarts.saturating_add(1), until: crash.at, ..found });
+            return;
+        }
+        self.recent.retain(|earlier| crash.at.since(earlier.at) <= LOOP_WINDOW);
+        // One restart of each server is a power cut, or a rolling restart whose announcements we missed.
+        let all = || self.recent.iter();
+        let repeats = all().any(|one| all().filter(|other| other.peer == one.peer).count() > 1);
+        let hunts_leaders = all().filter(|one| one.cost_leader).count() >= LOOP_MIN;
+        if self.recent.len() >= LOOP_MIN && (repeats || hunts_leaders) {
+            let restarts = self.recent.len() as u64;
+            self.last_loop = Some(Loop { since: self.recent[0].at, restarts, until: crash.at });
+        }
+    }
+
+    pub(super) fn save(&self, now: Stamp) -> Saved {
+        let (mut saved, age) = (Saved::default(), |at| millis(now.since(at)));
+        let recent = self.recent.iter().map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin));
+        saved.put("restarts", recent.collect::<Vec<_>>());
+        saved.put("stopped_runs", self.stopped.clone());
+        saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
+        saved
+    }
+
+    pub(super) fn restore(saved: &Saved, at: HistoryTimes) -> Self {
+        let crash =
+            |(age, peer, cost_leader, cost_margin)| Crash { at: at.ago(age), peer, cost_leader, cost_margin };
+        let last = |(since, restarts, until)| Loop { since: at.ago(since), restarts, until: at.ago(until) };
+        Self {
+            recent: saved.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
+            stopped: saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect(),
+            last_loop: saved.get::<Option<_>>("loop").map(last),
+        }
+    }
+}

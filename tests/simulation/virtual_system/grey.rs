@@ -1,0 +1,44 @@
+//! Grey failures in systems of random sizes, versions and intervals. The judge applies as in any trial.
+
+use super::run;
+use super::trial::{BEGINS, Block, Happening, Trial, What};
+
+const SEEDS: u64 = 6;
+
+/// Returns the events of a trial in which only this happens.
+fn events(seed: u64, watched_from: usize, happenings: Vec<Happening>) -> String {
+    let trial = Trial { watched_from, happenings, lossy: 0, statsz: true, events: true, ..Trial::new(seed) };
+    let outcome = run(&trial, true);
+    assert!(outcome.broken.is_none(), "{:?}\n{trial}{}", outcome.broken, outcome.reported);
+    format!("{trial}{}", outcome.reported)
+}
+
+#[track_caller]
+fn assert_one_alert(events: &str, check: &str) {
+    for change in ["firing reported", "resolved recovered"] {
+        assert_eq!(events.matches(&format!("{check} the group {change}")).count(), 1, "{events}");
+    }
+}
+
+#[test]
+fn repeated_crashes_are_one_loop_and_repeated_stops_are_none() {
+    for seed in 0..SEEDS / 2 {
+        let lasts = [300, 6_000][seed as usize % 2];
+        let again = |what: What| {
+            (1..=5).map(|nth| Happening { at: BEGINS + nth * 15_000, lasts, what: what.clone() }).collect()
+        };
+        let crashes = events(seed, 0, again(What::Crashes(1)));
+        assert_one_alert(&crashes, "META_103");
+        assert!(crashes.matches("META_001 s2 resolved").count() <= 3, "{crashes}");
+        let stops = events(seed, 0, again(What::Stops(1)));
+        assert!(!stops.contains("META_103"), "{stops}");
+    }
+}
+
+#[test]
+fn a_missing_route_is_one_alert_from_any_server() {
+    for seed in 0..SEEDS {
+        let lost = Happening { at: BEGINS, lasts: 50_000, what: What::LinkLost(0, 1, Block::Closed) };
+        assert_one_alert(&events(seed, seed as usize % 3, vec![lost]), "META_104");
+    }
+}
