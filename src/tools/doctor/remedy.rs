@@ -7,12 +7,29 @@
 use std::collections::BTreeSet;
 
 use super::rights::{Right, SHIPPED_INBOX};
-use super::text::{JwtUser, Users};
 use super::user_info::{USER_INFO, UserInfo, covers};
 use super::{Connection, Operation};
 use crate::advice::{shell_quoted, single_quoted};
 use crate::name::printable;
 use crate::report::style::wrapped;
+
+/// Where the permissions of users are configured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Users {
+    /// In the server configuration.
+    Configured,
+    /// In JWTs, managed with nsc.
+    Jwt(JwtUser),
+}
+
+/// A user as nsc knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JwtUser {
+    /// The name of the user.
+    pub name: String,
+    /// The key of its account.
+    pub account: String,
+}
 
 /// What a user needs, and what is known of the permissions that it has.
 pub(crate) struct Remedy<'a> {

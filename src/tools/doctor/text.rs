@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::remedy::Remedy;
+pub use super::remedy::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::report::style::{Style, Tone, wrapped};
@@ -32,24 +33,6 @@ pub fn lines(item: &Item, style: Style) -> String {
 pub fn end(report: &DoctorReport, style: Style) -> String {
     let tone = if report.code == 0 { Tone::Good } else { Tone::Strong };
     format!("\n{}\n", style.paint(tone, &report.summary))
-}
-
-/// Where the permissions of users are configured.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Users {
-    /// In the server configuration.
-    Configured,
-    /// In JWTs, managed with nsc.
-    Jwt(JwtUser),
-}
-
-/// A user as nsc knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JwtUser {
-    /// The name of the user.
-    pub name: String,
-    /// The key of its account.
-    pub account: String,
 }
 
 /// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.
