@@ -43,6 +43,8 @@ const EXAMPLES: &[Example] = examples! {
         "metawatch.service": "the systemd unit of a watcher",
         "metawatch-forward.service": "the systemd unit of metawatch forward",
         "alertmanager.yml": "an Alertmanager route that pages in seconds",
+        "teams.json.j2": "a webhook template for Microsoft Teams",
+        "discord.json.j2": "a webhook template for Discord",
         "metawatch.rules.yml": "alert rules for Prometheus",
         "metawatch.rules.test.yml": "their tests, for promtool",
         "grafana-dashboard.json": "a dashboard for Grafana",
