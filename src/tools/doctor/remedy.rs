@@ -67,7 +67,12 @@ impl Remedy<'_> {
         let words = format!("Permissions for {whose}. {step}{}", self.denials());
         let change = match users {
             Users::Configured => self.block(),
-            Users::Jwt(user) => self.commands(user),
+            Users::Jwt(user) => {
+                format!(
+                    "# An older nsc needs the name of the account in place of its key.\n{}",
+                    self.commands(user)
+                )
+            }
         };
         format!("\n{}\n\n{change}", wrapped(&words, 80).join("\n"))
     }
