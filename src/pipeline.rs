@@ -49,6 +49,8 @@ pub struct Pipeline {
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
+    /// For how long an announced stop is only a warning.
+    pub(crate) planned_grace: Option<Duration>,
     impact_updates: Updates,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
@@ -104,6 +106,7 @@ impl Pipeline {
             system: KnownSystem::default(),
             cadence: Cadence::default(),
             keeper: InventoryKeeper::default(),
+            planned_grace: None,
             impact_updates: Updates::default(),
             learned: false,
             standby: false,
@@ -274,7 +277,13 @@ impl Pipeline {
         let mut findings = self.evaluate(&view, last_findings.unwrap_or_default(), &unchanged);
         self.keeper.follow(&view, &findings, &self.alert_table);
         self.keeper.judge(&view, &self.settings.rules, &self.alert_table, &mut findings);
-        let transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
+        if let Some(grace) = self.planned_grace {
+            self.alert_table.grant_grace(grace, &view, &mut findings);
+        }
+        let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
+        if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
+            transitions.extend(self.alert_table.end_grace(grace, &findings, now));
+        }
         let events = self.events(&view, &findings, &transitions, now);
         let heartbeat = self.heartbeat(&view, &findings);
         let Settings { rules, .. } = &self.settings;

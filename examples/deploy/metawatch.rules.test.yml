@@ -305,3 +305,14 @@ tests:
       - eval_time: 10m
         expr: count by (system, group) (ALERTS{job="metawatch",severity="critical"})
         exp_samples: [{ labels: '{system="main",group="default"}', value: 2 }]
+
+  - name: a planned stop pages once it is overdue
+    interval: 15s
+    input_series:
+      - { series: 'metawatch_meta_peer_offline{job="metawatch",instance="a",group="default",peer="p3"}', values: '1x30' }
+      - { series: 'metawatch_meta_peer_critical{job="metawatch",instance="a",group="default",peer="p3"}', values: '0x19 1x10' }
+    promql_expr_test:
+      - { eval_time: 4m45s, expr: 'ALERTS{alertname="MetawatchPeerOffline"}' }
+      - eval_time: 5m
+        expr: count by (peer) (ALERTS{alertname="MetawatchPeerOffline"})
+        exp_samples: [{ labels: '{peer="p3"}', value: 1 }]

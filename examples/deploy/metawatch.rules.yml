@@ -6,9 +6,10 @@ groups:
     rules:
       # While no watcher can be scraped, what they said last holds for an hour: a dead watcher resolves nothing. Each rule
       # repeats its own last result for that. Older samples would bring up peers that were removed or came back since.
+      # A planned stop (--planned-grace) is offline but not critical. Watchers before 0.2.0 only report the former.
       - record: job:metawatch_meta_peer_offline:held
         expr: |
-          max by (job, domain, group, peer) (metawatch_meta_peer_offline)
+          max by (job, domain, group, peer) (metawatch_meta_peer_critical or metawatch_meta_peer_offline)
           or
           (job:metawatch_meta_peer_offline:held unless on (job) metawatch_meta_peers)
             and on (job) last_over_time(metawatch_meta_peers[1h])

@@ -7,6 +7,7 @@
 
 mod life;
 mod limits;
+mod planned;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};

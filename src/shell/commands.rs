@@ -16,6 +16,7 @@ mod listen;
 mod look;
 mod ok_to_stop;
 mod place;
+mod planned;
 mod replay;
 mod run;
 mod runtime;
@@ -37,6 +38,7 @@ use place::{Added, Flags, Place};
 /// The flags that are no fields of [`Cli`], with the commands that take them.
 const FLAGS: &[(&[&str], Flags)] = &[
     (&["run", "doctor"], impact::InventoryFlags::augment_args),
+    (&["run", "doctor", "replay"], planned::PlannedFlags::augment_args),
     (&["forward"], forward::ReceiverFlags::augment_args),
     (&["check"], check::DeadlineFlags::augment_args),
     (&["check", "view"], look::AssetFlags::augment_args),

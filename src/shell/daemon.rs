@@ -76,6 +76,7 @@ pub struct RunOptions {
 #[derive(Default)]
 pub(crate) struct RunExtras {
     pub(crate) inventory: InventoryOptions,
+    pub(crate) planned_grace: Option<Duration>,
 }
 
 /// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
@@ -126,6 +127,7 @@ pub(crate) async fn run_with(
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let mut daemon = Daemon::new(options, held.flatten(), clock.now());
+    daemon.set_planned_grace(extras.planned_grace);
     daemon.set_inventory(extras.inventory);
     let connection = connection_of(alerts, &client, interval, &detour);
     let (published, publications) = mpsc::channel(REPORTS_MAX);

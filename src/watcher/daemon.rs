@@ -159,6 +159,11 @@ impl Daemon {
         daemon
     }
 
+    #[cfg(feature = "shell")]
+    pub(crate) fn set_planned_grace(&mut self, grace: Option<Duration>) {
+        self.pipeline.planned_grace = grace;
+    }
+
     /// Continues from the state of the last run.
     fn restore(&mut self, state: ReplicatedState, now: Stamp) {
         let (waiting, _) = self.pipeline.adopt(state, now);

@@ -7,6 +7,7 @@ mod files;
 mod formats;
 pub(crate) mod http;
 pub(crate) mod mutations;
+mod planned;
 pub(crate) mod releases;
 mod usage;
 mod verdicts;

@@ -24,6 +24,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("nats req metawatch.alerts", "needs the nats CLI; the tests of the service ask the same"),
     ("nats context add", "needs the nats CLI; the context that it writes is written here"),
     ("nats-server -t", "the tests of the recipes follow these steps on servers of their own"),
+    ("amtool silence ", "needs an Alertmanager"),
     ("curl ", "the tests of the page ask for the same"),
     ("ssh ", "needs another host"),
     ("sudo ", "changes the host; the tests of what is deployed look at the same files"),

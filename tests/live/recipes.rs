@@ -1,6 +1,7 @@
 //! The shipped configuration files on real servers, without changes.
 
 mod logins;
+mod planned;
 
 use std::fs;
 use std::path::Path;

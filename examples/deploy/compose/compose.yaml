@@ -1,10 +1,10 @@
 # Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first, from the
 # Containerfile. `metawatch example NAME` prints it, and every file that is mounted below. Then, in this folder:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
-# Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then stop a
+# Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then kill a
 # server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
 # and the rules of Prometheus follow a little later. Every command needs the password.
-#   METAWATCH_PASSWORD=secret docker compose stop n3
+#   METAWATCH_PASSWORD=secret docker compose kill n3
 name: metawatch
 
 x-metawatch: &metawatch
@@ -38,6 +38,8 @@ services:
       METAWATCH_SERVER: nats://n1:4222,nats://n2:4222,nats://n3:4222
       METAWATCH_USER: metawatch
       METAWATCH_PASSWORD: ${METAWATCH_PASSWORD:?set a password for metawatch}
+      # A server that announces its stop is only a warning for this long.
+      METAWATCH_PLANNED_GRACE: 5m
       METAWATCH_LISTEN: 0.0.0.0:7778
       # Without a state file or other watchers, a name that metawatch makes up changes with the servers, and whoever
       # receives its heartbeats misses the old one.

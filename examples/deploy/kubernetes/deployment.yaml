@@ -45,6 +45,8 @@ spec:
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
             # Keeps open incidents when the container restarts. When the whole pod is replaced, the other watcher has them.
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
+            # A server that announces its stop is only a warning for this long.
+            - { name: METAWATCH_PLANNED_GRACE, value: 5m }
             - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }
           ports:
             - { name: metawatch, containerPort: 7778 }

@@ -14,6 +14,8 @@ metawatch:
   env:
     METAWATCH_INBOX_PREFIX: _METAWATCH
     METAWATCH_STATE: /state/metawatch.json
+    # A server that announces its stop is only a warning for this long.
+    METAWATCH_PLANNED_GRACE: 5m
     METAWATCH_LISTEN: 0.0.0.0:7778
   permissions:
     publish:

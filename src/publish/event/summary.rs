@@ -32,6 +32,7 @@ pub(super) fn of_peer(
             } else if reason == Reason::Updated
                 && alert.grounds == Some(Grounds::Reported)
                 && !is_gone_for_good(finding)
+                && finding.is_some_and(|finding| finding.problem.words.is_none())
             {
                 ", now reported by the servers too".to_owned()
             } else {

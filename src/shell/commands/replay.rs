@@ -1,6 +1,7 @@
 //! `metawatch replay`.
 
 use super::place::Place;
+use super::planned;
 use super::settings::{life, monitor, rules};
 use crate::event::Outgoing;
 use crate::pipeline::Settings;
@@ -18,7 +19,8 @@ pub(super) fn run(flags: &ReplayFlags, place: &Place<'_>, out: &mut Out) -> Resu
         prefix: flags.life.prefix.clone(),
     };
     let mut printer = Printer { out, format: flags.format };
-    let done = replay::replay(&flags.file, settings, flags.interval, &mut printer)?;
+    let done =
+        replay::replay_with(&flags.file, settings, flags.interval, planned::grace(place)?, &mut printer)?;
     out.flush()?;
     if !place.quiet && !out.is_closed() {
         let count =

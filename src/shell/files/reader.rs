@@ -57,6 +57,7 @@ pub(super) struct Reader<'a> {
     purpose: Purpose,
     settings: Settings,
     interval: Option<Duration>,
+    pub(super) planned_grace: Option<Duration>,
     sink: &'a mut dyn ReplaySink,
     /// Whether the sink wants no more events.
     is_closed: bool,
@@ -88,6 +89,7 @@ impl<'a> Reader<'a> {
             purpose,
             settings,
             interval,
+            planned_grace: None,
             sink,
             is_closed: false,
             is_recording: None,
@@ -255,7 +257,10 @@ impl<'a> Reader<'a> {
     }
 
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
-        let new = || Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns());
+        let new = || {
+            Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns())
+                .with_planned_grace(self.planned_grace)
+        };
         let step = self.last.insert(self.player.get_or_insert_with(new).play(epoch));
         for event in &step.events {
             if !self.is_closed {

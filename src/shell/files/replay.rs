@@ -36,7 +36,20 @@ pub fn replay(
     interval: Option<Duration>,
     sink: &mut dyn ReplaySink,
 ) -> Result<Replayed, Failure> {
-    Ok(Reader::new(path, Purpose::Events, settings, interval, sink).read()?.counts)
+    replay_with(path, settings, interval, None, sink)
+}
+
+/// Does the same as [`replay`] with `--planned-grace`.
+pub(crate) fn replay_with(
+    path: &Path,
+    settings: Settings,
+    interval: Option<Duration>,
+    planned_grace: Option<Duration>,
+    sink: &mut dyn ReplaySink,
+) -> Result<Replayed, Failure> {
+    let mut reader = Reader::new(path, Purpose::Events, settings, interval, sink);
+    reader.planned_grace = planned_grace;
+    Ok(reader.read()?.counts)
 }
 
 // Names of release ae79cf5.

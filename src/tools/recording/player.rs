@@ -202,6 +202,12 @@ impl Player {
         }
     }
 
+    #[cfg(feature = "shell")]
+    pub(crate) fn with_planned_grace(mut self, grace: Option<Duration>) -> Self {
+        self.pipeline.planned_grace = grace;
+        self
+    }
+
     /// Returns the pipeline in its state after the last epoch.
     pub fn pipeline(&self) -> &Pipeline {
         &self.pipeline

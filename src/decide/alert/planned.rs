@@ -1,0 +1,139 @@
+//! Planned stops: for a grace period, a peer that announced its stop is only a warning.
+//!
+//! The alert is the only memory: a META_001 that fires as a warning is a planned stop, and its grace counts
+//! from the alert's beginning. Both are replicated, so a takeover neither ends nor extends the grace.
+
+use std::time::Duration;
+
+use super::{Alert, AlertTable, Identity, Reason, State, Transition};
+use crate::check::{self, Finding, Grounds, Problem, Severity, Verdict, Witness};
+use crate::stamp::{Stamp, human_duration};
+use crate::view::{Answer, ClusterView, GroupView, PeerView, Route};
+
+/// A server's last answer can arrive this long after its announcement.
+const LAST_ANSWER_MAX: Duration = Duration::from_secs(1);
+
+impl Alert {
+    fn is_planned_stop(&self) -> bool {
+        self.identity.check == "META_001" && self.state == State::Firing && self.worst == Severity::Warning
+    }
+}
+
+impl AlertTable {
+    /// Lowers the findings about planned stops to warnings. Where a stop gets no grace, its words say why.
+    pub(crate) fn grant_grace(&self, grace: Duration, view: &ClusterView, findings: &mut [Finding]) {
+        for index in 0..findings.len() {
+            let Some(stop) = self.stop(&findings[index], view) else { continue };
+            let (severity, words) = match self.objection(&stop, grace, view, findings) {
+                Some(objection) => (Severity::Critical, objection),
+                None => (Severity::Warning, format!("planned for up to {}", human_duration(grace))),
+            };
+            let words = format!("{} is offline (stopped), {words}", stop.peer.label());
+            let finding = &mut findings[index];
+            finding.severity = severity;
+            finding.problem = Problem { words: Some(words), ..finding.problem.take() }.into();
+        }
+    }
+
+    /// Makes planned stops critical whose grace has ended in an epoch that could not confirm the fault, such
+    /// as one without a leader or a connection.
+    pub(crate) fn end_grace(&mut self, grace: Duration, findings: &[Finding], now: Stamp) -> Vec<Transition> {
+        let planned = self.alerts.values_mut().filter(|alert| alert.is_planned_stop());
+        let end = |alert: &mut Alert| {
+            let is_own = |finding: &Finding| Identity::of(finding) == alert.identity;
+            let index = check::position(findings, &alert.identity.group, is_own);
+            let has_ended = match index.map(|index| &findings[index]) {
+                Some(found) if found.verdict.is_well() => false,
+                Some(found) if found.problem.words.is_some() => found.severity == Severity::Critical,
+                Some(_) | None => now.since(alert.since) >= grace,
+            };
+            has_ended.then(|| {
+                alert.worst = Severity::Critical;
+                alert.transition(Reason::Updated, index, now)
+            })
+        };
+        planned.filter_map(end).collect()
+    }
+
+    /// Returns the announced stop that a finding is about, unless its alert is critical already.
+    fn stop<'a>(&'a self, finding: &Finding, view: &'a ClusterView) -> Option<Stop<'a>> {
+        if finding.verdict.is_well() || finding.check != "META_001" {
+            return None;
+        }
+        let group = view.group(&finding.group)?;
+        let peer = group.peer(finding.peer?)?;
+        let open = self.get(&Identity::of(finding)).filter(|alert| alert.is_open());
+        let since = open.map(|alert| alert.since).or(finding.problem.since)?;
+        let planned = open.filter(|alert| alert.is_planned_stop());
+        let stop = Stop { group, peer, since, planned, is_fault: finding.verdict == Verdict::Fault };
+        let begins = stop.is_fault
+            && open.is_none_or(|alert| alert.severity() == Severity::Warning)
+            && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
+            && !finding.problem.witnesses.contains(&Witness::OutOfStorage)
+            && !stop.has_crashed();
+        (begins || planned.is_some()).then_some(stop)
+    }
+
+    /// Returns why a stop is critical all the same.
+    fn objection(
+        &self,
+        stop: &Stop<'_>,
+        grace: Duration,
+        view: &ClusterView,
+        findings: &[Finding],
+    ) -> Option<String> {
+        let of_group = check::of_group(findings, &stop.group.key);
+        let mut faults = of_group.iter().filter(|finding| finding.verdict == Verdict::Fault);
+        // The last server of a roll may answer again before the leader's list says so.
+        let is_second = |other: &&Finding| {
+            other.check == "META_001"
+                && other.peer != Some(stop.peer.id)
+                && !self.stop(other, view).is_some_and(|other| other.is_back())
+        };
+        let second = faults.clone().find(is_second).and_then(|other| other.peer);
+        let needs_all = stop.group.size.zip(stop.group.quorum).is_some_and(|(size, quorum)| size <= quorum);
+        let is_overdue = view.epoch.closed.since(stop.since) >= grace;
+        match () {
+            () if stop.has_crashed() => Some("and it failed after its restart".to_owned()),
+            () if is_overdue && (stop.is_fault || !stop.is_back()) => {
+                Some(format!("not back within {}", human_duration(grace)))
+            }
+            () if stop.is_back() => None,
+            () if needs_all || faults.any(|fault| fault.check == "META_006") => {
+                Some("and the quorum is lost".to_owned())
+            }
+            () => second.map(|id| format!("and so is {}", stop.group.label_of(id))),
+        }
+    }
+}
+
+struct Stop<'a> {
+    group: &'a GroupView,
+    peer: &'a PeerView,
+    since: Stamp,
+    /// Its alert as of the last epoch, once that is a planned stop.
+    planned: Option<&'a Alert>,
+    is_fault: bool,
+}
+
+impl Stop<'_> {
+    fn is_back(&self) -> bool {
+        let lives = self.peer.has_other_sign_of_life() && !self.peer.symptoms.flagged;
+        self.peer.answer == Answer::Member || lives
+    }
+
+    /// Whether it ran again after its announcement, and is gone without a new one.
+    fn has_crashed(&self) -> bool {
+        let routes = &self.peer.symptoms.routes;
+        let has_no_routes = !routes.is_empty() && routes.values().all(|route| *route == Route::Lost);
+        // The leader clears the flag when the server opens a route. It must be clear for the second epoch,
+        // because list and routes are not read at the same moment.
+        let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
+            && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
+        let has_answered = self.planned.is_some()
+            && self.peer.symptoms.announced.is_none()
+            && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_ANSWER_MAX);
+        let is_gone = self.is_fault && self.peer.answer == Answer::None && !self.is_back();
+        is_gone && (has_answered || (is_unflagged && has_no_routes))
+    }
+}

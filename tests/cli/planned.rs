@@ -1,0 +1,86 @@
+//! `--planned-grace`, on scripts in the language of the scenarios and on recordings of real servers.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::core::scenarios::played;
+use crate::support::{files, path};
+
+const STOP: &str = "+1s s3 announces LAMEDUCK; s3 crashed; s1 says s3 offline; s1 says s3 lost 11s\n+1s×4\n";
+
+/// Returns the firing events of META_001 with this severity.
+fn firing(recording: &Path, grace: &str, severity: &str) -> Vec<Value> {
+    let mut replay = super::metawatch(&["replay", "--format=json", "--planned-grace", grace]);
+    let output = replay.arg(recording).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let events =
+        serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().map(Result::unwrap);
+    let fits = |event: &Value| event["check"] == "META_001" && event["state"] == "firing";
+    events.filter(fits).filter(|event| event["severity"] == severity).collect()
+}
+
+/// Returns the summary of the first critical event about s3, with a grace of 30 s.
+fn page(servers: &str, script: &str) -> Option<String> {
+    let script = format!("group {servers} leader s1 version 2.14\n+1s×3\n{script}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, played(file.path(), &script).recording).unwrap();
+    let event =
+        firing(file.path(), "30s", "critical").into_iter().find(|event| event["peer"]["name"] == "s3");
+    event.map(|event| event["summary"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
+    let next = "s2 announces SHUTDOWN; s2 crashed; s1 says s2 offline";
+    let (late, failed) = (Some("not back within 30 s"), Some("it failed after its restart"));
+    let mut wrong = Vec::new();
+    for (then, words) in [
+        ("+1s×25", None),
+        ("+1s×26", late),
+        ("+1s×26 connection lost", Some("s3 is offline")),
+        ("+1s×26 s3 restarted; s3 disabled; s1 says s3 online", late),
+        ("+1s×40 s3 restarted; s3 well", None),
+        ("+1s×5 nobody leads\n+1s s1 leads; s1 says s3 offline", None),
+        ("+1s×15 nobody leads", Some("and the quorum is lost")),
+        ("+1s×5 s2 crashed", Some("and so is s2")),
+        (&format!("+1s {next}"), Some("and so is s2")),
+        (&format!("+1s s3 restarted\n+1s {next}\n+1s×5 s3 well"), None),
+        ("+1s s3 restarted\n+1s×5 s3 crashed", failed),
+        ("+1s s3 restarted; s3 well\n+1s×5 s3 crashed", failed),
+        ("+1s×3 s1 says s3 online", failed),
+        ("+1s s1 says s3 online\n+1s×5 s3 restarted; s3 well", None),
+        ("+1s×5 s3 restarted; s3 well\n+1s×5 s3 crashed", Some("s3 is offline (crashed): ")),
+        (&format!("+1s×20 s3 restarted; s3 well\n{STOP}+1s×20"), None),
+    ] {
+        let page = page("s1 s2 s3 s4 s5", &format!("{STOP}{then}"));
+        if page.as_ref().map(|page| words.is_some_and(|words| page.contains(words))) != words.map(|_| true) {
+            wrong.push((then.to_owned(), page));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(page("s1 s3", STOP).unwrap().contains("and the quorum is lost"));
+    assert!(page("s1 s2 s3 s4 s5", &format!("+1s×5 s2 crashed\n{STOP}")).unwrap().contains("and so is s2"));
+}
+
+#[test]
+fn a_real_rolling_restart_is_only_warned_of() {
+    let roll = path("recordings/E22_rolling_restart-2.15.1.ndjson.gz");
+    assert!(firing(&roll, "0s", "critical").len() >= 3);
+    assert!(firing(&roll, "5m", "warning").len() >= 3);
+    assert_eq!(firing(&roll, "5m", "critical"), [] as [Value; 0]);
+}
+
+#[test]
+fn real_crashes_and_freezes_are_reported_as_without_the_flag() {
+    let is_fault = |name: &str| ["R_crash", "R_freeze", "S_full"].iter().any(|kind| name.contains(kind));
+    for file in files("recordings", ".ndjson.gz").iter().filter(|file| is_fault(&file.to_string_lossy())) {
+        let ids = |grace| {
+            let events = firing(file, grace, "critical");
+            events.iter().map(|event| format!("{} {}", event["seq"], event["summary"])).collect::<Vec<_>>()
+        };
+        let usual = ids("0s");
+        assert!(!usual.is_empty(), "{}", file.display());
+        assert_eq!(ids("5m"), usual, "{}", file.display());
+    }
+}

@@ -1,0 +1,41 @@
+//! `--planned-grace` with watchers that come and go.
+
+use std::path::Path;
+
+use metawatch::alert::State;
+use metawatch::check::Severity;
+use metawatch::event::heartbeat::Status;
+
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+
+#[tokio::test]
+async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
+    let mut cluster = crate::live::three().await;
+    let leader = cluster.leader().await.unwrap().unwrap();
+    let stopped = cluster.follower("").await.unwrap();
+    let crashed = cluster.follower(&stopped).await.unwrap();
+    let url = cluster.url(&leader);
+    let mut watch = cluster.observe(Watching { servers: url.clone(), ..Watching::default() }).await.unwrap();
+    let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
+    let start = |name| Sidecar::start(&cluster, binary, name, &url, &["--planned-grace", "1h"]).unwrap();
+    let mut first = start("first");
+    watch.expect_status(Status::Ok).await;
+    let mut second = start("second");
+    watch.expect_heartbeat("two watchers", |beat| beat.watchers == 2).await;
+
+    cluster.stop(&stopped).await.unwrap();
+    let planned = watch.expect_peer(&stopped, State::Firing).await.event;
+    assert_eq!(planned.severity, Severity::Warning, "{}", planned.summary);
+    first.kill().unwrap();
+    let beat = watch.expect_heartbeat("a takeover", |beat| beat.speaker == "second" && beat.calm).await;
+    second.again().unwrap();
+    watch.expect_heartbeat("a restart", |next| next.monitor != beat.monitor && next.calm).await;
+
+    cluster.kill(&crashed).unwrap();
+    let paged = watch
+        .expect("a page", |event| event.incident == planned.incident && event.severity == Severity::Critical)
+        .await;
+    assert_eq!(paged.event.since, planned.since);
+    assert!(paged.event.summary.contains("), and "), "{}", paged.event.summary);
+}
