@@ -37,6 +37,7 @@ mod support;
 #[path = "../fleet/system.rs"]
 mod system;
 mod tools;
+mod upgrade;
 mod watchers;
 mod witness;
 
@@ -72,6 +73,8 @@ commands:
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
            alerts; --rounds with each version; --record names a folder; about 8 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
+  upgrade  five servers with sidecars, Prometheus and Alertmanager: the pages of a rolling upgrade, of a crash during a
+           stop and of an overdue server, the history, and the idle cost; about 4 minutes plus --grace
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
 
@@ -86,6 +89,7 @@ options:
   --percent N    the size of `impact`, `rolls` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --seed N       other random moments for `churn` [default: 1]
+  --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
   --seeds N      how many random runs `elections` makes [default: 10]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
@@ -104,6 +108,7 @@ struct Arguments {
     churn: churn::Churn,
     nats: Option<PathBuf>,
     seeds: u64,
+    grace: Option<Duration>,
     /// The numbers of watchers to measure.
     watchers: Vec<usize>,
 }
@@ -145,6 +150,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         },
         nats: tools::on_path("nats"),
         seeds: 10,
+        grace: None,
         watchers: Vec::new(),
     };
     let mut words = words.into_iter();
@@ -170,6 +176,10 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             "--seed" => {
                 let seed = value()?;
                 arguments.churn.seed = seed.parse().map_err(|_| format!("--seed {seed} is no number"))?;
+            }
+            "--grace" => {
+                let grace = humantime::parse_duration(&value()?);
+                arguments.grace = Some(grace.map_err(|error| format!("--grace: {error}"))?);
             }
             "--seeds" => {
                 let seeds = value()?;
@@ -236,6 +246,9 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     }
     if arguments.command == "pages" {
         return pages::run(arguments.rounds, &arguments.fault).await;
+    }
+    if arguments.command == "upgrade" {
+        return upgrade::run(arguments.grace).await;
     }
     if arguments.command == "churn" {
         return churn::run(&arguments.churn).await;

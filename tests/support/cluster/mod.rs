@@ -151,6 +151,14 @@ impl Cluster {
         }
     }
 
+    /// Sets the version of a server, from its next start on.
+    #[allow(dead_code, reason = "only a benchmark uses it")]
+    pub fn set_version(&mut self, name: &str, version: &str) {
+        for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
+            node.version = Some(version.to_owned());
+        }
+    }
+
     /// Lets a running server read its configuration again.
     pub fn reload(&mut self, name: &str) -> io::Result<()> {
         self.configure(name)?;
