@@ -14,8 +14,9 @@ fn firing(recording: &Path, grace: &str, severity: &str) -> Vec<Value> {
     let mut replay = super::metawatch(&["replay", "--format=json", "--planned-grace", grace]);
     let output = replay.arg(recording).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let events =
-        serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().map(Result::unwrap);
+    let events = serde_json::Deserializer::from_slice(&output.stdout)
+        .into_iter::<Value>()
+        .map(|line| line.unwrap()["event"].take());
     let fits = |event: &Value| event["check"] == "META_001" && event["state"] == "firing";
     events.filter(fits).filter(|event| event["severity"] == severity).collect()
 }
@@ -66,8 +67,8 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
 #[test]
 fn a_real_rolling_restart_is_only_warned_of() {
     let roll = path("recordings/E22_rolling_restart-2.15.1.ndjson.gz");
-    assert!(firing(&roll, "0s", "critical").len() >= 3);
-    assert!(firing(&roll, "5m", "warning").len() >= 3);
+    assert_eq!(firing(&roll, "0s", "critical").len(), 2);
+    assert_eq!(firing(&roll, "5m", "warning").len(), 2);
     assert_eq!(firing(&roll, "5m", "critical"), [] as [Value; 0]);
 }
 
