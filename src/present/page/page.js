@@ -105,9 +105,10 @@
     ] : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
       : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
+    const [headline, ...rest] = status ? status.summary.split('; ') : ['Waiting for an epoch'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
-      el('div', {}, el('h1', {}, status ? status.summary : 'Waiting for an epoch'),
+      el('div', {}, el('h1', {}, headline), el('p', {}, rest.join('; ')),
         el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner)),
     ];
   };
@@ -253,7 +254,7 @@
       ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
     return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
-      el('span', { class: 'what' }, record.summary, el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
+      el('span', { class: 'what', title: record.summary }, record.summary.split('; ')[0], el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
   };
   const history = () => {
     const all = status.history?.incidents || [];
