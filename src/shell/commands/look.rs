@@ -9,6 +9,7 @@ use super::settings::{instance, monitor, one_shot_settings};
 use crate::event::PREFIX;
 use crate::pipeline::Settings;
 use crate::present::assets::Assets;
+use crate::report::settled::conclude_early;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::inventory;
@@ -89,7 +90,11 @@ pub(super) fn observe(
         Depth::Once => (ObserveUntil::Once, None),
         Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
-    block_on(one_shot::observe_within(&config, settings, how, deadline))
+    let mut seen = block_on(one_shot::observe_within(&config, settings, how, deadline))?;
+    if deadline.is_some() {
+        conclude_early(&mut seen.step);
+    }
+    Ok(seen)
 }
 
 /// A look ends with the first good epoch, so its alerts do, too.

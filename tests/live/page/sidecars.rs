@@ -148,13 +148,16 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
         browser.helper.end().await;
     }
+}
 
-    // Without a quorum, the final verdict takes 11 s.
-    for name in ["s2", "s3"] {
-        if cluster.runs(name) {
-            cluster.kill(name).unwrap();
-        }
-    }
-    let hurried = said(&url, "check --deadline 2s").await;
-    assert!(!hurried.starts_with("OK") && hurried.contains("deadline of 2s"), "{hurried}");
+/// The final verdict would take 11 s.
+#[tokio::test]
+async fn a_lost_quorum_is_critical_before_the_deadline() {
+    let mut cluster = with_accounts("user.conf").await;
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    cluster.boot("s1").unwrap();
+    cluster.client_soon("app").await;
+    let hurried = said(&cluster.url("s1"), "check --deadline 9s").await;
+    assert!(hurried.starts_with("CRITICAL metawatch meta group default has"), "{hurried}");
+    assert!(hurried.contains("note: the deadline of 9s ended the check"), "{hurried}");
 }
