@@ -1,5 +1,6 @@
 //! Values that every layer uses.
 
+pub(crate) mod code;
 pub(crate) mod log;
 pub mod name;
 pub mod rare;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::alert::{AlertTable, Identity, State};
+use crate::base::code;
 use crate::check::{Finding, Verdict};
 use crate::name::PeerId;
 use crate::stamp::Stamp;
@@ -56,7 +57,7 @@ fn is_unsettled(view: &ClusterView, findings: &[Finding], table: &AlertTable) ->
 
 /// Whether the alert about a peer is firing and nothing about it is open.
 fn is_settled_fault(group: &GroupView, peer: PeerId, table: &AlertTable) -> bool {
-    let identity = Identity { check: "META_001", group: group.key.clone(), peer: Some(peer) };
+    let identity = Identity { check: code::META_001, group: group.key.clone(), peer: Some(peer) };
     table.get(&identity).is_some_and(|alert| alert.state == State::Firing && !alert.is_unsettled())
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::base::code;
 use crate::check::{CauseKind, Finding};
 use crate::name::{Name, PeerId, join_some};
 use crate::stamp::human_duration;
@@ -166,7 +167,7 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
         return Vec::new();
     }
     let cause = finding.cause();
-    if finding.check == "META_006" || cause == Some(CauseKind::LeaderFlapping) {
+    if finding.check == code::META_006 || cause == Some(CauseKind::LeaderFlapping) {
         return vec![Question::Raft];
     }
     let Some(peer) = finding.peer.and_then(|id| group.peer(id)) else { return Vec::new() };

@@ -15,11 +15,12 @@ mod table;
 mod tests;
 
 use super::{Check, Context, Finding, Problem, Severity, Subject};
+use crate::base::code;
 use crate::view::{GroupView, PeerView};
 use facts::Case;
 
 pub(super) const CHECK: Check = Check {
-    code: "META_001",
+    code: code::META_001,
     title: "NATS Offline Replica",
     category: "Health",
     severity: Severity::Critical,

@@ -6,11 +6,12 @@
 use super::{
     Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
 };
+use crate::base::code;
 use crate::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
 use crate::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
-    code: "META_002",
+    code: code::META_002,
     title: "NATS Meta Leader Disagreement",
     category: "Health",
     severity: Severity::Critical,

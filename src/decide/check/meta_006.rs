@@ -11,6 +11,7 @@ use super::returning::is_behind_a_catch_up;
 use super::{
     Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
 };
+use crate::base::code;
 use crate::name::{Name, join_some};
 use crate::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
@@ -20,7 +21,7 @@ use crate::view::{Answer, GroupView, PeerView, Route, Streak};
 use crate::wire::Row;
 
 pub(super) const CHECK: Check = Check {
-    code: "META_006",
+    code: code::META_006,
     title: "NATS Meta Quorum Lost",
     category: "Health",
     severity: Severity::Critical,

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
 use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use crate::base::code;
 use crate::name::join_some;
 use crate::stamp::human_duration;
 use crate::view::{GroupView, LOOP_WINDOW, Loop, Restarts};
 
 pub(super) const CHECK: Check = Check {
-    code: "META_103",
+    code: code::META_103,
     title: "NATS Crash Loop",
     category: "Health",
     severity: Severity::Warning,

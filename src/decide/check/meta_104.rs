@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
 use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use crate::base::code;
 use crate::name::{PeerId, join_some};
 use crate::view::{Answer, GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {
-    code: "META_104",
+    code: code::META_104,
     title: "NATS Route Missing",
     category: "Health",
     severity: Severity::Warning,

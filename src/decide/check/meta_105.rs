@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use super::level::fault;
 use super::{CauseKind, Check, Context, Finding, Problem, Severity, Subject, Verdict};
+use crate::base::code;
 use crate::name::{bytes, join_some, thousands};
 use crate::view::{GroupView, Stored};
 
 pub(super) const CHECK: Check = Check {
-    code: "META_105",
+    code: code::META_105,
     title: "NATS Streams Lost",
     category: "Change",
     severity: Severity::Warning,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{AssetReports, Counts};
 use crate::alert::{Alert, AlertTable, Identity, State, Transition};
+use crate::base::code;
 use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
@@ -15,7 +16,7 @@ const YOUNG: Duration = Duration::from_secs(30);
 
 /// Whether the events of this check carry the impact.
 pub(crate) fn carries_impact(check: &str) -> bool {
-    matches!(check, "META_001" | "META_006")
+    matches!(check, code::META_001 | code::META_006)
 }
 
 /// What the last event of each open alert said; `None` if it had no impact.

@@ -1,6 +1,7 @@
 //! Why a verdict is unknown, in words, for every part of a report.
 
 use crate::alert::{Alert, State};
+use crate::base::code;
 use crate::check::{self, Finding, Subject, Verdict, by_group};
 use crate::epoch::Ended;
 use crate::event;
@@ -103,7 +104,7 @@ pub(crate) fn why_group(group: &GroupView, check: &str) -> Option<String> {
             no_list(group)
         });
     }
-    if check == "META_002" {
+    if check == code::META_002 {
         return Some(format!("the members of meta group {key} do not agree on their leader yet"));
     }
     if let Some(why) = not_complete(group) {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::numbers::PeerNumbers;
 use crate::advice::Advice;
 use crate::alert::State;
+use crate::base::code;
 use crate::check::{self, Cause, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::event;
@@ -77,7 +78,7 @@ impl FindingReport {
         };
         let summary = match held {
             Some(_) if finding.verdict.is_well() => format!("{summary}, but its alert is not resolved yet"),
-            Some(State::Firing) if finding.check == "META_001" => {
+            Some(State::Firing) if finding.check == code::META_001 => {
                 format!("last known state of {subject}: offline ({summary})")
             }
             Some(State::Firing) if finding.about() == Subject::Condition => {

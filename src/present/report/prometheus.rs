@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::exposition::{Exposition, Family, Format, number};
 use super::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use crate::base::code;
 use crate::check::{CHECKS, Verdict};
 use crate::report::{CheckReport, FindingReport};
 use crate::wire::Row;
@@ -34,7 +35,7 @@ pub fn page(report: &CheckReport) -> String {
 }
 
 fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
-    let of_peers = findings.iter().filter(|finding| finding.check == "META_001");
+    let of_peers = findings.iter().filter(|finding| finding.check == code::META_001);
     let mut peers: Vec<PeerNumbers> = of_peers
         .filter_map(|finding| Some(finding.peer.as_ref()?.numbers.clone()))
         .filter(|peer| peer.verdict != Verdict::Gone)

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::base::code;
 use crate::check::{Cause, CauseKind, Finding, Grounds, Problem, Verdict, Witness};
 use crate::pipeline::Step;
 use crate::rules::{CLAIM_SETTLES_MAX, LEADERLESS_MIN};
@@ -73,7 +74,8 @@ impl Settled {
 /// for one, the quorum is lost. Otherwise no check with a deadline below [`ELECTION`] would ever say so.
 #[cfg_attr(not(feature = "cli"), expect(dead_code))]
 pub(crate) fn conclude_early(step: &mut Step) {
-    let is_open = |finding: &&mut Finding| finding.check == "META_006" && finding.verdict == Verdict::Unknown;
+    let is_open =
+        |finding: &&mut Finding| finding.check == code::META_006 && finding.verdict == Verdict::Unknown;
     for finding in step.findings.iter_mut().filter(is_open) {
         let Some(group) = step.view.group(&finding.group) else { continue };
         let Some((streak, quorum)) = group.leaderless.zip(group.quorum) else { continue };
@@ -100,7 +102,7 @@ pub(crate) fn conclude_early(step: &mut Step) {
 /// without the peer, for long enough. A flag that was meant for a namesake usually goes away in that time.
 fn settles(step: &Step, finding: &Finding) -> bool {
     // A missing route counts only after some seconds.
-    if finding.check == "META_104" {
+    if finding.check == code::META_104 {
         return finding.verdict == Verdict::Unknown;
     }
     let group = step.view.group(&finding.group);

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::advice::{self, Advice};
 use crate::alert::Transition;
+use crate::base::code;
 use crate::check::{self, Finding, Impact, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::name::{Name, PeerId};
@@ -291,10 +292,10 @@ fn advice_for(
             },
         );
     }
-    if finding.check == "META_002" {
+    if finding.check == code::META_002 {
         return advice::for_disagreement();
     }
-    if finding.check == "META_105" {
+    if finding.check == code::META_105 {
         return advice::for_lost_streams();
     }
     let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());

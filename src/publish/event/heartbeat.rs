@@ -12,13 +12,11 @@ use super::build::{event_epoch, event_group};
 use super::summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
 use super::{AlertEvent, EventEpoch, EventGroup, LIST_MAX, Monitor, NOTES_MAX};
 use crate::alert::{Alert, AlertTable, Identity, State};
+use crate::base::code;
 use crate::check::{self, Finding, Severity, Verdict};
 use crate::name::Name;
 use crate::stamp::millis;
 use crate::view::{ClusterView, GroupView};
-
-/// The check for a lost quorum.
-const QUORUM_LOST: &str = "META_006";
 
 /// The overall result of the last epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -256,7 +254,7 @@ pub fn worst_first(table: &AlertTable) -> Vec<&Alert> {
     let mut alerts: Vec<&Alert> = table.active().collect();
     let rank = |alert: &Alert| {
         let Identity { check, peer, .. } = &alert.identity;
-        (alert.state != State::Firing, Reverse(alert.severity()), *check != QUORUM_LOST, peer.is_some())
+        (alert.state != State::Firing, Reverse(alert.severity()), *check != code::META_006, peer.is_some())
     };
     alerts.sort_by_key(|alert| rank(alert));
     alerts

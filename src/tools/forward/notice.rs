@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::alertmanager::{Annotations, Labels};
 use crate::advice::Advice;
 use crate::alert::State;
+use crate::base::code;
 use crate::check::Severity;
 use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
@@ -184,7 +185,7 @@ impl Notice {
         Self {
             state: State::Firing,
             since: now,
-            labels: labels("META_001", Severity::Critical, "test", Some("test"), None),
+            labels: labels(code::META_001, Severity::Critical, "test", Some("test"), None),
             annotations: annotations(summary, "a test", &id),
             body: serde_json::to_string(&document).unwrap_or_default().into(),
             incident: id.clone(),

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::message::Message;
 use super::notice::{Notice, Silence};
+use crate::base::code;
 use crate::name::printable;
 use crate::stamp::Stamp;
 
@@ -112,7 +113,7 @@ fn samples() -> [(&'static str, String); 6] {
         let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
         let event = json!({
             "type": crate::event::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
-            "since": now, "check": "META_001", "title": name, "category": "Health", "state": state,
+            "since": now, "check": code::META_001, "title": name, "category": "Health", "state": state,
             "severity": severity, "reason": "observed", "summary": name, "system": "a",
             "peer": {"id": "a", "name": name, "cluster": name, "last_heard": now},
             "group": {
