@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::{Alert, AlertTable, Identity, Reason, State, Transition};
+use crate::base::code;
 use crate::check::{self, Finding, Grounds, Problem, Severity, Verdict, Witness};
 use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, ClusterView, GroupView, PeerView, Route};
@@ -15,7 +16,9 @@ const LAST_ANSWER_MAX: Duration = Duration::from_secs(1);
 
 impl Alert {
     fn is_planned_stop(&self) -> bool {
-        self.identity.check == "META_001" && self.state == State::Firing && self.worst == Severity::Warning
+        self.identity.check == code::META_001
+            && self.state == State::Firing
+            && self.worst == Severity::Warning
     }
 }
 
@@ -57,7 +60,7 @@ impl AlertTable {
 
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
     fn stop<'a>(&'a self, finding: &Finding, view: &'a ClusterView) -> Option<Stop<'a>> {
-        if finding.verdict.is_well() || finding.check != "META_001" {
+        if finding.verdict.is_well() || finding.check != code::META_001 {
             return None;
         }
         let group = view.group(&finding.group)?;
@@ -86,7 +89,7 @@ impl AlertTable {
         let mut faults = of_group.iter().filter(|finding| finding.verdict == Verdict::Fault);
         // The last server of a roll may answer again before the leader's list says so.
         let is_second = |other: &&Finding| {
-            other.check == "META_001"
+            other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
                 && !self.stop(other, view).is_some_and(|other| other.is_back())
         };
@@ -99,7 +102,7 @@ impl AlertTable {
                 Some(format!("not back within {}", human_duration(grace)))
             }
             () if stop.is_back() => None,
-            () if needs_all || faults.any(|fault| fault.check == "META_006") => {
+            () if needs_all || faults.any(|fault| fault.check == code::META_006) => {
                 Some("and the quorum is lost".to_owned())
             }
             () => second.map(|id| format!("and so is {}", stop.group.label_of(id))),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::alert::{Alert, Reason, State};
+use crate::base::code;
 use crate::check::{Cause, CauseKind, Check, Finding, Grounds, Impact, Witness};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
@@ -87,8 +88,8 @@ pub(super) fn of_group(
         let well = well(check, &of);
         // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
         return match (check.code, reason) {
-            ("META_006", Reason::Withdrawn) => format!("{well}, the suspicion is withdrawn: {rest}"),
-            ("META_006", _) => format!("{of} works again after {duration}{leader}: {rest}"),
+            (code::META_006, Reason::Withdrawn) => format!("{well}, the suspicion is withdrawn: {rest}"),
+            (code::META_006, _) => format!("{of} works again after {duration}{leader}: {rest}"),
             _ => format!("{well} again after {duration}{leader}: {rest}"),
         };
     }
@@ -214,7 +215,7 @@ pub(super) fn group_fault(
     let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
     let because = cause.map(|cause| join_some(cause.because.clone()));
     let because = because.unwrap_or_else(|| "unchanged".to_owned());
-    if check == "META_002" {
+    if check == code::META_002 {
         return format!("{of}: its members do not agree on the leader: {because}");
     }
     let what = match cause.map(|cause| cause.kind) {
