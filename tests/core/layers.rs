@@ -124,7 +124,7 @@ fn imports_run_in_one_direction() {
     let is_wrong = |(from, to): &(String, String)| {
         if from.contains('/') { reaches(to, from) } else { rank(from) <= rank(to) }
     };
-    let wrong = edges.iter().filter(|(edge, _)| edge.0.matches('/').count() < 2 && is_wrong(edge));
+    let wrong = edges.iter().filter(|(edge, _)| is_wrong(edge));
     let wrong: Vec<String> =
         wrong.map(|((from, to), example)| format!("{from} -> {to}: {example}")).collect();
     assert!(wrong.is_empty(), "imports against the layers, or in a circle:\n{}", wrong.join("\n"));

@@ -13,10 +13,10 @@ use serde_json::value::RawValue;
 
 use super::archive;
 use super::monitoring_port::Look;
-use super::replay::{ReplaySink, Replayed};
 use super::unpack::{self, Content, unreadable};
 use super::values::{VALUE_BYTES_MAX, Window, without_accounts};
 use crate::check::Verdict;
+use crate::event::Outgoing;
 use crate::pipeline::{Settings, Step};
 use crate::recording::items::{Found, NoItem, item_of};
 use crate::recording::{
@@ -35,6 +35,27 @@ const WHAT_IS_READ: &str = "give a recording of `metawatch run --record`, the ou
     jetstream` or `curl HOST:8222/jsz`, or an archive of `nats audit gather`";
 const ONE_MOMENT: &str = "the file shows one moment: not how long a state has lasted, and not whether a server \
     without a reply was down, slow or not asked";
+
+/// The result of a replay.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replayed {
+    /// How many epochs there were.
+    pub epochs: u64,
+    /// How many lines could not be read.
+    pub bad_lines: u64,
+    /// How many events resulted.
+    pub events: u64,
+}
+
+/// Receives the results while a replay runs.
+pub trait ReplaySink {
+    /// Handles an event. Returns `false` to end the replay, because nobody reads any more.
+    fn event(&mut self, event: &Outgoing) -> Result<bool, Failure>;
+    /// Handles a line that could not be read.
+    fn bad_line(&mut self, message: &str);
+    /// Called when no further line is available at once.
+    fn pause(&mut self) -> Result<(), Failure>;
+}
 
 /// What a file is read for.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,30 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::reader::{Purpose, Reader};
-use crate::event::Outgoing;
+pub use super::reader::{ReplaySink, Replayed};
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
-
-/// The result of a replay.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Replayed {
-    /// How many epochs there were.
-    pub epochs: u64,
-    /// How many lines could not be read.
-    pub bad_lines: u64,
-    /// How many events resulted.
-    pub events: u64,
-}
-
-/// Receives the results while a replay runs.
-pub trait ReplaySink {
-    /// Handles an event. Returns `false` to end the replay, because nobody reads any more.
-    fn event(&mut self, event: &Outgoing) -> Result<bool, Failure>;
-    /// Handles a line that could not be read.
-    fn bad_line(&mut self, message: &str);
-    /// Called when no further line is available at once.
-    fn pause(&mut self) -> Result<(), Failure>;
-}
 
 /// Replays the recording or the bare replies in `path`. `interval` takes precedence over the recorded one.
 pub fn replay(
