@@ -184,3 +184,11 @@ fn servers(gathered: &EpochData) -> (Vec<ServerView>, Option<Name>) {
     let smallest_run = servers.iter().map(|server| &server.id).filter(|id| !id.is_empty()).min().cloned();
     (servers, smallest_run)
 }
+
+// Names of release ae79cf5.
+#[doc(hidden)]
+#[deprecated(note = "use `History`")]
+pub type Memory = History;
+#[doc(hidden)]
+#[deprecated(note = "use `Streak`")]
+pub type Standing = Streak;
