@@ -61,6 +61,15 @@ fn remove_nobody() -> Advice {
     say("do not remove peers now: without a majority a removal has no effect, and makes recovery harder")
 }
 
+/// The last resort (nats-server, `server/raft.go`, `RescueQuorum`).
+fn rescue() -> Advice {
+    run(
+        "only if those servers are lost for good, on nats-server 2.15 or later: lower the quorum for 5 minutes. \
+         Changes that only they stored are lost, and if they still run, the group can split in two",
+        "nats server cluster rescue",
+    )
+}
+
 /// Returns the advice for a group that cannot work.
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, members are missing")]
 pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
@@ -83,10 +92,13 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             let start =
                 |who: &str| format!("start {who} again with the same names: the removals had no effect");
             let back = case.bring_back("the servers that were removed", start);
-            back.into_iter().chain([remove_nobody()]).collect()
+            back.into_iter().chain([remove_nobody(), rescue()]).collect()
         }
         CauseKind::PartlyCutOff => {
-            check_own_routes().into_iter().chain(for_group(CauseKind::TooFewMembers, case)).collect()
+            // The others may well have a quorum, which a rescue would split.
+            let mut back = for_group(CauseKind::TooFewMembers, case);
+            back.retain(|advice| *advice != rescue());
+            check_own_routes().into_iter().chain(back).collect()
         }
         CauseKind::LeaderAlone => for_a_lone_leader(),
         CauseKind::NoLeaderElected => without_a_leader(case),
@@ -105,7 +117,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             let bring =
                 |who: &str| format!("bring back {who}: JetStream recovers by itself once enough members run");
             let back = case.bring_back("the missing servers", bring);
-            check_network(case).into_iter().chain(back).chain([list(), remove_nobody()]).collect()
+            check_network(case).into_iter().chain(back).chain([list(), remove_nobody(), rescue()]).collect()
         }
     }
 }
