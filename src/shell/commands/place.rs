@@ -1,6 +1,5 @@
 //! What a command gets from the command line, and how it becomes a part of it.
 
-use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::event::PREFIX;
@@ -48,12 +47,5 @@ impl Place<'_> {
     pub(super) fn flags<T: FromArgMatches + Default>(&self) -> Result<T, Failure> {
         let flags = self.matches.map_or_else(|| Ok(T::default()), T::from_arg_matches);
         flags.map_err(|error| Failure::new(FailureKind::Config, error.to_string(), "see --help"))
-    }
-
-    /// Whether the field `id` was set by a flag or a variable, and not by its default. Every value that a
-    /// program passes counts as given.
-    #[allow(dead_code)]
-    pub(super) fn is_given(&self, id: &str) -> bool {
-        self.matches.is_none_or(|matches| matches.value_source(id) > Some(ValueSource::DefaultValue))
     }
 }
