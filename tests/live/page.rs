@@ -2,7 +2,6 @@
 
 mod sidecars;
 
-use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -98,10 +97,7 @@ impl Browser {
     /// Starts a browser, or reports that the test is skipped.
     fn start() -> Option<Self> {
         let Some(chromium) = chromium() else {
-            // Printed directly: the test harness hides the output of the printing macros.
-            let skipped =
-                "live::page: skipped what needs a browser: no chromium (install it, or set CHROMIUM)\n";
-            std::io::stderr().write_all(skipped.as_bytes()).unwrap();
+            crate::support::skipped("the page, because there is no chromium (install it, or set CHROMIUM)");
             return None;
         };
         let pictures = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pictures");

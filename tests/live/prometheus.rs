@@ -35,9 +35,7 @@ fn program(name: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file());
     if found.is_none() {
-        // Printed directly: the test harness hides the output of the printing macros.
-        let skipped = format!("live::prometheus: skipped what needs {name} (Debian: prometheus)\n");
-        std::io::stderr().write_all(skipped.as_bytes()).unwrap();
+        crate::support::skipped(&format!("what needs {name} (Debian: prometheus)"));
     }
     found
 }
