@@ -26,6 +26,10 @@
 //! reply contains, also enter the next epoch: whether its members see the leader that they name, and which
 //! peers they expect ([`view::History::apply_raft_replies`]).
 //!
+//! A second path runs beside it, and the first never waits for it. `observe::inventory` remembers which
+//! streams and consumers live on which peers. From that, `decide::impact` tells what an outage hurts, and
+//! `decide::stop_gate` whether a server may stop.
+//!
 //! # From decision to delivery
 //!
 //! [`daemon::Daemon`] is one watcher: a state machine that takes a [`daemon::Wake`], returns
@@ -41,7 +45,8 @@
 //!
 //! The active watcher also replicates what it remembers of the servers ([`view::SavedHistory`]). A reserve,
 //! which polls no server, therefore detects a crash at the moment of its takeover as fast as any other
-//! watcher.
+//! watcher. The inventory and the history of incidents are saved and shared apart from the state, each as an
+//! *annex*, so their size or damage holds up no alert.
 //!
 //! # Invariants
 //!
@@ -53,8 +58,7 @@
 //! - The result does not depend on the order of the replies or on duplicates ([`view`]).
 //! - Caches save work and never change the result: a reply that repeats the last one is decoded to the same
 //!   value except for its times, and a group whose members all repeat themselves would be merged to the same
-//!   view ([`wire::Template`], [`view::merge_after`]). Likewise, a single check of many healthy domains
-//!   gives the same report from one domain at a time ([`report::CheckReport::of_healthy`]).
+//!   view ([`wire::Template`], [`view::merge_after`]).
 //! - Every list of servers is ordered by domain first, so one pass matches two of them ([`epoch::ServerKey`]).
 //!
 //! **Evidence**
@@ -76,7 +80,7 @@
 //! - Nothing that was decided is lost without a counter and a log line ([`outbox`]). The same holds for
 //!   everything else that a limit cuts off ([`daemon::LossKind`]).
 //! - No disk, connection or flood of messages delays an epoch, the lease or the shutdown ([`daemon`]).
-//! - Every queue, buffer and loop has a limit.
+//! - Every queue, buffer and loop has a limit. A full table gives up its least severe entry.
 //! - Names are for people, peer ids are keys ([`name`]).
 //! - Every message names the system that it is about, and receivers use that to tell systems apart
 //!   ([`system`]).
@@ -96,27 +100,33 @@
 //! command line, so a stage that tries to await does not compile. `.clippy.toml` bans clocks, unordered maps,
 //! printing and unbounded channels, and gives the reason for each.
 //!
-//! Imports run in one direction:
+//! A folder imports only from those above it, and has no cycles. `tests/core/layers.rs` checks both.
 //!
-//! ```text
-//! main → shell → daemon → pipeline, election → replicated_state → system, outbox → event
-//!      → advice, alert → diagnosis → check → view → epoch → wire
-//! ```
-//!
-//! - [`report`] is at the level of `event`, and [`cadence`] comes after `alert`.
-//! - [`status`] is built from the output of `pipeline`, for `daemon` and [`screen`].
-//! - [`doctor`] and [`forward`] use the output of all of these.
-//! - Any stage may use [`stamp`], [`name`], [`rules`] and [`rare`].
+//! | folder | its job |
+//! |---|---|
+//! | `base` | names, times, thresholds |
+//! | `observe` | from replies to one view; *trackers* remember what was seen of each peer |
+//! | `decide` | checks, causes, advice, alerts. META_001 is `check/meta_001/table.rs` |
+//! | `publish` | events, the outbox, the history, the state that survives a watcher |
+//! | `pipeline.rs` | the path in one function |
+//! | `present` | one assessment, and the reports, metrics, screen and page that copy from it |
+//! | `watcher` | the daemon and the election |
+//! | `tools` | forwarding, the doctor, recordings |
+//! | `shell` | NATS, HTTP, files, the terminal, the command line |
+//! | `compat.rs` | deprecated paths of earlier releases |
 //!
 //! # Where to add things
 //!
+//! Public types cannot grow without breaking other programs, so new data goes into private ones.
+//!
 //! | to add | change |
 //! |---|---|
-//! | a check | one file in `check/`, one row in [`check::CHECKS`], one scenario in `tests/data/scenarios` |
-//! | a fact about the servers | a field in [`wire`] and one in [`view`] |
-//! | an endpoint to ask | a variant of [`epoch::EpochInput`] and a request in `shell::collect` |
-//! | an output | a module beside `shell::publish` |
-//! | a visible value | a field of [`status::SystemStatus`], `screen::layout` and `status/page/page.js` |
+//! | a check | one file in `decide/check`, one row in [`check::CHECKS`], one scenario |
+//! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
+//! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
+//! | a field of an event | `publish/event/details.rs` |
+//! | a visible value | `present/assessment.rs`, then the outputs that show it |
+//! | a flag or a command | one file in `shell/commands`, one row in `shell/commands.rs` |
 //! | an HTTP path | a row of `shell::http::answer` |
 
 // The layers. Each imports only from those above it. Subscribers and offline use need none of the hidden
