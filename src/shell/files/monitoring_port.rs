@@ -118,6 +118,11 @@ impl Look {
         let Step { view, findings, heartbeat, .. } = step;
         let is_heard = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         findings.retain_mut(|finding| {
+            finding.problem.change(|problem| {
+                if let Some(cause) = &mut problem.cause {
+                    cause.because.retain(|reason| !reason.starts_with("it has not answered"));
+                }
+            });
             let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
             let unasked =
                 peer.filter(|peer| peer.answer == Answer::None && finding.verdict == Verdict::Unknown);

@@ -2,10 +2,10 @@
 //! that unpacks any other format.
 
 use std::fs::File;
-use std::io::{self, Cursor, ErrorKind, Read, Take};
+use std::io::{self, BufReader, Cursor, ErrorKind, Read, Take};
 use std::path::Path;
 
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::MultiGzDecoder;
 
 use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
@@ -23,7 +23,7 @@ const ZIP: [&[u8]; 2] = [b"PK\x03\x04", b"PK\x05\x06"];
 /// How many times larger than its packed form a text may be. Real recordings stay below 100.
 const RATIO_MAX: u64 = 250;
 /// A text of this many bytes may have any ratio.
-const SMALL: u64 = 4 << 20;
+const SMALL: u64 = 256 << 10;
 /// The first bytes of other formats, their names, and the commands that unpack them to stdout.
 const OTHERS: [(&[u8], &str, &str); 6] = [
     (b"\x28\xb5\x2f\xfd", "zstd", "zstd -dc"),
@@ -65,7 +65,10 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
         return Ok(Content::Zip(whole));
     }
     if is_gzip {
-        whole = Box::new(Gzip { decoder: MultiGzDecoder::new(whole.take(u64::MAX)), unpacked: 0 });
+        whole = Box::new(Gzip {
+            decoder: MultiGzDecoder::new(BufReader::new(whole).take(u64::MAX)),
+            unpacked: 0,
+        });
     }
     as_utf8(whole).map(Content::Text).map_err(|error| unreadable(name, &error))
 }
@@ -152,7 +155,7 @@ pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
 /// Adds to an error that it is about gzip, because the text of the decoder alone is unclear.
 struct Gzip<R> {
     /// The limit of its source counts the packed bytes.
-    decoder: MultiGzDecoder<Take<R>>,
+    decoder: MultiGzDecoder<Take<BufReader<R>>>,
     unpacked: u64,
 }
 

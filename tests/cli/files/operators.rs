@@ -57,7 +57,8 @@ fn the_monitoring_port_shows_what_the_leader_knows_and_no_more() {
         (vec![member("s2", Some("s1"), 3, &flags)], 3, "flags s3 as offline"),
         (vec![json!({"data": {"server_id": "N1", "routes": []}})], 3, "not from /jsz"),
     ] {
-        check(CHECK, &jsz(&replies), code, &[words], &[]);
+        let said = check(CHECK, &jsz(&replies), code, &[words], &[]);
+        assert!(!said.out.contains("not answer"), "nobody has asked the followers: {said:?}");
     }
     check(CHECK, &lines(&healthy()[..2]), 3, &["down, slow or not asked"], &[]);
 }
