@@ -23,6 +23,7 @@ mod figures;
 #[expect(dead_code, reason = "the tests use the rest of the simulation")]
 #[path = "../../tests/simulation/election/fleet.rs"]
 mod fleet;
+mod fuzz;
 mod hardship;
 mod inventory;
 mod memory;
@@ -77,6 +78,7 @@ commands:
            stop and of an overdue server, the history, and the idle cost; about 4 minutes plus --grace
   churn    rolling restarts, crashes, elections and new streams for a while, or one hardship under which nobody is
            offline: counts false criticals
+  fuzz TARGET mutates real samples for one parser, or for `all`, --for so long each and with --seed; needs no server
 
 options:
   --rounds N     how often each fault is made [default: 5]
@@ -123,6 +125,10 @@ fn main() -> io::Result<()> {
         && command == "bare"
     {
         return runtime.block_on(bare::once(url, check::SERVERS, bare::DROP));
+    }
+    if words.first().is_some_and(|command| command == "fuzz") {
+        let Arguments { command, churn, .. } = parse(words[1..].to_vec()).map_err(io::Error::other)?;
+        return fuzz::run(&command, churn.length, churn.seed);
     }
     let arguments = parse(words).map_err(|what| io::Error::other(format!("{what}\n\n{HELP}")))?;
     runtime.block_on(async {
