@@ -17,6 +17,7 @@ mod look;
 mod ok_to_stop;
 mod place;
 mod planned;
+mod record;
 mod replay;
 mod run;
 mod runtime;
@@ -40,6 +41,7 @@ const FLAGS: &[(&[&str], Flags)] = &[
     (&["run", "doctor"], impact::InventoryFlags::augment_args),
     (&["run", "doctor", "replay"], planned::PlannedFlags::augment_args),
     (&["forward"], forward::ReceiverFlags::augment_args),
+    (&["run", "doctor"], record::RecordFlags::augment_args),
     (&["check"], check::DeadlineFlags::augment_args),
     (&["check", "view"], look::AssetFlags::augment_args),
 ];

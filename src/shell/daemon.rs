@@ -34,7 +34,7 @@ use crate::shell::http::HttpOptions;
 use crate::shell::nats::inventory::InventoryTasks;
 use crate::shell::peer_channel::PeerChannel;
 use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
-use crate::shell::record::Recorder;
+use crate::shell::record::{Recorder, Rotation};
 use crate::shell::service::{Request, Requests, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
@@ -75,6 +75,8 @@ pub struct RunOptions {
 /// The options of one run that are no fields of the public [`RunOptions`].
 #[derive(Default)]
 pub(crate) struct RunExtras {
+    /// How the recording is kept from filling the disk.
+    pub(crate) rotation: Rotation,
     pub(crate) inventory: InventoryOptions,
     pub(crate) planned_grace: Option<Duration>,
 }
@@ -105,7 +107,8 @@ pub(crate) async fn run_with(
     let page = Page::start(page)?;
     let interval = settings.rules.interval;
     let config = &config.watching_every(interval);
-    let recorder = record.as_deref().map(|path| Recorder::open(path, interval)).transpose()?;
+    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, extras.rotation)).transpose()?;
+    let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
@@ -138,7 +141,7 @@ pub(crate) async fn run_with(
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
-        follow_ups: FollowUpTask::new(client.clone()),
+        follow_ups: FollowUpTask::new(client.clone()).recorded_in(answers),
         annex_files: AnnexFiles::open(state_path.as_deref(), &mut daemon),
         inventory,
         requests: Requests::new(clock),

@@ -25,6 +25,7 @@ mod page;
 mod prometheus;
 mod readme;
 mod recipes;
+mod recording;
 mod rotation;
 mod screen;
 mod service;

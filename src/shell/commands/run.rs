@@ -3,6 +3,7 @@
 use super::impact::InventoryFlags;
 use super::place::Place;
 use super::planned;
+use super::record::RecordFlags;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
 use crate::pipeline::Settings;
@@ -17,11 +18,14 @@ use crate::shell::state_file::StateLocation;
 /// Watches until SIGINT or SIGTERM.
 pub(super) fn run(flags: &RunFlags, place: &Place<'_>) -> Result<(), Failure> {
     let (config, options) = run_options(flags, place)?;
-    let extras = RunExtras {
-        inventory: place.flags::<InventoryFlags>()?.options(),
-        planned_grace: planned::grace(place)?,
-    };
-    block_on(daemon::run_with(&config, options, extras, stop_signal()))
+    block_on(async {
+        let extras = RunExtras {
+            rotation: place.flags::<RecordFlags>()?.rotation(flags.record.is_some()),
+            inventory: place.flags::<InventoryFlags>()?.options(),
+            planned_grace: planned::grace(place)?,
+        };
+        daemon::run_with(&config, options, extras, stop_signal()).await
+    })
 }
 
 /// Converts the flags of `metawatch run` into options.

@@ -3,11 +3,12 @@
 //! A separate thread writes, so that a slow or full disk never delays the watcher. **Invariant:** no line is
 //! ever appended to an incomplete one: after a failure, the next line starts with a line break.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+mod destination;
+
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -15,12 +16,13 @@ use serde_json::value::RawValue;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::epoch::EpochData;
-use crate::recording::{RecordedEpoch, RecordedEvent};
-use crate::shell::atomic_file::open_itself;
+use crate::recording::{RecordedEpoch, RecordedEvent, VERSION};
+use crate::shell::clock::Clock;
 use crate::shell::collect::Capture;
 use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::{Stamp, millis};
+use destination::Destination;
 
 /// How many epochs may wait for the disk; further ones are not recorded.
 const WAITING_MAX: usize = 4;
@@ -29,6 +31,36 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// How many bytes are kept of a reply that is not JSON.
 const UNREADABLE_BYTES_MAX: usize = 4_096;
 
+/// A message: its arrival time, subject and payload.
+type Message = (Stamp, String, Vec<u8>);
+
+/// How a recording is kept from filling the disk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rotation {
+    /// How many bytes the file and its predecessor may have together.
+    pub(crate) max_bytes: Option<u64>,
+    /// Set from outside after the file was moved away.
+    pub(crate) reopen: Arc<AtomicBool>,
+}
+
+/// Takes the replies to follow-up questions. They are written with the next epoch.
+#[derive(Debug)]
+pub(crate) struct AnswerLog {
+    answers: mpsc::Sender<Vec<Message>>,
+    clock: Clock,
+}
+
+impl AnswerLog {
+    /// Records the replies to one follow-up, each under the subject of its question.
+    pub(crate) fn record(&self, replies: Vec<(String, Vec<u8>)>) {
+        let now = self.clock.now();
+        // There is at most one follow-up for each epoch, so this fails only when the recording has ended.
+        self.answers
+            .try_send(replies.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
+            .ok();
+    }
+}
+
 /// The handle of the thread that writes the recording.
 #[derive(Debug)]
 pub struct Recorder {
@@ -36,6 +68,7 @@ pub struct Recorder {
     done: oneshot::Receiver<()>,
     interval: Duration,
     left_out: Arc<AtomicU64>,
+    answers: Option<mpsc::Receiver<Vec<Message>>>,
 }
 
 /// An epoch to be written.
@@ -48,11 +81,17 @@ struct Job {
     asked_statsz: bool,
     interval: Duration,
     raw: Capture,
+    answers: Vec<Message>,
 }
 
 impl Recorder {
     /// Opens or creates the file. Existing content is kept.
     pub fn open(path: &Path, interval: Duration) -> Result<Self, Failure> {
+        Self::rotating(path, interval, Rotation::default())
+    }
+
+    pub(crate) fn rotating(path: &Path, interval: Duration, rotation: Rotation) -> Result<Self, Failure> {
+        let Rotation { max_bytes, reopen } = rotation;
         let path = path.to_owned();
         let failed = |error: &io::Error| {
             Failure::new(
@@ -61,23 +100,29 @@ impl Recorder {
                 "choose a --record file in an existing directory that this user may write to",
             )
         };
-        let first = open(&path).map_err(|error| failed(&error))?;
+        let first = Destination::open(&path, max_bytes).map_err(|error| failed(&error))?;
         let (epochs, jobs) = mpsc::channel(WAITING_MAX);
         let (ended, done) = oneshot::channel();
         let writer = LineWriter::new(Some(first), {
             let path = path.clone();
-            move || open(&path)
+            move || Destination::open(&path, max_bytes)
         });
         let (name, left_out) = (path.clone(), Arc::new(AtomicU64::new(0)));
         let missing = left_out.clone();
         let write = move || {
-            write_all(jobs, writer, &name, &missing);
+            write_all(jobs, writer, &name, &missing, &reopen);
             // There may be no receiver any more.
             ended.send(()).ok();
         };
         let thread = std::thread::Builder::new().name("recorder".to_owned()).spawn(write);
         thread.map_err(|error| failed(&error))?;
-        Ok(Self { epochs, done, interval, left_out })
+        Ok(Self { epochs, done, interval, left_out, answers: None })
+    }
+
+    pub(crate) fn answer_log(&mut self, clock: Clock) -> AnswerLog {
+        let (answers, received) = mpsc::channel(WAITING_MAX);
+        self.answers = Some(received);
+        AnswerLog { answers, clock }
     }
 
     /// Records an epoch without waiting. If the disk is too slow, the epoch is left out.
@@ -90,6 +135,7 @@ impl Recorder {
             asked_statsz: gathered.asked_statsz,
             interval: self.interval,
             raw,
+            answers: self.answers.as_mut().and_then(|answers| answers.try_recv().ok()).unwrap_or_default(),
         };
         let mut left_out = job.raw.left_out;
         left_out += u64::from(self.epochs.try_send(job).is_err());
@@ -112,11 +158,12 @@ impl Recorder {
 }
 
 /// The main function of the writing thread.
-fn write_all<O: FnMut() -> io::Result<Opened<File>>>(
+fn write_all<O: FnMut() -> io::Result<Opened<Destination>>>(
     mut jobs: mpsc::Receiver<Job>,
-    mut writer: LineWriter<File, O>,
+    mut writer: LineWriter<Destination, O>,
     path: &Path,
     left_out: &AtomicU64,
+    reopen: &AtomicBool,
 ) {
     while let Some(job) = jobs.blocking_recv() {
         let line = match line(&job) {
@@ -127,6 +174,9 @@ fn write_all<O: FnMut() -> io::Result<Opened<File>>>(
                 continue;
             }
         };
+        if reopen.swap(false, Ordering::Relaxed) {
+            (writer.file, writer.failed) = (None, None);
+        }
         let wrote = writer.write(&line, job.closed);
         let missing = matches!(wrote, Wrote::Failed(_) | Wrote::Nothing);
         left_out.fetch_add(missing.into(), Ordering::Relaxed);
@@ -148,21 +198,6 @@ fn write_all<O: FnMut() -> io::Result<Opened<File>>>(
 struct Opened<W> {
     file: W,
     within_line: bool,
-}
-
-fn open(path: &Path) -> io::Result<Opened<File>> {
-    let mut options = OpenOptions::new();
-    options.read(true).append(true).create(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = open_itself(path, &mut options)?;
-    let metadata = file.metadata()?;
-    let mut last = *b"\n";
-    if metadata.is_file() && metadata.len() > 0 {
-        file.seek(SeekFrom::End(-1))?;
-        file.read_exact(&mut last)?;
-    }
-    Ok(Opened { file, within_line: last != *b"\n" })
 }
 
 /// Returns the reason of an error, in our own words if there are any.
@@ -228,11 +263,14 @@ impl<W: Write, O: FnMut() -> io::Result<Opened<W>>> LineWriter<W, O> {
     }
 }
 
-/// The content of a line: an epoch, and the replies that are not JSON as text.
+/// The content of a line: an epoch, the replies to follow-up questions, and the replies that are not JSON
+/// as text.
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
     epoch: RecordedEpoch<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    answers: Vec<RecordedEvent<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unreadable: Vec<String>,
 }
@@ -243,16 +281,11 @@ fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
     let mut unreadable = Vec::new();
     let replies = values(&raw.replies, &mut unreadable);
     let statsz = values(&raw.statsz, &mut unreadable);
-    let mut events = Vec::with_capacity(raw.events.len());
-    for (at, subject, payload) in &raw.events {
-        match value(payload) {
-            Some(value) => events.push((at.to_string(), subject, value)),
-            None => unreadable.push(excerpt(payload)),
-        }
-    }
+    let events = messages(&raw.events, &mut unreadable);
+    let answers = messages(&job.answers, &mut unreadable);
     let connected_to = (!raw.connected_to.is_empty()).then(|| raw.connected_to.as_str().into());
     let epoch = RecordedEpoch {
-        v: 1,
+        v: VERSION,
         epoch: job.number,
         opened: job.opened.to_string().into(),
         elapsed_ms: millis(job.closed.since(job.opened)),
@@ -262,18 +295,23 @@ fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
         replies: replies.iter().map(AsRef::as_ref).collect(),
         statsz: job.asked_statsz.then(|| statsz.iter().map(AsRef::as_ref).collect()),
         own_statsz: statsz.iter().filter(|_| !job.asked_statsz).map(AsRef::as_ref).collect(),
-        events: events
-            .iter()
-            .map(|(at, subject, payload)| RecordedEvent {
-                subject: subject.as_str().into(),
-                at: at.as_str().into(),
-                payload,
-            })
-            .collect(),
+        events: events.iter().map(recorded).collect(),
     };
-    let mut bytes = serde_json::to_vec(&Line { epoch, unreadable })?;
+    let mut bytes =
+        serde_json::to_vec(&Line { epoch, answers: answers.iter().map(recorded).collect(), unreadable })?;
     bytes.push(b'\n');
     Ok(bytes)
+}
+
+/// Returns the messages that are JSON, with their values. The others are added to `unreadable` as text.
+fn messages<'a>(all: &'a [Message], unreadable: &mut Vec<String>) -> Vec<(&'a Message, Box<RawValue>)> {
+    let read =
+        |message: &'a Message| Some((message, values(std::slice::from_ref(&message.2), unreadable).pop()?));
+    all.iter().filter_map(read).collect()
+}
+
+fn recorded<'a>(((at, subject, _), payload): &'a (&Message, Box<RawValue>)) -> RecordedEvent<'a> {
+    RecordedEvent { subject: subject.as_str().into(), at: at.to_string().into(), payload }
 }
 
 /// Returns the payloads that are JSON. The others are added to `unreadable` as text.

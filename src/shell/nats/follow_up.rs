@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
+use crate::shell::record::AnswerLog;
 
 /// How long to wait for the replies to a question.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -35,12 +36,27 @@ pub struct FollowUpTask {
     replies: Replies,
     /// One task per question. Dropping this ends them.
     asking: JoinSet<(Question, Answers)>,
+    /// The replies as they came, each under the subject of its question.
+    raw: Vec<(String, Vec<u8>)>,
+    log: Option<AnswerLog>,
 }
 
 impl FollowUpTask {
     /// Creates a task that asks over this connection.
     pub fn new(client: Client) -> Self {
-        Self { client, follow_up: None, replies: Replies::default(), asking: JoinSet::new() }
+        Self {
+            client,
+            follow_up: None,
+            replies: Replies::default(),
+            asking: JoinSet::new(),
+            raw: Vec::new(),
+            log: None,
+        }
+    }
+
+    /// Also gives all replies to a recording.
+    pub(crate) fn recorded_in(self, log: Option<AnswerLog>) -> Self {
+        Self { log, ..self }
     }
 
     /// Whether no follow-up is open.
@@ -52,6 +68,7 @@ impl FollowUpTask {
     pub fn ask(&mut self, follow_up: FollowUp) {
         self.asking = JoinSet::new();
         self.replies = Replies::default();
+        self.raw.clear();
         for question in &follow_up.questions {
             let (client, question, answering) = (self.client.clone(), question.clone(), follow_up.answering);
             self.asking.spawn(async move {
@@ -72,6 +89,13 @@ impl FollowUpTask {
             for payload in &heard.replies {
                 self.replies.receive(&question, payload);
             }
+            // A replay has to know when a question was given up, too.
+            let replies = if heard.replies.is_empty() { vec![b"null".to_vec()] } else { heard.replies };
+            self.raw.extend(replies.into_iter().map(|reply| (question.subject(), reply)));
+        }
+        let raw = std::mem::take(&mut self.raw);
+        if let Some(log) = self.log.as_ref().filter(|_| !raw.is_empty()) {
+            log.record(raw);
         }
         match self.follow_up.take() {
             Some(follow_up) => (follow_up, std::mem::take(&mut self.replies)),

@@ -15,6 +15,7 @@ fn job(raw: Capture) -> Job {
         asked_statsz: false,
         interval: Duration::from_secs(2),
         raw,
+        answers: Vec::new(),
     }
 }
 

@@ -1,0 +1,71 @@
+//! What keeps the recording of `metawatch run` from filling the disk: a size limit, and SIGHUP.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::shell::record::Rotation;
+
+/// Each of the two files has to hold an epoch.
+const BYTES_MIN: f64 = 20_000.0;
+
+#[derive(clap::Args, Default)]
+pub(super) struct RecordFlags {
+    /// The most disk space for --record, such as 500MB: at half of it, FILE replaces FILE.1
+    #[arg(long, value_name = "SIZE", value_parser = size, requires = "record")]
+    #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true)]
+    record_max_size: Option<u64>,
+}
+
+impl RecordFlags {
+    /// Returns the rotation, and handles SIGHUP from now on. Needs a runtime.
+    pub(super) fn rotation(&self, records: bool) -> Rotation {
+        let rotation = Rotation { max_bytes: self.record_max_size, ..Rotation::default() };
+        // A watcher that has nothing to reopen ends with its terminal.
+        if records || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            set_on_hangup(rotation.reopen.clone());
+        }
+        rotation
+    }
+}
+
+fn set_on_hangup(flag: Arc<AtomicBool>) {
+    let set = move || flag.store(true, Ordering::Relaxed);
+    #[cfg(unix)]
+    if let Ok(mut hangups) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()) {
+        tokio::spawn(async move {
+            while hangups.recv().await.is_some() {
+                set();
+            }
+        });
+    }
+    #[cfg(not(unix))]
+    drop(set);
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    const FORM: &str = "write a size like 500MB or 2GiB";
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1_000_f64), |prefix| (prefix, 1_024.0));
+    let (power, _) = (0..).zip(["", "k", "m", "g", "t"]).find(|(_, known)| *known == prefix).ok_or(FORM)?;
+    let bytes = number.trim().parse::<f64>().map_err(|_| FORM)? * base.powi(power);
+    if bytes < BYTES_MIN { Err("it must be at least 20kB") } else { Ok(bytes as u64) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::size;
+
+    #[test]
+    fn sizes_have_decimal_and_binary_units() {
+        for (text, bytes) in
+            [("20000", 20_000), ("500MB", 500_000_000), ("1.5 g", 1_500_000_000), ("2Mi", 2 << 20)]
+        {
+            assert_eq!(size(text), Ok(bytes));
+        }
+        for text in ["", "MB", "100", "-1GB", "1,5GB", "1e9", "nan", "5 parsecs"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}

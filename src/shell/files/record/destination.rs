@@ -1,0 +1,101 @@
+//! Where a recording goes: a file with an optional size limit, a pipe, or a stream of this process.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+
+use super::Opened;
+use crate::shell::atomic_file::open_itself;
+
+#[derive(Debug)]
+pub(super) struct Destination {
+    file: File,
+    path: PathBuf,
+    /// The file has half of this, and `FILE.1` the other half.
+    max_bytes: Option<u64>,
+}
+
+impl Destination {
+    pub(super) fn open(path: &Path, max_bytes: Option<u64>) -> io::Result<Opened<Self>> {
+        let stream = own_stream(path).transpose()?;
+        let is_stream = stream.is_some();
+        let mut file = stream.map_or_else(|| append_to(path), Ok)?;
+        let metadata = file.metadata()?;
+        let is_file = metadata.is_file() && !is_stream;
+        if max_bytes.is_some() && !is_file {
+            return Err(io::Error::other("--record-max-size needs a regular file"));
+        }
+        let mut last = *b"\n";
+        if is_file && metadata.len() > 0 {
+            file.seek(SeekFrom::End(-1))?;
+            file.read_exact(&mut last)?;
+        }
+        Ok(Opened { file: Self { file, path: path.to_owned(), max_bytes }, within_line: last != *b"\n" })
+    }
+
+    fn make_room(&mut self, bytes: u64) -> io::Result<()> {
+        let Some(half) = self.max_bytes.map(|max| max / 2) else { return Ok(()) };
+        if bytes > half {
+            return Err(io::Error::other(format!(
+                "an epoch has {bytes} bytes, more than half of --record-max-size"
+            )));
+        }
+        if self.file.metadata()?.len() + bytes > half {
+            let mut older = self.path.clone().into_os_string();
+            older.push(".1");
+            match std::fs::rename(&self.path, older) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => self.file = append_to(&self.path)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Write for Destination {
+    /// Writes all of a line into one file.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.make_room(line.len() as u64)?;
+        self.file.write_all(line).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+fn append_to(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).append(true).create(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = open_itself(path, &mut options)?;
+    // The writing thread may wait for a full pipe. Giving up would cut a line in two.
+    #[cfg(unix)]
+    rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::APPEND)?;
+    Ok(file)
+}
+
+/// Opens a stream that this process has inherited. Its name is a link, but nobody else chooses the target.
+#[cfg(unix)]
+fn own_stream(path: &Path) -> Option<io::Result<File>> {
+    use std::os::fd::AsFd;
+    let number: u32 = match path.to_str()? {
+        "/dev/stdout" => 1,
+        "/dev/stderr" => 2,
+        other => {
+            other.strip_prefix("/dev/fd/").or_else(|| other.strip_prefix("/proc/self/fd/"))?.parse().ok()?
+        }
+    };
+    // Under systemd these two are sockets, which cannot be opened by name.
+    Some(match number {
+        1 => io::stdout().as_fd().try_clone_to_owned().map(File::from),
+        2 => io::stderr().as_fd().try_clone_to_owned().map(File::from),
+        _ => OpenOptions::new().append(true).open(path),
+    })
+}
+
+#[cfg(not(unix))]
+fn own_stream(_: &Path) -> Option<io::Result<File>> {
+    None
+}
