@@ -7,6 +7,7 @@ mod backlog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -153,6 +154,18 @@ impl Survey {
     /// Begins a census, to which the replies of the targets are to be added.
     pub(crate) fn begin(&self, now: Stamp) -> Census {
         Census { servers: self.empty.clone(), ..Census::new(now) }
+    }
+
+    /// Returns how long a replica gets to reach what another one holds; one that needs longer is catching up.
+    /// After a return that is brief, because the `resolved` event does not wait.
+    pub(crate) fn allowance(&self) -> Duration {
+        let has_returned = |target: &Target| {
+            self.before
+                .holders
+                .get(&target.peer)
+                .is_some_and(|holder| holder.run.as_ref() != Some(&target.run))
+        };
+        Duration::from_millis(if self.targets.iter().any(has_returned) { 20 } else { 500 })
     }
 
     /// Returns the new inventory. `later` is a second census of the streams if the first was uneven, and else

@@ -2,8 +2,6 @@
 
 mod exchange;
 
-use std::time::Duration;
-
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -19,9 +17,6 @@ use crate::observe::inventory::{Inventories, Survey, Surveyed, is_too_large};
 use crate::pipeline::Step;
 use crate::shell::clock::Clock;
 use crate::stamp::Stamp;
-
-/// How long a replica gets to reach what another one holds. One that needs longer is catching up.
-const REPLICATION_MAX: Duration = Duration::from_millis(500);
 
 /// Carries out surveys. It connects only when there is something to ask.
 struct Surveyor {
@@ -59,7 +54,7 @@ impl Surveyor {
         let mut later = None;
         if uneven {
             survey.targets.retain(|target| census.servers.contains_key(&target.peer));
-            sleep(REPLICATION_MAX).await;
+            sleep(survey.allowance()).await;
             later = Some(self.census(&survey, Detail::Streams).await);
         }
         aside(move || survey.finish(&census, later.as_ref().unwrap_or(&census))).await
