@@ -92,9 +92,17 @@ impl Application {
     pub async fn fill(&self, assets: &[Asset], messages: usize) -> io::Result<()> {
         let payload = json!("x".repeat(98));
         for (name, _) in assets.iter().filter(|(name, _)| !name.contains('/')) {
-            let sent =
-                stream::iter(0..messages).map(|_| async { self.insist(name, &payload).await.map(drop) });
-            sent.buffer_unordered(1_000).try_collect::<()>().await?;
+            let (subject, mut stored) = (async_nats::Subject::from(name.as_str()), 0);
+            while stored < messages {
+                // The ack of the last message of a batch tells how many have arrived.
+                for _ in 1..(messages - stored).min(2_000) {
+                    self.0
+                        .publish(subject.clone(), [b'x'; 100].as_slice().into())
+                        .await
+                        .map_err(io::Error::other)?;
+                }
+                stored = serde_json::from_value(self.insist(name, &payload).await?["seq"].take())?;
+            }
         }
         Ok(())
     }
