@@ -21,7 +21,7 @@ const OUTSIDERS_AWAITED_MAX: usize = 64;
 const STATSZ_DOMAINS_MAX: usize = 8;
 /// How often the servers of a healthy system are asked for their routes.
 const SURVEY_EVERY: Duration = Duration::from_secs(10);
-/// How long a survey waits for routes after the last other reply.
+/// How long the one survey of a single check waits for routes after the last other reply.
 const SURVEY_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
@@ -55,9 +55,7 @@ impl History {
             domains.extend(self.group_of.keys());
         }
         let (ask_statsz, statsz_domains) = (!domains.is_empty(), self.statsz_domains(domains));
-        // While nobody is missing, no alert waits for this epoch.
-        let is_survey = ask_statsz && expected.iter().all(|(_, expected)| expected.awaited);
-        let settle = if is_survey { settle.max(SURVEY_SETTLE) } else { settle };
+        let settle = if self.survey_wanted { settle.max(SURVEY_SETTLE) } else { settle };
         self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 
