@@ -6,7 +6,7 @@ use super::numbers::PeerNumbers;
 use crate::advice::Advice;
 use crate::alert::State;
 use crate::base::code;
-use crate::check::{self, Cause, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
+use crate::check::{self, Cause, CauseKind, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::event;
 use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
@@ -78,6 +78,7 @@ impl FindingReport {
         };
         let summary = match held {
             Some(_) if finding.verdict.is_well() => format!("{summary}, but its alert is not resolved yet"),
+            Some(_) if finding.cause() == Some(CauseKind::Restarted) => summary,
             Some(State::Firing) if finding.check == code::META_001 => {
                 format!("last known state of {subject}: offline ({summary})")
             }
