@@ -6,14 +6,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
+use metawatch::alert::AlertRules;
+use metawatch::check::CHECKS;
 use metawatch::epoch::{Epoch, EpochInput};
 use metawatch::event::Outgoing;
 use metawatch::pipeline::{Pipeline, Step};
 use metawatch::recording::{Item, RecordedEpoch, items};
+use metawatch::rules::Rules;
 use metawatch::stamp::{Stamp, parse_wall_ns};
 use metawatch::view::Part;
 
-use crate::support::pipeline;
+use crate::support::pipeline_with;
 
 /// One epoch of a recording. It can be changed before it is played.
 #[derive(Clone)]
@@ -84,7 +87,11 @@ pub(crate) fn play(text: &[u8], change: impl FnOnce(&mut Vec<Line>)) -> Vec<Play
 
 /// Plays epochs with a nominal distance of `interval`.
 pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
-    let mut pipeline = pipeline(interval);
+    // Each fault of a recording is timed on its own. Crash loops, which hold alerts open, are among the cases.
+    let checks =
+        CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
+    let rules = Rules { interval, checks: Some(checks.collect()), ..Rules::default() };
+    let mut pipeline = pipeline_with(rules, AlertRules::default());
     let played = lines.iter().zip(1..).map(|(line, number)| {
         let step = line.play(&mut pipeline, number);
         let members = step.view.servers.iter().filter(|server| server.part == Part::Member);
