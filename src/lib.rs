@@ -129,6 +129,8 @@
 //! | a flag or a command | one file in `shell/commands`, one row in `shell/commands.rs` |
 //! | an HTTP path | a row of `shell::http::answer` |
 
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports, reason = "only the commands use all"))]
+
 // The layers. Each imports only from those above it. Subscribers and offline use need none of the hidden
 // modules, which stay public for the programs that use them.
 mod base;

@@ -68,7 +68,7 @@ commands:
            partitions; needs no server; about 5 minutes
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
-  pages    from kill -9 to the receiver behind a real Alertmanager, in six situations; about 90 s a round
+  pages    from kill -9 to the receiver behind a real Alertmanager, in seven situations; about 90 s a round
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong

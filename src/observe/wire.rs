@@ -96,6 +96,7 @@ impl Reply {
 
 /// The part that a server has in JetStream, as it reports it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::large_enum_variant, reason = "nearly every reply is that of a member")]
 pub enum JetStream {
     /// It is a member of a meta group.
     Member(Meta),

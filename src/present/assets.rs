@@ -1,8 +1,6 @@
 //! What is hurt and what still catches up, in each output. The public reports cannot get a field, so this is
 //! added to them when they are written.
 
-#![cfg_attr(not(feature = "cli"), allow(dead_code))]
-
 use std::cmp::Reverse;
 
 use serde::Serialize;

@@ -166,11 +166,16 @@ pub(crate) async fn run_with(
     }
     driver.clients.push(client);
     let driven = driver.drive(shutdown).await;
+    stop(driver, task).await;
+    driven
+}
+
+/// Ends the epochs, and waits for what is still being written.
+async fn stop(driver: Driver, task: tokio::task::JoinHandle<Epochs>) {
     let Driver { daemon, plans, annex_files, .. } = driver;
     drop(plans);
     tokio::join!(close(task), annex_files.close());
     tracing::info!("stopped; incidents open: {}", daemon.pipeline().alert_table().active().count());
-    driven
 }
 
 /// Connects for the first time. Returns `None` if `shutdown` is ready before that.

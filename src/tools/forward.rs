@@ -7,8 +7,6 @@
 //! and logged. Every queue has a limit. Undelivered events and open alerts can be saved and restored
 //! ([`SavedForward`]).
 
-#![cfg_attr(not(feature = "shell"), allow(dead_code))]
-
 pub mod alertmanager;
 pub mod answer;
 mod book;

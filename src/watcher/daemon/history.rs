@@ -9,7 +9,6 @@ const EVENTS_MAX: usize = 512;
 
 impl Daemon {
     /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
-    #[cfg_attr(not(feature = "shell"), allow(dead_code))]
     pub(crate) fn history(&self, query: &Query, limit: usize, now: Stamp) -> Result<Excerpt, NoMoment> {
         self.incident_log.excerpt(query, limit, self.pipeline.system(), now)
     }
