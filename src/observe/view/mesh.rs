@@ -91,6 +91,9 @@ impl Mesh {
             reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())
                 || members.iter().any(|third| holds(third, end) == Some(true))
         };
+        // The one report that shows a link may come late.
+        let is_partial =
+            members.iter().any(|peer| peer.answer != Answer::None && !reports.contains_key(&peer.id));
         let before = std::mem::take(&mut self.gaps);
         for (place, one) in members.iter().enumerate() {
             for other in members[place + 1..].iter().filter(|other| other.cluster == one.cluster) {
@@ -102,6 +105,10 @@ impl Mesh {
                         continue;
                     }
                     (Some(gap @ Gap::Lasting(_)), _) | (Some(gap), None) => {
+                        self.gaps.insert(ends, *gap);
+                        continue;
+                    }
+                    (Some(gap), Some(false)) if is_partial && !(is_linked(one) && is_linked(other)) => {
                         self.gaps.insert(ends, *gap);
                         continue;
                     }
