@@ -52,7 +52,7 @@ pub(super) fn subjects(prefix: &str) -> (String, String) {
 impl Feed {
     pub(super) async fn open(link: Link, prefix: &str) -> Result<Self, Failure> {
         let ((alerts, heartbeats), inbox) = (subjects(prefix), link.client.new_inbox());
-        Ok(Self {
+        let feed = Self {
             alerts: subscribe(&link.client, &alerts).await?,
             heartbeats: subscribe(&link.client, &heartbeats).await?,
             replies: subscribe(&link.client, &inbox).await?,
@@ -61,7 +61,10 @@ impl Feed {
             prefix: prefix.to_owned(),
             awaited: None,
             denied: false,
-        })
+        };
+        // The log says next that alerts are forwarded. After a failure, the next connection subscribes again.
+        timeout(REPLY_MAX, feed.link.client.flush()).await.ok();
+        Ok(feed)
     }
 
     /// Waits for the next input. Dropping the future loses nothing.
