@@ -168,8 +168,7 @@ fn what_is_packaged_builds_elsewhere() {
     let output = cargo.output().unwrap();
     let listed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
-    for file in ["Cargo.lock", "src/build.rs", "src/main.rs", "src/present/status/page/page.html", "LICENSE"]
-    {
+    for file in ["Cargo.lock", "src/build.rs", "src/main.rs", "src/present/page/page.html", "LICENSE"] {
         assert!(listed.lines().any(|line| line == file), "{file} is not packaged:\n{listed}");
     }
 }

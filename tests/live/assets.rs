@@ -197,9 +197,10 @@ async fn many_accounts_odd_names_and_a_reply_above_max_pending() {
     );
     assert_eq!(ask(&url, ADMIN, "ok-to-stop n2").await.0, 3);
 
-    // Keys are random, so these configurations stay large when they are compressed.
+    // Noise stays large when it is compressed.
+    let mut random = crate::support::Random::new(1);
     for name in (0..8).map(|number| format!("LARGE{number}")) {
-        let noise: String = (0..200).map(|_| KeyPair::new_user().seed().unwrap()).collect();
+        let noise: String = (0..1_000).map(|_| format!("{:015x}", random.next() >> 4)).collect();
         let config = json!({"name": name, "num_replicas": 3, "metadata": {"noise": noise}});
         app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &config).await.unwrap();
     }

@@ -25,17 +25,26 @@ fn listen(url: &str, more: &[&str]) -> Command {
 
 /// A running `listen`, and its output.
 struct Listening {
-    _child: Child,
+    child: Child,
     out: PathBuf,
     err: PathBuf,
 }
 
 impl Listening {
     fn start(cluster: &Cluster, more: &[&str]) -> Self {
+        Self::at(cluster, &cluster.urls(), more)
+    }
+
+    fn at(cluster: &Cluster, url: &str, more: &[&str]) -> Self {
         let (out, err) = (cluster.folder().join("listen.out"), cluster.folder().join("listen.err"));
-        let mut command = listen(&cluster.urls(), more);
+        let mut command = listen(url, more);
         command.stdout(File::create(&out).unwrap()).stderr(File::create(&err).unwrap());
-        Self { _child: command.spawn().unwrap(), out, err }
+        Self { child: command.spawn().unwrap(), out, err }
+    }
+
+    /// Waits for its end. Returns the exit code and the data.
+    async fn ended(&mut self) -> (Option<i32>, String) {
+        (self.child.wait().await.unwrap().code(), fs::read_to_string(&self.out).unwrap())
     }
 
     /// Returns its messages for people, without the data.
@@ -91,25 +100,17 @@ async fn a_script_waits_for_an_alert_and_goes_by_the_exit_code() {
     let run = |more: &'static [&'static str]| listen(&url, more).output();
     let nothing = run(&["--state", "resolved", "--for", "500ms"]).await.unwrap();
     assert_eq!((nothing.status.code(), nothing.stdout.len()), (Some(1), 0), "{nothing:?}");
-    let stopped = listen(&url, &["--once"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let id = stopped.id().unwrap().to_string();
+    let mut stopped = Listening::at(&cluster, &url, &["--once"]);
+    stopped.expect(&stopped.err, "last heartbeat at ").await;
+    let id = stopped.child.id().unwrap().to_string();
     assert!(Command::new("kill").args(["-TERM", &id]).status().await.unwrap().success());
-    let stopped = stopped.wait_with_output().await.unwrap();
-    assert_eq!(
-        (stopped.status.code(), stopped.stdout.len()),
-        (Some(1), 0),
-        "its end is no alert: {stopped:?}"
-    );
-    let waiting = run(&["--once", "--state", "firing", "--for", "80s"]);
-    let (waited, ()) = tokio::join!(waiting, async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        cluster.stop(&follower).await.unwrap();
-    });
-    let waited = waited.unwrap();
-    assert_eq!(waited.status.code(), Some(0), "{waited:?}");
-    assert!(String::from_utf8_lossy(&waited.stdout).contains("is offline"), "{waited:?}");
-    let begins = String::from_utf8_lossy(&waited.stderr).into_owned();
+    assert_eq!(stopped.ended().await, (Some(1), String::new()), "its end is no alert");
+    let mut waiting = Listening::at(&cluster, &url, &["--once", "--state", "firing", "--for", "80s"]);
+    waiting.expect(&waiting.err, "last heartbeat at ").await;
+    cluster.stop(&follower).await.unwrap();
+    let (code, alert) = waiting.ended().await;
+    assert!(code == Some(0) && alert.contains("is offline"), "{code:?}: {alert}");
+    let begins = waiting.warnings();
     let begins: Vec<&str> = begins.lines().collect();
     assert_eq!(begins[0], format!("listening on metawatch.alert.> at {other}"));
     assert!(

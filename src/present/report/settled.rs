@@ -72,7 +72,6 @@ impl Settled {
 
 /// Gives a check that cannot outwait an election its best verdict: without a leader and with too few members
 /// for one, the quorum is lost. Otherwise no check with a deadline below [`ELECTION`] would ever say so.
-#[cfg_attr(not(feature = "cli"), expect(dead_code))]
 pub(crate) fn conclude_early(step: &mut Step) {
     let is_open =
         |finding: &&mut Finding| finding.check == code::META_006 && finding.verdict == Verdict::Unknown;

@@ -168,6 +168,8 @@ mod tests {
             "META_004",
             "META_006",
             "META_101",
+            "META_103",
+            "META_104",
             "META_105",
             "META_106",
             "SERVER_019",
