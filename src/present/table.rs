@@ -46,7 +46,6 @@ pub(crate) struct Document {
     notes: Vec<String>,
 }
 
-#[cfg_attr(not(feature = "shell"), expect(dead_code))]
 pub(crate) fn document(step: &Step, alerts: &AlertTable, shown: Shown) -> Document {
     let assessment = Assessment::new(step, alerts);
     let groups = assessment.groups.iter().filter(|group| shown.includes(group)).map(|group| group.view);

@@ -24,7 +24,7 @@ pub struct FindingReport {
     pub domain: String,
     /// The peer; `null` for a finding about the whole group.
     pub peer: Option<PeerReport>,
-    /// The verdict.
+    /// The verdict. A known fault or suspicion holds until there is evidence against it.
     pub verdict: Verdict,
     /// The severity of a fault.
     pub severity: Severity,
@@ -98,7 +98,7 @@ impl FindingReport {
                 name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
                 numbers: PeerNumbers::new(group, peer, judged.verdict),
             }),
-            verdict: finding.verdict,
+            verdict: judged.verdict,
             severity,
             measure: finding.measure,
             held,

@@ -59,13 +59,7 @@ pub(super) fn together(report: &Value, answers: &[Answer]) -> Vec<String> {
     }
     let offline: u64 =
         report["groups"].as_array().into_iter().flatten().filter_map(|group| group["offline"].as_u64()).sum();
-    // A peer stays offline until there is evidence against that.
-    let is_held = |finding: &&Value| {
-        let is_open = finding["verdict"] == "unknown" || finding["verdict"] == "suspect";
-        finding["check"] == "META_001" && finding["held"] == "firing" && is_open
-    };
-    let held = report["findings"].as_array().into_iter().flatten().filter(is_held).count();
-    if offline != (faults("META_001") + held) as u64 {
+    if offline != faults("META_001") as u64 {
         found.push(format!("{offline} counted as offline, {} found", faults("META_001")));
     }
     found
