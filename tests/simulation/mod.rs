@@ -2,6 +2,7 @@
 
 mod domains;
 pub(crate) mod election;
+mod grey;
 pub(crate) mod model;
 pub(crate) mod schedules;
 pub(crate) mod sidecars;

@@ -186,6 +186,9 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["heard", "by", names @ ..] => {
             server.heard_by = Some(names.iter().map(|name| (*name).to_owned()).collect());
         }
+        ["received", messages, "from", other] => {
+            server.received.insert((*other).to_owned(), number(messages)?.unsigned_abs());
+        }
         ["disabled"] => server.answers = Answers::Disabled,
         ["standalone"] => server.answers = Answers::Standalone,
         ["unreadable"] => server.answers = Answers::Unreadable,

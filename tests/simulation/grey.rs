@@ -1,0 +1,285 @@
+//! Grey failures as scenarios with random sizes, versions, victims and timing, each with a harmless twin.
+//!
+//! What the servers say follows the recordings in `tests/data/cases` that each scenario names. `SEEDS=200` tries
+//! more systems.
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use metawatch::check::Severity;
+use metawatch::event::AlertEvent;
+
+use crate::core::scenarios::{in_words, played};
+use crate::support::{Random, texts};
+
+/// One for each size.
+const SEEDS: usize = 7;
+const VERSIONS: &[&str] = &["2.10", "2.15", "2.12", "2.14"];
+/// On 2.10, an emptied or deleted store does not stop an election.
+const SINCE_2_12: &[&str] = &["2.12", "2.15", "2.14"];
+const FILLED: &str = "@ has streams 3; @ has storage 9MB";
+const EMPTY: &str = "@ has streams 0; @ has storage 0";
+
+/// A scenario while it is written. It begins with a healthy group that has streams.
+#[derive(Clone)]
+struct Story {
+    /// The members in random order. metawatch is connected to the first one.
+    names: Vec<&'static str>,
+    leader: &'static str,
+    seed: u64,
+    script: String,
+}
+
+impl Story {
+    fn new(seed: usize, version: &str) -> Self {
+        let mut random = Random::new(seed as u64);
+        let mut names = ["s1", "s2", "s3", "s4", "s5", "s6", "s7", "s8", "s9"][..3 + seed % 7].to_vec();
+        random.shuffle(&mut names);
+        let leader = names[random.below(names.len())];
+        let script = format!(
+            "# seed {seed}\ngroup {} leader {leader} version {version}\n+1s×{} connected to {}; {}\n",
+            names.join(" "),
+            2 + random.below(3),
+            names[0],
+            each(&names, FILLED),
+        );
+        Self { names, leader, seed: random.next(), script }
+    }
+
+    fn pick(&mut self, range: RangeInclusive<usize>) -> usize {
+        let mut random = Random::new(self.seed);
+        self.seed = random.next();
+        range.start() + random.below(range.end() - range.start() + 1)
+    }
+
+    fn all_but(&self, name: &str) -> Vec<&'static str> {
+        self.names.iter().copied().filter(|other| *other != name).collect()
+    }
+
+    /// Adds a state that lasts for a random number of seconds.
+    fn lasts(&mut self, seconds: RangeInclusive<usize>, clauses: &str) {
+        let seconds = self.pick(seconds);
+        self.script += &format!("+1s×{seconds} {clauses}\n");
+    }
+
+    /// Returns the clauses for a group without a leader. On 2.15, each member then lists itself as current.
+    fn leaderless(&self) -> String {
+        format!("nobody leads; {}", each(&self.names, "@ says @ current 400ms"))
+    }
+
+    fn play(&self) -> Outcome {
+        let played = played(Path::new("a grey failure"), &self.script);
+        let events: Vec<AlertEvent> = played.events.iter().map(|outgoing| outgoing.event.clone()).collect();
+        let line = |event: &AlertEvent| format!("{}: {}\n", in_words(event), texts(event).join(" | "));
+        Outcome { said: events.iter().map(line).collect(), events, written: played.written }
+    }
+}
+
+struct Outcome {
+    events: Vec<AlertEvent>,
+    /// One line for each event, with all its texts.
+    said: String,
+    written: String,
+}
+
+impl Outcome {
+    #[track_caller]
+    fn assert(&self, holds: bool, what: &str) {
+        assert!(holds, "expected: {what}\n{}{}", self.written, self.said);
+    }
+
+    #[track_caller]
+    fn ends_with(&self, check: &str, words: &str) {
+        let last = self.said.lines().rfind(|line| line.starts_with(check));
+        self.assert(last.is_some_and(|line| line.contains(words)), &format!("{check} ends with {words}"));
+    }
+
+    #[track_caller]
+    fn says_once(&self, words: &str) {
+        self.assert(
+            self.said.lines().filter(|line| line.contains(words)).count() == 1,
+            &format!("once {words}"),
+        );
+    }
+
+    #[track_caller]
+    fn never_says(&self, wrong: &[&str]) {
+        for words in wrong {
+            self.assert(!self.said.contains(words), &format!("never {words}"));
+        }
+    }
+}
+
+/// Repeats the clauses with each name in place of `@`.
+fn each(names: &[&str], clauses: &str) -> String {
+    names.iter().map(|name| clauses.replace('@', name)).collect::<Vec<_>>().join("; ")
+}
+
+/// Goes on after a failure, because the seeds that fail show which sizes and versions it needs.
+fn for_each_seed(versions: &[&str], trial: fn(Story)) {
+    let seeds = std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let fails = |seed: &usize| {
+        std::panic::catch_unwind(|| trial(Story::new(*seed, versions[seed % versions.len()]))).is_err()
+    };
+    let failed: Vec<usize> = (0..seeds).filter(fails).collect();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+/// Follows `grey-02-restarted-without-routes`. In the twin, the routes only take a moment.
+#[test]
+fn a_server_without_routes_does_not_accuse_the_others() {
+    // Not 2.15: its list makes the others suspects of a crash before its routes have been asked for.
+    for_each_seed(&["2.10", "2.12", "2.14"], |mut story| {
+        let (own, others) = (story.names[0], story.names[1..].to_vec());
+        if story.pick(0..=1) == 0 {
+            story.lasts(1..=1, &format!("{own} announces SHUTDOWN; connection lost"));
+        }
+        story.lasts(1..=3, "connection lost");
+        let unknown = each(&others, &format!("@ silent; {own} says @ nameless; {own} says @ offline"));
+        story.lasts(1..=2, &format!("{own} restarted; {own} cut; {}; {unknown}", story.leaderless()));
+
+        let mut twin = story.clone();
+        let back = each(&twin.names, &format!("@ well; {FILLED}"));
+        twin.lasts(15..=15, &format!("{back}; {} leads", others[0]));
+        twin.play().never_says(&["no routes", "META_006 the group firing"]);
+
+        story.lasts(20..=30, "");
+        let outcome = story.play();
+        outcome.ends_with("META_006", "has no routes and may be the one that is cut off");
+        outcome.ends_with("META_006", &format!("{own} has no routes"));
+        outcome.never_says(&["crashed", "API does not work", "cluster rescue"]);
+        for other in others {
+            outcome.never_says(&[&format!("META_001 {other} firing")]);
+        }
+    });
+}
+
+/// Follows `emptied-all-volumes`. In the twin, the servers keep their stores.
+#[test]
+fn emptied_volumes_are_one_warning() {
+    fn restart_all(mut story: Story, store: &str) -> Outcome {
+        let names = story.names.clone();
+        story.lasts(1..=1, &each(&names, "@ announces SHUTDOWN; @ crashed"));
+        story.lasts(1..=3, &format!("connection lost; {}", story.leaderless()));
+        for together in names.chunks(story.pick(1..=names.len())) {
+            story.lasts(1..=2, &each(together, &format!("@ restarted; {store}")));
+        }
+        story.lasts(12..=14, &format!("{} leads", names[1]));
+        story.play()
+    }
+    for_each_seed(VERSIONS, |story| {
+        restart_all(story.clone(), FILLED).never_says(&["META_105", "without their streams"]);
+
+        let outcome = restart_all(story, EMPTY);
+        outcome.says_once("META_105 the group");
+        outcome.ends_with("META_105 the group firing", "came back without their streams");
+        let warns = |event: &AlertEvent| event.check == "META_105" && event.severity == Severity::Warning;
+        outcome.assert(outcome.events.iter().any(warns), "a warning");
+    });
+}
+
+/// Follows `grey-06-overloaded-leader`. In the twin, the leader sends as much and answers again after a moment.
+#[test]
+fn an_overloaded_leader_is_called_overloaded() {
+    fn flood(mut story: Story, silent_for: usize) -> Outcome {
+        let (leader, followers) = (story.leader, story.all_but(story.leader));
+        story.script.insert_str(0, "with checks default,META_008\n");
+        story.lasts(1..=1, &format!("connected to {}", followers[0]));
+        let mut sent = 0;
+        for second in 0..story.pick(14..=20) {
+            sent += story.pick(1_000..=15_000);
+            let state = if second < silent_for { "@ silent".to_owned() } else { format!("@ well; {FILLED}") };
+            let received = each(&followers, &format!("@ received {sent} from {leader}"));
+            story.lasts(1..=1, &format!("{}; {received}", each(&[leader], &state)));
+        }
+        story.play()
+    }
+    for_each_seed(VERSIONS, |story| {
+        let twin = flood(story.clone(), 2);
+        twin.assert(twin.events.is_empty(), "no event");
+
+        let leader = story.leader;
+        let outcome = flood(story, usize::MAX);
+        outcome.says_once(" firing ");
+        outcome.ends_with("META_008 the group firing", "probably overloaded");
+        outcome.ends_with(&format!("META_001 {leader} suspected"), "check the load");
+        outcome.never_says(&["gateway", "frozen", "crashed"]);
+    });
+}
+
+/// Follows `emptied-while-another-is-down`. In the twin, the servers keep their stores and elect a leader.
+#[test]
+fn an_election_that_waits_for_a_server_names_it() {
+    for_each_seed(SINCE_2_12, |mut story| {
+        let names = story.names.clone();
+        // Those that keep running are one short of a quorum.
+        let (running, stopped) = names.split_at(names.len() / 2);
+        let (missing, returning) = (stopped[0], &stopped[1..]);
+        let flags = each(running, &format!("@ says {missing} offline; @ says {missing} never"));
+        let stops = each(stopped, "@ announces SHUTDOWN; @ crashed");
+        story.lasts(1..=4, &format!("{stops}; {}; {flags}", story.leaderless()));
+
+        let mut twin = story.clone();
+        twin.lasts(1..=3, &each(returning, "@ restarted"));
+        twin.lasts(15..=15, &format!("{} leads; {flags}", running[0]));
+        twin.play().never_says(&["old store", "logs and disks", "META_105"]);
+
+        // With an empty store, a server of 2.15 lists only itself.
+        let forgets = |name: &&str| each(&story.all_but(name), &format!("{name} says @ nothing"));
+        let forgotten = returning.iter().map(forgets).collect::<Vec<_>>().join("; ");
+        story.lasts(20..=26, &format!("{}; {forgotten}", each(returning, &format!("@ restarted; {EMPTY}"))));
+        let outcome = story.play();
+        outcome.ends_with("META_006", &format!("start {missing} with the old store"));
+        outcome.never_says(&["observer", "first start", "META_105"]);
+    });
+}
+
+/// Follows `store-deleted`. The twin is an ordinary election.
+#[test]
+fn deleted_stores_lead_to_the_logs_and_disks() {
+    for_each_seed(SINCE_2_12, |mut story| {
+        let (leader, followers) = (story.leader, story.all_but(story.leader));
+        let late = &followers[..story.pick(0..=followers.len() / 2)];
+        story.lasts(1..=6, &format!("{}; {}", story.leaderless(), each(late, &format!("@ names {leader}"))));
+
+        let mut twin = story.clone();
+        twin.lasts(15..=15, &format!("{} leads; {}", followers[0], each(late, &format!("@ well; {FILLED}"))));
+        let twin = twin.play();
+        twin.assert(twin.events.is_empty(), "no event");
+
+        story.lasts(20..=26, &each(late, "@ names nobody"));
+        let outcome = story.play();
+        outcome.ends_with("META_006", "look at the logs and disks");
+        outcome.says_once("META_006 the group firing");
+        outcome.never_says(&["observer", "first start", "old store", "META_001"]);
+    });
+}
+
+/// Follows `grey-catch-up`. Here the delay is what is harmless; in the twin, the server never answers again.
+#[test]
+fn late_answers_during_a_catch_up_raise_nothing() {
+    for_each_seed(VERSIONS, |mut story| {
+        let (leader, followers) = (story.leader, story.all_but(story.leader));
+        let (own, victim, everybody) = (followers[0], followers[1], story.names.join(" "));
+        story.lasts(1..=1, &format!("connected to {own}"));
+        for second in 1..=story.pick(3..=8) {
+            story.lasts(1..=1, &format!("{victim} crashed; {leader} says {victim} current {second}s"));
+        }
+        let answers = |name| each(&[name], &format!("@ well; {FILLED}"));
+        let is_late = |name| format!("{name} silent; {name} heard by {everybody}");
+        story.lasts(1..=2, &format!("{victim} restarted; {victim} names nobody; {}", is_late(leader)));
+        story.lasts(1..=4, &is_late(victim));
+        story.lasts(3..=8, &format!("{}; {leader} says {victim} current 2s", answers(leader)));
+
+        let mut twin = story.clone();
+        twin.lasts(15..=15, &format!("{victim} heard by nobody; {leader} says {victim} lost 12s"));
+        twin.play().ends_with("META_001", &format!("META_001 {victim} firing"));
+
+        story.lasts(8..=13, &format!("{}; {}", answers(victim), is_late(leader)));
+        story.lasts(5..=5, &answers(leader));
+        let outcome = story.play();
+        outcome.says_once(&format!("META_001 {victim} firing observed (crashed)"));
+        outcome.ends_with("META_001", &format!("META_001 {victim} resolved recovered"));
+        outcome.assert(outcome.events.len() == 2, "no other event");
+    });
+}
