@@ -72,7 +72,7 @@ pub(crate) fn report_with(step: &Step, alerts: &AlertTable, shown: Shown, style:
     let body = match groups.len() {
         0 if assessment.groups.is_empty() => "no meta group\n\n".to_owned(),
         0 => "no meta group has a problem\n\n".to_owned(),
-        ..=event::GROUPS_NAMED_MAX => {
+        count if count <= event::GROUPS_NAMED_MAX => {
             groups.iter().map(|group| group_table(group, &report, shown, style) + "\n").collect()
         }
         _ => overview(&groups, &assessment, style),

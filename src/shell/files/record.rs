@@ -21,6 +21,7 @@ use crate::shell::clock::Clock;
 use crate::shell::collect::Capture;
 use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::follow_up::AnswerLog;
 use crate::stamp::{Stamp, millis};
 use destination::Destination;
 
@@ -41,24 +42,6 @@ pub(crate) struct Rotation {
     pub(crate) max_bytes: Option<u64>,
     /// Set from outside after the file was moved away.
     pub(crate) reopen: Arc<AtomicBool>,
-}
-
-/// Takes the replies to follow-up questions. They are written with the next epoch.
-#[derive(Debug)]
-pub(crate) struct AnswerLog {
-    answers: mpsc::Sender<Vec<Message>>,
-    clock: Clock,
-}
-
-impl AnswerLog {
-    /// Records the replies to one follow-up, each under the subject of its question.
-    pub(crate) fn record(&self, replies: Vec<(String, Vec<u8>)>) {
-        let now = self.clock.now();
-        // There is at most one follow-up for each epoch, so this fails only when the recording has ended.
-        self.answers
-            .try_send(replies.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
-            .ok();
-    }
 }
 
 /// The handle of the thread that writes the recording.

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use async_nats::Client;
 use futures_util::StreamExt;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
-use crate::shell::record::AnswerLog;
+use crate::shell::clock::Clock;
+use crate::stamp::Stamp;
 
 /// How long to wait for the replies to a question.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -26,6 +28,24 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 struct Answers {
     replies: Vec<Vec<u8>>,
     too_large: u64,
+}
+
+/// Takes the replies to follow-up questions. They are written with the next epoch.
+#[derive(Debug)]
+pub(crate) struct AnswerLog {
+    pub(crate) answers: mpsc::Sender<Vec<(Stamp, String, Vec<u8>)>>,
+    pub(crate) clock: Clock,
+}
+
+impl AnswerLog {
+    /// Records the replies to one follow-up, each under the subject of its question.
+    fn record(&self, replies: Vec<(String, Vec<u8>)>) {
+        let now = self.clock.now();
+        // There is at most one follow-up for each epoch, so this fails only when the recording has ended.
+        self.answers
+            .try_send(replies.into_iter().map(|(subject, reply)| (now, subject, reply)).collect())
+            .ok();
+    }
 }
 
 /// Asks the questions of one follow-up at a time.
