@@ -8,7 +8,7 @@ use super::{
     Outgoing, summary,
 };
 use crate::advice::{self, Advice};
-use crate::alert::Transition;
+use crate::alert::{State, Transition};
 use crate::base::code;
 use crate::check::{self, Finding, Impact, Verdict};
 use crate::diagnosis::Diagnosis;
@@ -51,8 +51,8 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let finding = transition.finding.and_then(|index| context.findings.get(index));
     // A group that no server shows has no numbers.
-    let unknown = || check::impact(group, &[]);
-    let impact = context.impacts.get(&group.key).copied().unwrap_or_else(unknown);
+    let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
+    let impact = impact.holding(group, finding.filter(|_| alert.state == State::Firing));
     let name = alert.identity.peer.map(|id| match peer {
         Some(peer) => peer.label(),
         None => crate::view::label(Some(&alert.subject_name), id),
