@@ -128,8 +128,7 @@ fn for_each_seed(versions: &[&str], trial: fn(Story)) {
 /// Follows `grey-02-restarted-without-routes`. In the twin, the routes only take a moment.
 #[test]
 fn a_server_without_routes_does_not_accuse_the_others() {
-    // Not 2.15: its list makes the others suspects of a crash before its routes have been asked for.
-    for_each_seed(&["2.10", "2.12", "2.14"], |mut story| {
+    for_each_seed(VERSIONS, |mut story| {
         let (own, others) = (story.names[0], story.names[1..].to_vec());
         if story.pick(0..=1) == 0 {
             story.lasts(1..=1, &format!("{own} announces SHUTDOWN; connection lost"));

@@ -10,7 +10,7 @@ use crate::rules::{
     STANDING_EPOCHS_MIN, STANDSTILL_MIN, UNLISTED_MIN,
 };
 use crate::stamp::Stamp;
-use crate::view::{Answer, Contact, GroupView, PeerView, Streak};
+use crate::view::{Answer, Contact, GroupView, MESH_MAX, PeerView, Streak};
 use crate::wire::Row;
 
 /// Each fact is defined by the line that sets it, and described in `docs/how-it-decides.md`.
@@ -117,7 +117,14 @@ impl<'a> Case<'a> {
         facts.set(Disconnected, silent && shown.disconnected_epochs >= STANDING_EPOCHS_MIN);
         facts.set(Disabled, peer.answer == Answer::Disabled && belongs);
         facts.set(Announced, shown.announced.is_some() && belongs);
-        facts.set(Hearsay, group.authority.is_none() && is_mute && offline > 0 && offline * 2 >= lists);
+        // A server that starts alone flags all that it has not met. Its routes, asked for next, tell more.
+        let started_since = |any: &PeerView| {
+            any.answer == Answer::Member && context.history.restarted_at(group, any.id) > peer.last_heard
+        };
+        let is_early =
+            || !silent && group.answering <= 1 && group.peers.iter().take(MESH_MAX).any(started_since);
+        let listed_offline = offline > 0 && offline * 2 >= lists;
+        facts.set(Hearsay, group.authority.is_none() && is_mute && listed_offline && !is_early());
         facts.set(Unlisted, lasts(shown.unlisted, UNLISTED_MIN));
         facts.set(Standstill, silent && !group.quorum_gone() && stands_still(group, peer, context));
         facts.set(OutOfStorage, facts.has(Disabled) && shown.out_of_storage.is_some());
