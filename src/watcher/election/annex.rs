@@ -2,7 +2,7 @@
 //!
 //! Every state names the digests of the active watcher's annexes. Their contents follow with a repetition of
 //! the state, so they never lengthen a state that an event waits for. A watcher that lacks one asks for the
-//! state again.
+//! state again. A state that is handed to a new active watcher carries them all, because it may have none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -130,6 +130,22 @@ impl Annexes {
             (annex.name().to_owned(), Offer { digest: digest.clone(), content })
         });
         Offers { annexes: offers.collect() }
+    }
+
+    /// Returns all contents, for a watcher that takes over.
+    pub(super) fn all(&self) -> Offers {
+        let offers = self.held.iter().map(|(annex, (digest, content))| {
+            (annex.name().to_owned(), Offer { digest: digest.clone(), content: Some(content.clone()) })
+        });
+        Offers { annexes: offers.collect() }
+    }
+
+    /// Takes in what was handed over. Histories are merged, but an active watcher's own inventory is the newer.
+    pub(super) fn inherit(&mut self, mut offers: Offers, active: bool) {
+        if active && self.held.contains_key(&Annex::Inventory) {
+            offers.annexes.remove(Annex::Inventory.name());
+        }
+        self.receive(offers);
     }
 
     /// Takes in the offers of the active watcher. Annexes of later versions are ignored.

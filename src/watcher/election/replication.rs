@@ -263,7 +263,8 @@ impl Replication {
                 self.give_up_asking(now);
                 (StateUpdate::Nothing, false)
             }
-            Reassembled::Whole(mut state, _) => {
+            Reassembled::Whole(mut state, offers) => {
+                self.annexes.inherit(offers, active);
                 self.asking = None;
                 state.history = None;
                 (self.join(*state, active), true)

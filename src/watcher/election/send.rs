@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::message::WATCHERS_MAX;
 use super::{Audience, Chunk, Election, MESSAGE_VERSION, PeerMessage, Role, TooLarge, UNMERGED_UNITS};
+use crate::event::Extended;
 use crate::replicated_state::{ReplicatedState, StateVersion};
 use crate::stamp::{Stamp, millis};
 
@@ -110,7 +111,7 @@ impl Election {
         let overhead = overhead(&message);
         if self.role != Role::Active {
             let state = self.replication.take_wanted()?;
-            return Some(Self::handover(&state, &message, overhead, max_payload));
+            return Some(self.handover(&state, &message, overhead, max_payload));
         }
         let to_all = self.replication.sending_due(self.timing, self.watchers(), now)?;
         if self.members.is_empty() && self.watchers <= 1 {
@@ -124,13 +125,15 @@ impl Election {
     }
 
     fn handover(
+        &self,
         state: &ReplicatedState,
         message: &PeerMessage,
         overhead: usize,
         limit: usize,
     ) -> Result<Vec<PeerMessage>, TooLarge> {
         let Some(version) = &state.version else { return Ok(Vec::new()) };
-        let chunks = super::chunk::split_state(state, version, overhead, limit)?;
+        let whole = Extended { base: state, more: self.replication.annexes.all() };
+        let chunks = super::chunk::split_state(&whole, version, overhead, limit)?;
         Ok(with_chunks(message, Audience::Electors, chunks))
     }
 

@@ -378,6 +378,38 @@ fn an_annex_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again
     assert_eq!((late.version(), late.refused()), (active.version(), 0));
 }
 
+#[test]
+fn a_newcomer_that_takes_over_before_the_standby_gets_the_annexes() {
+    let exchange = |mut both: [&mut Election; 2], from: i64, to: i64| {
+        for now in (from..to).step_by(50).map(at) {
+            let mut messages = Vec::new();
+            for election in &mut both {
+                election.tick(true, now);
+                messages.extend(election.state_messages(now, 2_048).transpose().unwrap().unwrap_or_default());
+                messages.extend(election.due_message(now));
+            }
+            for message in messages {
+                for election in &mut both {
+                    election.receive(message.clone(), now);
+                }
+            }
+        }
+    };
+    let (mut first, mut standby) = (election("a", 0), election("b", 1));
+    pass(&mut first, 0, 2_000);
+    for annex in Annex::ALL {
+        first.keep_annex(annex, serde_json::value::to_raw_value(&7).unwrap().into());
+    }
+    exchange([&mut first, &mut standby], 2_050, 20_000);
+    let me = WatcherIdentity::new("c".into(), "c".into(), 2);
+    let mut newcomer = Election::new(me, INTERVAL, ReplicatedState::default(), at(20_000));
+    exchange([&mut newcomer, &mut standby], 20_000, 30_000);
+    assert_eq!(newcomer.role(), Role::Active);
+    for annex in Annex::ALL {
+        assert_eq!(newcomer.annexes().take_unread(annex).unwrap().get(), "7");
+    }
+}
+
 proptest::proptest! {
     /// Whatever numbers another watcher sends, this one reaches a decision, and its own terms and revisions
     /// keep counting.
