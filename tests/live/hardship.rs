@@ -259,7 +259,8 @@ fn invented(number: usize, peers: usize) -> String {
 async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_dead_peers() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let sidecar = watcher(&cluster, &["--state", "none"]);
+    // The default interval: without optimisation, such an epoch can outlast the lease of a shorter one.
+    let sidecar = watcher(&cluster, &["--state", "none", "--interval", "2s"]);
     watch.expect_status(Status::Ok).await;
     let stranger = cluster.admin().await.unwrap();
     let mut questions = stranger.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
