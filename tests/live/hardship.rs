@@ -259,8 +259,10 @@ fn invented(number: usize, peers: usize) -> String {
 async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_dead_peers() {
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    // The default interval: without optimisation, such an epoch can outlast the lease of a shorter one.
-    let sidecar = watcher(&cluster, &["--state", "none", "--interval", "2s"]);
+    // Later, the stranger would answer this question, too.
+    let follower = cluster.follower("").await.unwrap();
+    // Without optimisation, such an epoch takes seconds. A shorter interval leaves no time to publish.
+    let sidecar = watcher(&cluster, &["--state", "none", "--interval", "10s"]);
     watch.expect_status(Status::Ok).await;
     let stranger = cluster.admin().await.unwrap();
     let mut questions = stranger.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
@@ -276,7 +278,6 @@ async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_d
         }
     });
     watch.expect_heartbeat("hundreds of invented alerts", |beat| beat.incidents > 400).await;
-    let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert_eq!(firing.event.group.name, "default", "{:?}", firing.event);
