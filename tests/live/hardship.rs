@@ -48,7 +48,8 @@ async fn a_disk_that_hangs_costs_the_persistence_and_nothing_else() {
     assert!(disk.set_frozen(true));
     cluster.stop(&follower).await.unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
-    let unsaved = watch.expect_heartbeat("one that tells of the disk", |beat| beat.unsaved).await;
+    // The update with the impact may be on its way. It must get out while the disk hangs.
+    let unsaved = watch.expect_heartbeat("unsaved, all sent", |beat| beat.unsaved && beat.waiting == 0).await;
     assert_eq!((unsaved.status, unsaved.waiting), (Status::Alerting, 0), "{unsaved:?}");
     // The next events arrive too.
     cluster.boot(&follower).unwrap();
