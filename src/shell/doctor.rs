@@ -67,7 +67,7 @@ pub(crate) async fn examine_users(
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
     match &options.alerts {
         // Findings in another account would not matter.
-        None if seen == Seen::WrongAccount => {}
+        None if seen == Visibility::WrongAccount => {}
         None => examination.alerts(Connection::Watching, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
             Err(failure) => {
@@ -85,12 +85,12 @@ pub(crate) async fn examine_users(
         },
     }
     (examination.tell)(state::item(&options.state).await);
-    if seen == Seen::WrongAccount {
+    if seen == Visibility::WrongAccount {
         return Ok(users);
     }
     let patience = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
     others.hear_until(clock.instant(Stamp::new(0, 0).plus(patience))).await;
-    (examination.tell)(others.watchers.judge(seen == Seen::WithOthers, env!("CARGO_PKG_VERSION")));
+    (examination.tell)(others.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")));
     Ok(users)
 }
 
@@ -99,7 +99,7 @@ const QUIET: Duration = Duration::from_millis(500);
 
 /// What the watching connection can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
+enum Visibility {
     /// Nothing, because it is in another account.
     WrongAccount,
     /// Servers, as far as its permissions allow, but no other watchers.
@@ -143,7 +143,7 @@ impl Examination<'_> {
     }
 
     /// Checks the watching connection: its account, its permissions, and what the servers report.
-    async fn watching(&mut self, probe: &mut Probe, info: Option<&UserInfo>, clock: Clock) -> Seen {
+    async fn watching(&mut self, probe: &mut Probe, info: Option<&UserInfo>, clock: Clock) -> Visibility {
         let prefix = &self.options.settings.prefix;
         let server_id = probe.client().server_info().server_id;
         let rights = rights::of_watching(&self.config.inbox_prefix, prefix, &server_id);
@@ -169,7 +169,7 @@ impl Examination<'_> {
         };
         (self.tell)(judge::account(&facts));
         if facts.nobody_answers {
-            return Seen::WrongAccount;
+            return Visibility::WrongAccount;
         }
         if let Some(item) = judge::leaf(&server_id, &step.view.servers) {
             (self.tell)(item);
@@ -191,7 +191,11 @@ impl Examination<'_> {
                 (self.tell)(item);
             }
         }
-        if refused.contains(&format!("{prefix}.watcher.*")) { Seen::WithoutOthers } else { Seen::WithOthers }
+        if refused.contains(&format!("{prefix}.watcher.*")) {
+            Visibility::WithoutOthers
+        } else {
+            Visibility::WithOthers
+        }
     }
 
     /// Checks the connection for alerts: its permissions, and whether anyone receives the alerts.

@@ -29,11 +29,11 @@ const GROUPS_MAX: usize = 8_192;
 /// The groups that findings were about.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups {
-    seen: BTreeMap<Name, Seen>,
+    seen: BTreeMap<Name, GroupShare>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct GroupShare {
     first: Stamp,
     last: Stamp,
     /// When a transition of one of its alerts was last published.
@@ -45,7 +45,7 @@ struct Seen {
     minor: usize,
 }
 
-impl Seen {
+impl GroupShare {
     fn new(now: Stamp) -> Self {
         Self { first: now, last: now, served: None, displaced: None, alerts: 0, minor: 0 }
     }
@@ -69,7 +69,7 @@ impl Groups {
         for finding in findings {
             // The findings of one group are adjacent.
             if before.replace(&finding.group) != Some(&finding.group) {
-                self.seen.entry(finding.group.clone()).or_insert(Seen::new(now)).last = now;
+                self.seen.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
             }
         }
         while self.seen.len() > GROUPS_MAX {
@@ -85,8 +85,8 @@ impl Groups {
         }
     }
 
-    fn count(&mut self, group: &Name, now: Stamp) -> &mut Seen {
-        self.seen.entry(group.clone()).or_insert(Seen::new(now))
+    fn count(&mut self, group: &Name, now: Stamp) -> &mut GroupShare {
+        self.seen.entry(group.clone()).or_insert(GroupShare::new(now))
     }
 
     /// Records that an alert about this group is opened, for a condition that has existed `since` then.
@@ -144,7 +144,7 @@ impl Groups {
     ) -> Option<Identity> {
         let own = *self.count(group, now);
         let only_minor = !critical || self.seen.values().any(|seen| seen.minor > 0);
-        let size = |seen: &Seen| if only_minor { seen.minor } else { seen.alerts };
+        let size = |seen: &GroupShare| if only_minor { seen.minor } else { seen.alerts };
         let (largest, seen) =
             self.seen.iter_mut().max_by_key(|(_, seen)| (size(seen), seen.first.steady_ns()))?;
         let is_younger = size(seen) > size(&own) && seen.first.steady_ns() > own.first.steady_ns();

@@ -37,13 +37,13 @@ pub(super) enum Wanted {
 }
 
 /// A reply: its payload, and when it arrived.
-pub(super) type Answer = (Vec<u8>, Stamp);
+pub(super) type TimedPayload = (Vec<u8>, Stamp);
 
 /// The result of one request.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     pub(super) asked: Option<Stamp>,
-    pub(super) came: Vec<Answer>,
+    pub(super) came: Vec<TimedPayload>,
     /// Nobody listens to the request (503).
     pub(super) nobody: bool,
     pub(super) refused: bool,

@@ -249,7 +249,7 @@ impl<W: Write, O: FnMut() -> io::Result<Opened<W>>> LineWriter<W, O> {
 /// The content of a line: an epoch, the replies to follow-up questions, and the replies that are not JSON
 /// as text.
 #[derive(Serialize)]
-struct Line<'a> {
+struct RecordedLine<'a> {
     #[serde(flatten)]
     epoch: RecordedEpoch<'a>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -280,8 +280,11 @@ fn line(job: &Job) -> serde_json::Result<Vec<u8>> {
         own_statsz: statsz.iter().filter(|_| !job.asked_statsz).map(AsRef::as_ref).collect(),
         events: events.iter().map(recorded).collect(),
     };
-    let mut bytes =
-        serde_json::to_vec(&Line { epoch, answers: answers.iter().map(recorded).collect(), unreadable })?;
+    let mut bytes = serde_json::to_vec(&RecordedLine {
+        epoch,
+        answers: answers.iter().map(recorded).collect(),
+        unreadable,
+    })?;
     bytes.push(b'\n');
     Ok(bytes)
 }

@@ -29,7 +29,7 @@ use crate::outbox::Dispatched;
 use crate::shell::clock::Clock;
 use crate::shell::connect::{LinkEvent, Operation};
 pub use alert_connection::AlertConnection;
-use barrier::{Answer, Barrier};
+use barrier::{Barrier, RefusalMeaning};
 pub(in crate::shell) use message::header_map;
 use message::{Sent, publish};
 
@@ -224,16 +224,16 @@ impl Task {
             LinkEvent::PermissionDenied { operation: Operation::Publish, subject } => {
                 let generation = self.connection.generation();
                 match self.barrier.take_refusal(subject) {
-                    Answer::Passed => {
+                    RefusalMeaning::Passed => {
                         self.report(DeliveryReport::Confirmed { generation, passed: true }).await
                     }
-                    Answer::Asked { news } => {
+                    RefusalMeaning::Asked { news } => {
                         if news {
                             tell_unconfirmed();
                         }
                         self.report(DeliveryReport::Confirmed { generation, passed: false }).await;
                     }
-                    Answer::Other => {
+                    RefusalMeaning::Other => {
                         if subject.starts_with(&format!("{}.alert.", self.prefix)) {
                             self.barrier.take_down();
                         }

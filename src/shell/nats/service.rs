@@ -29,7 +29,7 @@ use crate::report::CheckReport;
 use crate::report::table::{self, Shown};
 use crate::shell::clock::Clock;
 use crate::shell::connect::{LinkEvent, Operation};
-use micro::{Answer, Endpoint, Micro, PendingRequest, QUEUE, Refusal, Verb};
+use micro::{Endpoint, Micro, PendingRequest, QUEUE, Refusal, Response, Verb};
 
 /// How many requests may wait for the watcher, and how many for an epoch. Further ones are told to try again
 /// later.
@@ -65,7 +65,7 @@ pub struct Request {
     pending: PendingRequest,
     /// The largest reply, in bytes.
     limit: usize,
-    answers: mpsc::Sender<Answer>,
+    answers: mpsc::Sender<Response>,
     refused: Arc<AtomicU64>,
 }
 
@@ -311,7 +311,7 @@ struct EndpointTask {
     policy: ReplyPolicy,
     clock: Clock,
     ask: mpsc::Sender<Request>,
-    answers: mpsc::Sender<Answer>,
+    answers: mpsc::Sender<Response>,
 }
 
 const STANDS_BY: &str = "this watcher is a standby; ask again";

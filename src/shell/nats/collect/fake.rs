@@ -26,11 +26,11 @@ pub(crate) struct World {
     pub(crate) left: u32,
     /// The replies to each request on this subject, with their delays. They go to the reply subject of the
     /// request.
-    pub(crate) answers: BTreeMap<String, Vec<(Duration, Answer)>>,
+    pub(crate) answers: BTreeMap<String, Vec<(Duration, FakeReply)>>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum FakeReply {
     Payload(String),
     Status(StatusCode),
 }
@@ -101,7 +101,7 @@ impl Fake {
         self.arrives(Incoming::Elected(message(crate::wire::ELECTIONS, &payload, None)));
     }
 
-    pub(crate) fn answers(&self, request: &str, answers: Vec<(u64, Answer)>) {
+    pub(crate) fn answers(&self, request: &str, answers: Vec<(u64, FakeReply)>) {
         let answers = answers.into_iter().map(|(millis, answer)| (Duration::from_millis(millis), answer));
         self.world.lock().unwrap().answers.insert(request.to_owned(), answers.collect());
     }
@@ -139,8 +139,8 @@ impl Transport for FakeTransport {
         world.asked.push(format!("{subject} {reply}"));
         for (after, answer) in world.answers.get(subject).into_iter().flatten() {
             let (payload, status) = match answer {
-                Answer::Payload(payload) => (payload.as_str(), None),
-                Answer::Status(status) => ("", Some(*status)),
+                FakeReply::Payload(payload) => (payload.as_str(), None),
+                FakeReply::Status(status) => ("", Some(*status)),
             };
             self.due.push_back((now + *after, Incoming::Reply(message(&reply, payload, status))));
         }
@@ -186,7 +186,7 @@ impl Transport for FakeTransport {
 
 /// The `JSZ` reply of a member of a group of three that follows `leader` or is the leader. `offline` lists
 /// the peers that the leader flags.
-pub(crate) fn jsz(name: &str, leader: Option<&str>, offline: &[&str]) -> Answer {
+pub(crate) fn jsz(name: &str, leader: Option<&str>, offline: &[&str]) -> FakeReply {
     let rows: Vec<String> = ["s1", "s2", "s3"]
         .iter()
         .filter(|peer| **peer != name && leader == Some(name))
@@ -203,14 +203,14 @@ pub(crate) fn jsz(name: &str, leader: Option<&str>, offline: &[&str]) -> Answer 
     });
     let replicas =
         if rows.is_empty() { String::new() } else { format!(r#""replicas":[{}],"#, rows.join(",")) };
-    Answer::Payload(format!(
+    FakeReply::Payload(format!(
         r#"{{"server":{{"name":"{name}","id":"N{name}","cluster":"c1","ver":"2.14.6","seq":7}},"data":{{"meta_cluster":{{"name":"c1",{led}{replicas}"cluster_size":3}}}}}}"#
     ))
 }
 
 /// The `STATSZ` reply of a server in a system of three.
-pub(crate) fn statsz(name: &str) -> Answer {
-    Answer::Payload(format!(
+pub(crate) fn statsz(name: &str) -> FakeReply {
+    FakeReply::Payload(format!(
         r#"{{"server":{{"name":"{name}","id":"N{name}","cluster":"c1","seq":8}},"statsz":{{"active_servers":3}}}}"#
     ))
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use async_nats::StatusCode;
 
-use super::fake::{Answer, Fake, FakeTransport, fake, jsz, message, statsz};
+use super::fake::{Fake, FakeReply, FakeTransport, fake, jsz, message, statsz};
 use super::*;
 use crate::epoch::Ended;
 use crate::pipeline::{Pipeline, Settings};
@@ -82,8 +82,8 @@ async fn an_epoch_ends_with_its_last_reply() {
 #[tokio::test(start_paused = true)]
 async fn outside_the_system_account_it_ends_at_once() {
     let mut bench = Bench::new().await;
-    bench.fake.answers(OWN_STATSZ, vec![(1, Answer::Status(StatusCode::NO_RESPONDERS))]);
-    bench.fake.answers(PING_JSZ, vec![(2, Answer::Status(StatusCode::NO_RESPONDERS))]);
+    bench.fake.answers(OWN_STATSZ, vec![(1, FakeReply::Status(StatusCode::NO_RESPONDERS))]);
+    bench.fake.answers(PING_JSZ, vec![(2, FakeReply::Status(StatusCode::NO_RESPONDERS))]);
     let gathered = bench.epoch().await;
     assert_eq!((gathered.ended, took(&gathered)), (Ended::NoResponders, 2));
     assert_eq!(bench.collector.trouble(&gathered), Some(Trouble::NotSystemAccount));
@@ -177,7 +177,7 @@ async fn a_refused_statsz_is_left_out_until_another_connection() {
 async fn what_comes_between_epochs_is_heard_by_the_next() {
     let mut bench = Bench::healthy().await;
     bench.epoch().await;
-    let Answer::Payload(late) = jsz("s3", Some("s1"), &[]) else { unreachable!() };
+    let FakeReply::Payload(late) = jsz("s3", Some("s1"), &[]) else { unreachable!() };
     bench.fake.reply("_INBOX.t.1.jsz", &late);
     bench.fake.reply("_INBOX.t.1.nonsense", "");
     assert_eq!(bench.rest(SECOND).await, (WakeReason::Time, SECOND));
@@ -364,7 +364,7 @@ async fn a_connection_that_does_not_return_is_waited_for_as_long_as_there_is_tim
 async fn what_belongs_to_no_request_is_counted() {
     let mut bench = Bench::healthy().await;
     bench.epoch().await;
-    bench.fake.answers(PING_JSZ, vec![(1, Answer::Payload("nonsense".into())), (2, jsz("s1", None, &[]))]);
+    bench.fake.answers(PING_JSZ, vec![(1, FakeReply::Payload("nonsense".into())), (2, jsz("s1", None, &[]))]);
     let fake = bench.fake.clone();
     let odd = async {
         tokio::time::sleep(Duration::from_millis(1)).await;

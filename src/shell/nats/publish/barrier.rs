@@ -19,7 +19,7 @@ pub(super) const SUBJECT: &str = "$SYS.REQ.USER.INFO";
 
 /// What the refusal of a subject means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum RefusalMeaning {
     /// The current request was refused: the server has taken the events before it.
     Passed,
     /// A request was refused, but perhaps not the current one.
@@ -69,16 +69,16 @@ impl Barrier {
     }
 
     /// Handles a refusal by the server. Returns what it proves about the events before the request.
-    pub(super) fn take_refusal(&mut self, subject: &str) -> Answer {
+    pub(super) fn take_refusal(&mut self, subject: &str) -> RefusalMeaning {
         if !subject.starts_with(SUBJECT) {
-            return Answer::Other;
+            return RefusalMeaning::Other;
         }
         let is_answer = self.refused && self.is_up() && subject == self.subject();
         let news = !std::mem::replace(&mut self.refused, true);
         if is_answer || news {
             self.take_down();
         }
-        if is_answer { Answer::Passed } else { Answer::Asked { news } }
+        if is_answer { RefusalMeaning::Passed } else { RefusalMeaning::Asked { news } }
     }
 
     /// Returns the generation of the request, and whether it was answered in time. Waits forever without a
@@ -110,19 +110,19 @@ mod tests {
             barrier.asking.spawn(std::future::pending());
             barrier.subject()
         };
-        assert_eq!(barrier.take_refusal("metawatch.alert.x"), Answer::Other);
+        assert_eq!(barrier.take_refusal("metawatch.alert.x"), RefusalMeaning::Other);
         let first = up(&mut barrier);
         assert_eq!(first, SUBJECT);
-        assert_eq!(barrier.take_refusal(&first), Answer::Asked { news: true });
+        assert_eq!(barrier.take_refusal(&first), RefusalMeaning::Asked { news: true });
         assert!(!barrier.is_up());
         let second = up(&mut barrier);
         barrier.take_down();
         let third = up(&mut barrier);
         // Both were in flight when the connection broke.
-        assert_eq!(barrier.take_refusal(&first), Answer::Asked { news: false });
-        assert_eq!(barrier.take_refusal(&second), Answer::Asked { news: false });
+        assert_eq!(barrier.take_refusal(&first), RefusalMeaning::Asked { news: false });
+        assert_eq!(barrier.take_refusal(&second), RefusalMeaning::Asked { news: false });
         assert!(barrier.is_up());
-        assert_eq!(barrier.take_refusal(&third), Answer::Passed);
-        assert_eq!(barrier.take_refusal(&third), Answer::Asked { news: false });
+        assert_eq!(barrier.take_refusal(&third), RefusalMeaning::Passed);
+        assert_eq!(barrier.take_refusal(&third), RefusalMeaning::Asked { news: false });
     }
 }

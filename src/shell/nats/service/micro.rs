@@ -108,7 +108,7 @@ pub(super) struct Refusal {
 }
 
 /// A request and its reply.
-pub(super) type Answer = (PendingRequest, Result<Bytes, Refusal>);
+pub(super) type Response = (PendingRequest, Result<Bytes, Refusal>);
 
 #[derive(Serialize)]
 struct ServiceReply<'a> {
@@ -224,7 +224,7 @@ impl Endpoint {
 }
 
 /// Sends the replies, so that the watcher itself never waits for a connection.
-pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc::Receiver<Answer>) {
+pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc::Receiver<Response>) {
     let client = &policy.client;
     while let Some((pending, answer)) = answers.recv().await {
         pending.endpoint.count(&answer, clock.now().since(pending.came));

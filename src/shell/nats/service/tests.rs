@@ -55,7 +55,7 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
     assert_eq!((&counted["last_error"], stats["started"].is_string()), (&"429:busy".into(), true));
 }
 
-fn asked(topic: Topic, limit: usize, answers: mpsc::Sender<Answer>, requests: &Requests) -> Request {
+fn asked(topic: Topic, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
     let (endpoint, came, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
     let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, came, span };
     Request { topic, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
