@@ -86,7 +86,7 @@ impl Default for Limits {
 impl Rules {
     /// After a longer time without an epoch, everything that is measured over time starts again.
     pub(crate) fn gap_max(&self) -> Duration {
-        self.interval * 3
+        self.interval * GAP_INTERVALS
     }
 }
 
@@ -104,6 +104,8 @@ impl Default for Rules {
     }
 }
 
+/// A longer time without an epoch is a gap in the watching.
+pub(crate) const GAP_INTERVALS: u32 = 3;
 /// Silence counts when this much time has passed since the first missed epoch. This is longer than the 1.0 to
 /// 1.6 s without replies after a lost gateway or a lost route that recovers by itself.
 pub const SILENCE_MIN: Duration = Duration::from_secs(2);

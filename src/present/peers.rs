@@ -101,14 +101,8 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
 
 /// Returns the witnesses against a peer, and what the other servers say if they disagree.
 fn says(peer: &PeerStatus) -> String {
-    let mut parts = Vec::new();
-    if !peer.witnesses.is_empty() {
-        parts.push(peer.witnesses.join(", "));
-    }
-    if !peer.says.is_empty() {
-        parts.push(peer.says.clone());
-    }
-    parts.join("; ")
+    let parts = [peer.witnesses.join(", "), peer.says.clone()];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
 /// Removes blanks at the end of a line.

@@ -183,7 +183,7 @@ pub struct EventGroup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answering: Option<u64>,
     /// An operator lowered the quorum (`rescue`).
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rescue: bool,
 }
 
@@ -214,13 +214,13 @@ pub struct Evidence {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<String>,
     /// Whether it answered this epoch in any way.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answers: bool,
     /// Whether it answered the request for its routes (`STATSZ`) in this epoch.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answers_statsz: bool,
     /// Whether the leader has heard from it since it stopped answering metawatch.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leader_still_hears: bool,
     /// Which servers of its cluster have a route to it (`held`) and which do not (`lost`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -249,10 +249,6 @@ pub struct EventEpoch {
 
 fn is_zero(number: &u32) -> bool {
     *number == 0
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 impl AlertEvent {

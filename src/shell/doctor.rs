@@ -18,6 +18,7 @@ use crate::doctor::{Connection, Grant, Item, Operation, Outcome};
 use crate::epoch::{Ended, Epoch, EpochInput};
 use crate::pipeline::{Pipeline, Step};
 use crate::shell::clock::Clock;
+use crate::shell::collect::PING_JSZ;
 use crate::shell::config::ConnectConfig;
 use crate::shell::connect::{Link, Retry, connect};
 use crate::shell::daemon::RunOptions;
@@ -27,7 +28,6 @@ use crate::stamp::Stamp;
 use others::Others;
 use probe::{Answers, Probe, Wanted};
 
-const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
 const USER_INFO_TRIES: usize = 20;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::alert::State;
 use crate::check::Severity;
-use crate::daemon::{Level, Line};
+use crate::daemon::Line;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
 use crate::event::{AlertEvent, Heartbeat};
@@ -156,7 +156,7 @@ impl Forward {
             Novelty::Duplicate => return Vec::new(),
             Novelty::Invalid => {
                 let text = format!("an event with the impossible seq {} is ignored", event.seq);
-                return vec![line(Level::Warn, text, "check who else publishes on these subjects")];
+                return vec![Line::warn(text).hint("check who else publishes on these subjects")];
             }
         };
         self.take(Notice::of_event(event, raw, now), before, now)
@@ -184,7 +184,7 @@ impl Forward {
         }
         for system in back {
             if self.quiet.remove(&system).is_some() {
-                lines.push(line(Level::Warn, "heartbeats arrive again".to_owned(), ""));
+                lines.push(Line::warn("heartbeats arrive again"));
                 let notice = Notice::of_return(self.silence(system, now), now);
                 lines.extend(self.take(notice, Some(State::Firing), now));
             }
@@ -203,10 +203,10 @@ impl Forward {
         lines.extend(self.forget_systems(&heartbeat.system, now));
         if learned.too_many {
             let text = "too many systems publish on these subjects: not all of them are followed".to_owned();
-            lines.push(line(Level::Warn, text, "use --prefix to listen to fewer"));
+            lines.push(Line::warn(text).hint("use --prefix to listen to fewer"));
         }
         if let Some(other_sender) = &learned.other_sender {
-            lines.push(line(Level::Warn, crate::report::lines::other_sender(other_sender), ""));
+            lines.push(Line::warn(crate::report::lines::other_sender(other_sender)));
         }
         for Missed { incident, before } in learned.missed {
             lines.extend(self.take(Notice::of_incident(&incident, heartbeat, now), before, now));
@@ -257,11 +257,10 @@ impl Forward {
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
             let text = crate::report::lines::quiet(system.as_deref(), since.map(|_| last), now.since(last));
-            lines.push(line(
-                Level::Error,
-                text,
-                "check whether metawatch runs; open alerts stay open until it is back",
-            ));
+            lines.push(
+                Line::error(text)
+                    .hint("check whether metawatch runs; open alerts stay open until it is back"),
+            );
             // So many can only be invented.
             if self.quiet.len() < STANDING_MAX {
                 self.quiet.insert(system.clone(), last);
@@ -286,7 +285,7 @@ impl Forward {
             self.quiet.remove(&system);
             self.quiet_before.remove(&system);
             let notice = Notice::of_gone(self.silence(system, now), last, now);
-            lines.push(line(Level::Warn, notice.summary().to_owned(), ""));
+            lines.push(Line::warn(notice.summary()));
             lines.extend(self.take(notice, Some(State::Firing), now));
         }
         lines
@@ -315,7 +314,7 @@ impl Forward {
             if !over.is_empty() {
                 let text =
                     format!("{} open alerts are ended: nobody has watched them for too long", over.len());
-                lines.push(line(Level::Warn, text, "--keep sets how long they stay open"));
+                lines.push(Line::warn(text).hint("--keep sets how long they stay open"));
             }
             over.iter().for_each(|incident| self.leave(incident, now));
         }
@@ -446,10 +445,6 @@ fn is_critical(labels: &Labels) -> bool {
 /// Orders alerts. That nobody watches comes before any fault, because it hides all further ones.
 fn urgency(labels: &Labels) -> (bool, bool) {
     (is_quiet(labels), is_critical(labels))
-}
-
-fn line(level: Level, text: String, hint: &str) -> Line {
-    Line { level, text, hint: hint.to_owned() }
 }
 
 #[cfg(test)]

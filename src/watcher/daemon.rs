@@ -44,7 +44,7 @@ use status::StatusHistory;
 pub use supervision::{Progress, Supervision};
 
 /// An announcement brings the next epoch forward, but never closer than this to the last one.
-const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
+pub(crate) const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
 /// Epochs opened on request are at least this far apart, so a flood of requests cannot flood the servers.
 const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
 /// An epoch that exceeds its timeout by this much means that this process did not run for a while (the host

@@ -40,6 +40,8 @@ const GROUPS_MAX: usize = 4_096;
 const GROUP_FORGOTTEN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// A group that is known only from saved alerts is forgotten when no member has answered for this long.
 const REMEMBERED_FORGOTTEN: Duration = Duration::from_secs(60 * 60);
+/// At most this many clusters of one group are remembered.
+pub(super) const CLUSTERS_MAX: usize = 256;
 /// At most this many clusters with gateways are remembered.
 const GATEWAYS_MAX: usize = 1_024;
 /// How many openings of epochs are kept, to measure how late a late reply is.

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contact::HEARD_LATER_MIN;
-use super::history::{GroupHistory, History, PeerHistory};
+use super::history::{CLUSTERS_MAX, GroupHistory, History, PeerHistory};
 use super::leader::Members;
 use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
@@ -22,8 +22,6 @@ use crate::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 
 /// At most this many peers are remembered, apart from those that an epoch shows or a complete list has.
 const PEERS_MAX: usize = 4_096;
-/// At most this many clusters of one group are remembered.
-pub(super) const CLUSTERS_MAX: usize = 256;
 
 /// What one epoch shows of the members of one group.
 pub(super) struct MembershipEvidence<'a> {

@@ -20,36 +20,26 @@ pub fn page(report: &CheckReport) -> String {
         clean(&shortened(&report.summary, LINE_PART_MAX)),
         performance(report)
     );
+    let mut line = |line: String| text.extend([&clean(&line), "\n"]);
     for finding in report.bad().take(FINDINGS_MAX) {
-        text.push_str(&clean(&format!("{} {} {}", finding.check, finding.group, finding.summary)));
-        text.push('\n');
+        line(format!("{} {} {}", finding.check, finding.group, finding.summary));
         if let Some(cause) = &finding.cause {
-            text.push_str(&clean(&format!("  because {}", cause.because.join(", "))));
-            text.push('\n');
+            line(format!("  because {}", cause.because.join(", ")));
         }
         for diagnosis in &finding.diagnosis {
-            text.push_str(&clean(&format!("  {} ({})", diagnosis.in_words(), diagnosis.asked)));
-            text.push('\n');
+            line(format!("  {} ({})", diagnosis.in_words(), diagnosis.asked));
         }
         for advice in &finding.advice {
             let command = advice.command.as_ref().map_or_else(String::new, |command| format!(": {command}"));
-            text.push_str(&clean(&format!("  next: {}{command}", advice.action)));
-            text.push('\n');
+            line(format!("  next: {}{command}", advice.action));
         }
     }
     if let Some(more) = report.bad().count().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
-        text.push_str(&format!("and {more} more findings: see --format json\n"));
+        line(format!("and {more} more findings: see --format json"));
     }
-    for (kind, remarks) in [("warning", &report.warnings), ("note", &report.notes)] {
-        for remark in remarks {
-            text.push_str(&clean(&format!("{kind}: {remark}")));
-            text.push('\n');
-        }
-    }
-    for reason in report.other_reasons() {
-        text.push_str(&clean(&format!("not known: {reason}")));
-        text.push('\n');
-    }
+    report.warnings.iter().for_each(|warning| line(format!("warning: {warning}")));
+    report.notes.iter().for_each(|note| line(format!("note: {note}")));
+    report.other_reasons().for_each(|reason| line(format!("not known: {reason}")));
     text
 }
 
@@ -59,12 +49,11 @@ fn clean(text: &str) -> String {
 }
 
 fn performance(report: &CheckReport) -> String {
-    let size = |data: &[String]| data.iter().map(|one| one.len() + 1).sum::<usize>();
     let named = of_groups(&report.groups);
-    let (mut data, named) = if report.groups.len() > GROUPS_NAMED_MAX || size(&named) > LINE_PART_MAX {
-        (sums(report), named)
-    } else {
-        (named, Vec::new())
+    let fits = |named: &Vec<String>| report.groups.len() <= GROUPS_NAMED_MAX && size(named) <= LINE_PART_MAX;
+    let (mut data, named) = match named {
+        Some(named) if fits(&named) => (named, None),
+        named => (sums(report), named),
     };
     if let Some(epoch) = &report.epoch {
         data.push(format!("servers={};;;0;{}", epoch.heard, epoch.expected));
@@ -73,75 +62,57 @@ fn performance(report: &CheckReport) -> String {
         data.push("servers=0".to_owned());
     }
     // They come last, so that a reader that cuts the line keeps the sums.
-    if size(&named) <= GROUP_LABELS_MAX {
-        data.extend(named);
-    }
+    data.extend(named.into_iter().flatten());
     data.join(" ")
 }
 
-fn of_groups(groups: &[GroupNumbers]) -> Vec<String> {
-    let several = groups.len() > 1;
-    let mut data = Vec::new();
-    for group in groups {
-        let prefix = if several { format!("{}.", label(&group.numbers.name)) } else { String::new() };
-        data.extend(of_group(group).into_iter().map(|(name, value)| format!("{prefix}{name}={value}")));
-    }
-    data
+fn size(data: &[String]) -> usize {
+    data.iter().map(|one| one.len() + 1).sum()
 }
 
-/// Combines many groups into one: sums, and the worst value for the failures left and the lag. If a part of a
-/// sum is unknown, the sum is, too.
+/// Returns the labels of each group; `None` if they do not fit.
+fn of_groups(groups: &[GroupNumbers]) -> Option<Vec<String>> {
+    groups.iter().try_fold(Vec::new(), |mut data, group| {
+        let prefix =
+            if groups.len() > 1 { format!("{}.", label(&group.numbers.name)) } else { String::new() };
+        let mut own = combined(std::slice::from_ref(group));
+        own.insert(2, format!("quorum={}", known(group.numbers.quorum)));
+        data.extend(own.iter().map(|one| format!("{prefix}{one}")));
+        (size(&data) <= GROUP_LABELS_MAX).then_some(data)
+    })
+}
+
 fn sums(report: &CheckReport) -> Vec<String> {
-    let groups = &report.groups;
-    let known = |value: Option<String>| value.unwrap_or_else(|| "U".to_owned());
-    let sum = |of: fn(&GroupNumbers) -> Option<u64>| {
-        known(groups.iter().map(of).sum::<Option<u64>>().map(|sum| sum.to_string()))
-    };
     let bad: BTreeSet<&str> = report.bad().map(|finding| finding.group.as_str()).collect();
-    let left = groups.iter().map(|group| group.numbers.failures_left).collect::<Option<Vec<_>>>();
-    let left = left.and_then(|left| left.into_iter().min()).map(|left| left.to_string());
+    let counts = vec![format!("groups={}", report.groups.len()), format!("groups_bad={}", bad.len())];
+    [counts, combined(&report.groups)].concat()
+}
+
+/// Combines groups into one: sums, and the worst value for the failures left and the lag. If a part of a sum
+/// is unknown, the sum is, too.
+fn combined(groups: &[GroupNumbers]) -> Vec<String> {
+    let sum = |of: fn(&GroupNumbers) -> Option<u64>| groups.iter().map(of).sum::<Option<u64>>();
     let peers = sum(|group| group.numbers.size);
     // Only a value may be unknown, a maximum is a number or absent.
-    let most = if peers == "U" { "" } else { peers.as_str() };
-    [
-        ("groups", groups.len().to_string()),
-        ("groups_bad", bad.len().to_string()),
-        ("peers", peers.clone()),
-        ("online", format!("{};;;0;{most}", sum(|group| group.numbers.online))),
-        ("failures_left", known(left)),
-        ("offline", sum(|group| Some(group.offline))),
-        ("suspected", sum(|group| Some(group.suspected))),
-        ("silent", sum(|group| Some(group.silent))),
-        ("not_current", sum(|group| Some(group.not_current))),
-        ("lag", known(groups.iter().filter_map(|group| group.lag).max().map(|lag| lag.to_string()))),
+    let most = peers.map_or_else(String::new, |peers| peers.to_string());
+    vec![
+        format!("peers={}", known(peers)),
+        format!("online={};;;0;{most}", known(sum(|group| group.numbers.online))),
+        format!(
+            "failures_left={}",
+            known(groups.iter().map(|group| group.numbers.failures_left).min().flatten())
+        ),
+        format!("offline={}", known(sum(|group| Some(group.offline)))),
+        format!("suspected={}", known(sum(|group| Some(group.suspected)))),
+        format!("silent={}", known(sum(|group| Some(group.silent)))),
+        format!("not_current={}", known(sum(|group| Some(group.not_current)))),
+        format!("lag={}", known(groups.iter().filter_map(|group| group.lag).max())),
     ]
-    .map(|(name, value)| format!("{name}={value}"))
-    .into()
 }
 
-fn of_group(group: &GroupNumbers) -> Vec<(&'static str, String)> {
-    let numbers = &group.numbers;
-    // In performance data, `U` is an unknown value.
-    let known = |value: Option<String>| value.unwrap_or_else(|| "U".to_owned());
-    let size = numbers.size.map(|size| size.to_string());
-    vec![
-        ("peers", known(size.clone())),
-        (
-            "online",
-            format!(
-                "{};;;0;{}",
-                known(numbers.online.map(|online| online.to_string())),
-                size.unwrap_or_default()
-            ),
-        ),
-        ("quorum", known(numbers.quorum.map(|quorum| quorum.to_string()))),
-        ("failures_left", known(numbers.failures_left.map(|left| left.to_string()))),
-        ("offline", group.offline.to_string()),
-        ("suspected", group.suspected.to_string()),
-        ("silent", group.silent.to_string()),
-        ("not_current", group.not_current.to_string()),
-        ("lag", known(group.lag.map(|lag| lag.to_string()))),
-    ]
+/// In performance data, `U` is an unknown value.
+fn known(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "U".to_owned(), |value| value.to_string())
 }
 
 /// Replaces characters that a label cannot hold, such as blanks, quotes and equals signs.

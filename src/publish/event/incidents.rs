@@ -29,7 +29,7 @@ use senders::System;
 /// reported longest ago.
 const KNOWN_MAX: usize = 1_000;
 /// How many systems are followed.
-const SYSTEMS_MAX: usize = 64;
+pub(crate) const SYSTEMS_MAX: usize = 64;
 /// Without a heartbeat for this long after the start, nobody seems to watch.
 const FIRST_WITHIN: Duration = Duration::from_secs(15);
 /// A caller that checks for overdue heartbeats later than this was suspended or busy ...

@@ -6,6 +6,7 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout};
 
+use crate::doctor::rights::SHIPPED_INBOX;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::forward::Forward;
 use crate::name::printable;
@@ -18,8 +19,6 @@ use crate::shell::service::history::request;
 
 /// How long heartbeats wait for a reply. They would report the same incidents, without cause and advice.
 const REPLY_MAX: Duration = Duration::from_secs(1);
-/// The only inbox prefix that the shipped logins may subscribe to.
-const SHIPPED_INBOX: &str = "_METAWATCH";
 
 /// The subscriptions of one connection.
 pub(super) struct Feed {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
+use crate::daemon::EPOCHS_APART_MIN;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::report::selection::ChosenGroups;
 use crate::report::style::Style;
@@ -28,8 +29,6 @@ use crate::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
 use assets::AssetWatch;
 use terminal::{Input, Terminal};
 
-/// The shortest time between two epochs when an announcement brings the next one forward.
-const EPOCHS_APART_MIN: Duration = Duration::from_millis(100);
 /// How often the ages on the screen are updated.
 const TICK: Duration = Duration::from_secs(1);
 /// How long closing the connection may take.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::alertmanager::{Annotations, Labels};
 use super::notice::Notice;
 use super::receiver::{Backlog, Receiver};
-use super::{Followed, Forward, STANDING_MAX, Standing, line, urgency};
-use crate::daemon::{Level, Line};
+use super::{Followed, Forward, STANDING_MAX, Standing, urgency};
+use crate::daemon::Line;
 use crate::stamp::Stamp;
 
 impl Forward {
@@ -29,7 +29,7 @@ impl Forward {
             let text = format!(
                 "more than {STANDING_MAX} alerts are open: the least severe are not sent to Alertmanagers"
             );
-            lines.push(line(Level::Warn, text, "use --prefix to listen to fewer systems"));
+            lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
         self.logged_full = crowded || (self.logged_full && self.followed.len() >= STANDING_MAX);
         if crowded && !self.displace(&labels, now) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Forward;
 use crate::alert::State;
 use crate::daemon::Line;
+use crate::event::incidents::SYSTEMS_MAX;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::publish::history::{EVENTS_KEPT_FOR, Excerpt, Query, Record, ago_ns};
 use crate::stamp::{Stamp, parse_wall_ns};
@@ -19,8 +20,6 @@ const OVERLAP: Duration = Duration::from_secs(60);
 /// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
 /// alert that arrives ended. Its default `group_wait` is 30 s.
 const BELATED_FOR: Duration = Duration::from_secs(60);
-/// For how many systems the progress is kept.
-const SYSTEMS_MAX: usize = 64;
 
 /// How far the history of the watchers is known.
 #[derive(Clone, Debug, Default)]

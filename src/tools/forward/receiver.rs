@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::ReceiverKind;
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning, pause};
 use super::webhook::{Delivery, LANES_MAX, Queue, Refusal};
-use super::{ReceiverKind, line};
-use crate::daemon::{Level, Line};
+use crate::daemon::Line;
 use crate::name::printable;
 use crate::stamp::Stamp;
 
@@ -109,7 +109,7 @@ impl Receiver {
             self.name,
             about.trim_end()
         );
-        line(Level::Error, text, hint)
+        Line::error(text).hint(hint)
     }
 
     /// Logs a refused event once when it is first refused, and once when a newer one replaces it.
@@ -127,7 +127,7 @@ impl Receiver {
             }
             (true, false) => return None,
         };
-        Some(line(Level::Error, text, hint))
+        Some(Line::error(text).hint(hint))
     }
 
     /// Logs each change once.
@@ -138,14 +138,14 @@ impl Receiver {
             Meaning::Refused => {}
             Meaning::Taken => {
                 if self.logged.take().is_some() {
-                    lines.push(line(Level::Warn, format!("{name} accepts alerts again"), ""));
+                    lines.push(Line::warn(format!("{name} accepts alerts again")));
                 }
             }
             Meaning::Later(_) | Meaning::Misdirected => {
                 let (why, hint) = answer.in_words();
                 if self.logged.as_deref() != Some(why.as_str()) {
                     let text = format!("{name} does not accept alerts; they wait: {why}");
-                    lines.push(line(Level::Error, text, hint));
+                    lines.push(Line::error(text).hint(hint));
                     self.logged = Some(why);
                 }
             }
@@ -156,11 +156,8 @@ impl Receiver {
             self.logged_dropped = queue.dropped;
             let text =
                 format!("{name}: {} events were dropped, because too many were waiting", queue.dropped);
-            lines.push(line(
-                Level::Error,
-                text,
-                "fix the receiver, or use --prefix to listen to fewer systems",
-            ));
+            lines
+                .push(Line::error(text).hint("fix the receiver, or use --prefix to listen to fewer systems"));
         }
         lines
     }

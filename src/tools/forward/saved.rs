@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::alertmanager::{Annotations, Labels};
 use super::receiver::{Backlog, Paged};
 use super::webhook::Delivery;
-use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet, line};
-use crate::daemon::{Level, Line};
+use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet};
+use crate::daemon::Line;
 use crate::event::incidents::{Incidents, SavedIncidents, SavedSystem};
 use crate::stamp::Stamp;
 
@@ -184,7 +184,7 @@ impl Forward {
         let mut lines = Vec::new();
         if taken_up > 0 {
             let text = format!("{taken_up} events from before the restart are posted now");
-            lines.push(line(Level::Info, text, ""));
+            lines.push(Line::info(text));
         }
         for (name, left) in by_name {
             let left: usize = left.iter().map(Vec::len).sum();
@@ -192,7 +192,7 @@ impl Forward {
                 let text = format!(
                     "{left} waiting events for {name} are dropped: it is no longer one of the receivers"
                 );
-                lines.push(line(Level::Warn, text, ""));
+                lines.push(Line::warn(text));
             }
         }
         lines

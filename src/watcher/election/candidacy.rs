@@ -30,9 +30,7 @@ impl Election {
             }
             let other = self.candidates.values().map(|(_, at)| *at).max();
             if let Some(heard) = other.filter(|_| may_wait) {
-                let after = self.timing.candidacy() + self.chance.part_of(self.timing.unit / 4);
-                self.takeover_due = Some(heard.plus(after));
-                return;
+                return self.defer_to_candidate(heard);
             }
             self.role_before = self.role;
             self.role = Role::Candidate;
@@ -43,9 +41,7 @@ impl Election {
         if may_wait && let Some(heard) = self.better_candidate() {
             self.role = self.role_before;
             self.candidate_since = None;
-            let after = self.timing.candidacy() + self.chance.part_of(self.timing.unit / 4);
-            self.takeover_due = Some(heard.plus(after));
-            return;
+            return self.defer_to_candidate(heard);
         }
         let settled = self.candidate_since.is_some_and(|at| now.since(at) >= self.settle());
         let heard = isolated || (listened && self.is_leased(now));
@@ -53,6 +49,12 @@ impl Election {
         if settled && heard && !defers && self.replication.asking().is_none() {
             self.begin(now);
         }
+    }
+
+    /// Gives the candidate that was `heard` then the time to take over.
+    fn defer_to_candidate(&mut self, heard: Stamp) {
+        let after = self.timing.candidacy() + self.chance.part_of(self.timing.unit / 4);
+        self.takeover_due = Some(heard.plus(after));
     }
 
     /// How long a candidate waits for a better one. If it was no standby, it may know less than others, so

@@ -11,7 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    ANSWERED_MIN, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, PeerHistory, ServerHistory, Tenure,
+    ANSWERED_MIN, CLUSTERS_MAX, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, PeerHistory, ServerHistory,
+    Tenure,
 };
 use crate::epoch::{REPLIES_MAX, ServerKey};
 use crate::name::{Name, PeerId};
@@ -28,8 +29,6 @@ const SAVED_VERSION: u32 = 1;
 const BYTES_MAX: usize = 4 << 20;
 /// The approximate size of a peer in bytes, without its names.
 const PEER_BYTES: usize = 64;
-/// A document in which a group has more clusters than this is rejected.
-const CLUSTERS_MAX: usize = 256;
 /// A document in which a group is larger than this is rejected.
 const SIZE_MAX: u64 = 100_000;
 /// Shorter delays are not saved, because they do not change the patience.
@@ -70,7 +69,7 @@ struct SavedGroup {
     listed: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<(u64, u64)>,
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rescue: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     leader: Option<PeerId>,
@@ -96,10 +95,10 @@ struct SavedPeer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<Name>,
     /// Whether it is shown although it is not a member.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     outside: bool,
     /// Whether no leader has ever met it.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unmet: bool,
     /// Absent if it has never answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -118,7 +117,7 @@ struct SavedServer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     member_run: Option<Name>,
     /// Whether it has never answered as a member.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     no_member: bool,
     /// How long ago it was heard. Absent if that was in the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,10 +130,6 @@ struct SavedServer {
 /// Whether a group can have this size and quorum. A single member of an old version needs a second one.
 pub(crate) fn is_possible_size((size, quorum): &(u64, u64)) -> bool {
     (1..=SIZE_MAX).contains(size) && (1..=(*size).max(2)).contains(quorum)
-}
-
-fn is_false(flag: &bool) -> bool {
-    !*flag
 }
 
 /// Reads a document. Returns `None` if it has another version or cannot be read.
