@@ -5,8 +5,6 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use async_nats::rustls::pki_types::CertificateDer;
-use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::{self, ClientConfig, RootCertStore};
 use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Response, redirect};
@@ -17,6 +15,7 @@ use super::format::Format;
 use crate::forward::answer::Answer;
 use crate::name::{base62, printable, shortened};
 use crate::shell::config::{Env, Secret, pointed_to, reason};
+use crate::shell::connect::authorities;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::Stamp;
 
@@ -275,28 +274,10 @@ fn in_words(error: reqwest::Error) -> String {
 /// Returns the TLS configuration. It trusts the authorities in this file, or else those of the system.
 pub(super) fn trust(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
-    match ca {
-        Some(path) => {
-            let failed = |why: String| {
-                let message = format!("--receiver-tlsca: {} {why}", path.display());
-                Failure::new(FailureKind::Config, message, "give a PEM file with the CA certificate")
-            };
-            let pem =
-                std::fs::read(path).map_err(|error| failed(format!("cannot be read: {}", reason(&error))))?;
-            for certificate in CertificateDer::pem_slice_iter(&pem) {
-                let certificate = certificate.map_err(|_| failed("contains no certificate".to_owned()))?;
-                roots
-                    .add(certificate)
-                    .map_err(|_| failed("contains a certificate that cannot be used as a CA".to_owned()))?;
-            }
-            if roots.is_empty() {
-                return Err(failed("contains no certificate".to_owned()));
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
+    roots.add_parsable_certificates(match ca {
+        Some(path) => authorities("--receiver-tlsca:", path, std::fs::read(path))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
     Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
 }
 
@@ -327,6 +308,18 @@ mod tests {
         let receiver =
             Receiver::parse(Format::Webhook(None), &Secret::from(address.as_str()), Vec::new(), &tls, &env);
         receiver.expect("a receiver").post(None, "{}", Stamp::new(0, 0)).await.answer
+    }
+
+    #[test]
+    fn a_ca_file_may_begin_with_a_byte_order_mark() {
+        let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).expect("a certificate").cert.pem();
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for (content, is_read) in
+            [(format!("\u{feff}{}", ca.replace('\n', "\r\n")), true), ("x".into(), false)]
+        {
+            std::fs::write(&file, content).expect("it is written");
+            assert_eq!(trust(Some(file.path())).is_ok(), is_read);
+        }
     }
 
     #[tokio::test]

@@ -8,9 +8,12 @@ use async_nats::rustls::crypto::ring::sign::any_supported_type;
 use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use async_nats::rustls::sign::CertifiedKey;
+use tokio::fs::read;
 
 use crate::shell::config::{Tls, reason};
 use crate::shell::failure::{Failure, FailureKind};
+
+type Content = std::io::Result<Vec<u8>>;
 
 /// The content of the TLS files.
 #[derive(Debug, Default)]
@@ -24,16 +27,10 @@ pub(super) struct TlsFiles {
 pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
     let mut files = TlsFiles::default();
     if let Some(ca) = &tls.ca {
-        let mut roots = RootCertStore::empty();
-        for certificate in files.authorities.insert(certificates("the CA file", ca).await?) {
-            roots.add(certificate.clone()).map_err(|_| {
-                let what = "contains a certificate that cannot be used as a CA";
-                wrong("the CA file", ca, what, "give the CA certificate that signed the server's certificate")
-            })?;
-        }
+        files.authorities = Some(authorities("the CA file", ca, read(ca).await)?);
     }
     if let Some((cert, key)) = &tls.client {
-        let chain = certificates("the client certificate", cert).await?;
+        let chain = certificates("the client certificate", cert, read(cert).await)?;
         let private = any_supported_type(&private_key(key).await?).map_err(|_| {
             let hint = "use RSA with 2,048 to 4,096 bits, ECDSA with P-256 or P-384, or Ed25519";
             wrong("the client key", key, "is of a kind that is not supported", hint)
@@ -53,8 +50,27 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
     Ok(files)
 }
 
-async fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let pem = read(what, path).await?;
+/// Returns the certificates in the `content` of a file, each of which must be usable as a CA.
+pub(crate) fn authorities(
+    what: &str,
+    path: &Path,
+    content: Content,
+) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let all = certificates(what, path, content)?;
+    if RootCertStore::empty().add_parsable_certificates(all.clone()).1 > 0 {
+        let problem = "contains a certificate that cannot be used as a CA";
+        return Err(wrong(
+            what,
+            path,
+            problem,
+            "give the CA certificate that signed the server's certificate",
+        ));
+    }
+    Ok(all)
+}
+
+fn certificates(what: &str, path: &Path, content: Content) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let pem = pem(what, path, content)?;
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let fitting = parsed.ok().filter(|certificates| !certificates.is_empty());
     fitting.ok_or_else(|| {
@@ -65,15 +81,15 @@ async fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'sta
 
 async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
     let what = "the client key";
-    let pem = read(what, path).await?;
+    let pem = pem(what, path, read(path).await)?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|_| {
         let hint = "give a PEM file with a -----BEGIN PRIVATE KEY----- block, without a passphrase";
         wrong(what, path, "contains no private key", hint)
     })
 }
 
-async fn read(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
-    let pem = tokio::fs::read(path).await.map_err(|error| {
+fn pem(what: &str, path: &Path, content: Content) -> Result<Vec<u8>, Failure> {
+    let pem = content.map_err(|error| {
         let problem = format!("cannot be read: {}", reason(&error));
         wrong(what, path, &problem, "check the path, and that this user may read the file")
     })?;
