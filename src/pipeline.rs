@@ -342,8 +342,10 @@ impl Pipeline {
     ) -> Vec<Outgoing> {
         let Settings { monitor, prefix, .. } = &self.settings;
         let system = self.system.id();
-        let groups = transitions.iter().map(|transition| &transition.alert.identity.group);
-        let impacts = check::impacts(view, findings, groups);
+        let keys: BTreeSet<&Name> = transitions.iter().map(|it| &it.alert.identity.group).collect();
+        let groups = keys.into_iter().filter_map(|key| view.group(key));
+        let impacts =
+            groups.map(|group| (group.key.clone(), self.alert_table.impact(group, findings))).collect();
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
         let judged = check::Context::new(view, &self.settings.rules, &self.history);
         let event = |transition: &Transition| {

@@ -16,10 +16,11 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::check::{CauseKind, Finding, Grounds, Severity, Verdict};
+use crate::check::{self, CauseKind, Finding, Grounds, Impact, Severity, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
+use crate::view::GroupView;
 
 use limits::{Groups, SHOWN_TRANSITIONS_MAX};
 pub use saved::{InvalidAlert, SavedAlert};
@@ -249,6 +250,20 @@ impl AlertTable {
     /// Returns the alert with this identity, open or resolved.
     pub fn get(&self, identity: &Identity) -> Option<&Alert> {
         self.alerts.get(identity)
+    }
+
+    /// Does the same as [`check::impact`], but does not count the peer of a firing alert as online before it
+    /// is known to be back, whatever the list shows.
+    pub(crate) fn impact(&self, group: &GroupView, findings: &[Finding]) -> Impact {
+        let is_held = |finding: &&Finding| {
+            finding.verdict == Verdict::Unknown
+                && self.get(&Identity::of(finding)).is_some_and(|alert| alert.state == State::Firing)
+        };
+        let held = check::peers_of(check::of_group(findings, &group.key)).filter(is_held);
+        let held = held.filter_map(|finding| group.peer(finding.peer?)).filter(|peer| peer.online).count();
+        let impact = check::impact(group, findings);
+        let online = impact.online.map(|online| online.saturating_sub(held as u64));
+        Impact { online, failures_left: Impact::failures_left(group, online), ..impact }
     }
 
     /// Returns how many events each incident has had, by incident id.

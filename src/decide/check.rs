@@ -442,14 +442,6 @@ impl Impact {
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         online.zip(group.quorum).map(|(online, quorum)| signed(online) - signed(quorum))
     }
-
-    /// Leaves out the peer of a firing alert if the list shows it online, but it is not known to be back.
-    pub(crate) fn holding(self, group: &GroupView, firing: Option<&Finding>) -> Self {
-        let held = firing.filter(|it| it.check == meta_001::CHECK.code && it.verdict == Verdict::Unknown);
-        let is_counted = held.and_then(|it| group.peer(it.peer?)).is_some_and(|peer| peer.online);
-        let online = self.online.map(|online| online.saturating_sub(is_counted.into()));
-        Self { online, failures_left: Self::failures_left(group, online), ..self }
-    }
 }
 
 /// Counts the online peers of a group: those that its list shows as online, minus those that the findings

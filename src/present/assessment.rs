@@ -211,7 +211,8 @@ impl<'a> Group<'a> {
     }
 
     pub(super) fn impact(&self) -> Impact {
-        check::impact(self.view, self.found)
+        self.alerts
+            .map_or_else(|| check::impact(self.view, self.found), |all| all.impact(self.view, self.found))
     }
 }
 

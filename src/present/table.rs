@@ -52,7 +52,8 @@ pub(crate) fn document(step: &Step, alerts: &AlertTable, shown: Shown) -> Docume
     let verdict = |finding: &Finding| {
         assessment.group(&finding.group).map_or(finding.verdict, |group| group.judge(finding).verdict)
     };
-    let snapshot = Snapshot::of_groups(groups, &step.view, &step.findings, &step.heartbeat.monitor, verdict);
+    let snapshot =
+        Snapshot::of_groups(groups, &step.view, &step.findings, alerts, &step.heartbeat.monitor, verdict);
     let CheckReport { status, summary, findings, warnings, notes, .. } =
         CheckReport::from_status(Status::Warning, &assessment, 0);
     Document { snapshot, status, summary, findings, warnings, notes }

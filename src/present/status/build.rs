@@ -90,7 +90,7 @@ impl SystemStatus {
                 publishing,
             },
         };
-        status.summary = summary(step, &status);
+        status.summary = summary(&assessment, &status);
         let lacks = [
             ("groups", counts.groups - status.groups.len() as u64),
             ("incidents", counts.incidents - status.incidents.len() as u64),
@@ -103,8 +103,8 @@ impl SystemStatus {
 }
 
 /// Returns the worst incident, followed by the numbers.
-fn summary(step: &Step, status: &SystemStatus) -> String {
-    let Step { view, findings, .. } = step;
+fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
+    let view = &assessment.step.view;
     let counts = status.counts;
     let mut parts = Vec::new();
     if let Some(worst) = status.incidents.first() {
@@ -113,9 +113,9 @@ fn summary(step: &Step, status: &SystemStatus) -> String {
         parts.push(format!("{}{more}", worst.summary));
     }
     let several = view.groups.len();
-    parts.push(match view.groups.as_slice() {
+    parts.push(match assessment.groups.as_slice() {
         [] => "no meta group found".to_owned(),
-        [group] => event::peers_online(group, check::impact(group, findings)),
+        [group] => event::peers_online(group.view, group.impact()),
         _ if counts.groups_not_ok == 0 => format!("all {several} meta groups are healthy"),
         _ => format!("{} of {several} meta groups are healthy", several as u64 - counts.groups_not_ok),
     });

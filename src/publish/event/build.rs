@@ -52,7 +52,6 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     let finding = transition.finding.and_then(|index| context.findings.get(index));
     // A group that no server shows has no numbers.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
-    let impact = impact.holding(group, finding.filter(|_| alert.state == State::Firing));
     let name = alert.identity.peer.map(|id| match peer {
         Some(peer) => peer.label(),
         None => crate::view::label(Some(&alert.subject_name), id),

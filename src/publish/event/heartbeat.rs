@@ -222,9 +222,9 @@ impl Heartbeat {
             v: 1,
             timestamp: view.epoch.closed.to_string(),
             status,
-            summary: summary(view, findings, status, &unwell),
+            summary: summary(view, findings, table, status, &unwell),
             epoch: event_epoch(&view.epoch, monitor),
-            groups: groups.map(|group| event_group(group, check::impact(group, findings))).collect(),
+            groups: groups.map(|group| event_group(group, table.impact(group, findings))).collect(),
             interval_ms: millis(interval),
             calm: is_calm(view, findings, table),
             incidents: table.active().count() as u64,
@@ -283,13 +283,19 @@ fn worst_groups_first<'a>(view: &'a ClusterView, unwell: &[&'a GroupView]) -> Ve
     unwell.iter().copied().chain(well).collect()
 }
 
-fn summary(view: &ClusterView, findings: &[Finding], status: Status, unwell: &[&GroupView]) -> String {
+fn summary(
+    view: &ClusterView,
+    findings: &[Finding],
+    table: &AlertTable,
+    status: Status,
+    unwell: &[&GroupView],
+) -> String {
     if view.groups.len() > GROUPS_NAMED_MAX {
-        return summary_of_many(view, findings, status, unwell);
+        return summary_of_many(view, findings, table, status, unwell);
     }
     let heard = format!("{} of {} servers answered", view.epoch.heard, view.epoch.expected);
     let groups = view.groups.iter().map(|group| {
-        let online = super::summary::peers_online(group, check::impact(group, findings));
+        let online = super::summary::peers_online(group, table.impact(group, findings));
         if view.groups.len() == 1 { online } else { format!("{}: {online}", group.key) }
     });
     let groups: Vec<String> = groups.collect();
@@ -305,12 +311,13 @@ fn summary(view: &ClusterView, findings: &[Finding], status: Status, unwell: &[&
 fn summary_of_many(
     view: &ClusterView,
     findings: &[Finding],
+    table: &AlertTable,
     status: Status,
     unwell: &[&GroupView],
 ) -> String {
     let mut text = format!("{}: {}", status.as_str(), super::summary::sums(view.groups.len(), &view.epoch));
     for group in unwell.iter().take(WORST_NAMED_MAX) {
-        let online = super::summary::peers_online(group, check::impact(group, findings));
+        let online = super::summary::peers_online(group, table.impact(group, findings));
         text.push_str(&format!("; {}: {online}", group.key));
     }
     match unwell.len().saturating_sub(WORST_NAMED_MAX) {

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::build::{event_epoch, opinion};
 use super::{EventEpoch, Monitor};
+use crate::alert::AlertTable;
 use crate::check::{self, CauseKind, Finding, Measure, Severity, Verdict};
 use crate::epoch::Counts;
 use crate::name::{Name, PeerId};
@@ -102,7 +103,9 @@ struct SnapshotServer {
 impl Snapshot {
     /// Creates the snapshot of a view and its findings.
     pub fn new(view: &ClusterView, findings: &[Finding], monitor: &Monitor) -> Self {
-        Self::of_groups(view.groups.iter(), view, findings, monitor, |finding| finding.verdict)
+        Self::of_groups(view.groups.iter(), view, findings, &AlertTable::default(), monitor, |finding| {
+            finding.verdict
+        })
     }
 
     /// The same for some of the groups. `verdict` returns what to show for a finding.
@@ -110,6 +113,7 @@ impl Snapshot {
         groups: impl Iterator<Item = &'a GroupView>,
         view: &ClusterView,
         findings: &[Finding],
+        alerts: &AlertTable,
         monitor: &Monitor,
         verdict: impl Fn(&Finding) -> Verdict,
     ) -> Self {
@@ -121,7 +125,7 @@ impl Snapshot {
                 let finding = verdicts.get(&(&group.key, peer.id)).copied();
                 snapshot_peer(peer, finding, finding.map_or(Verdict::Unknown, &verdict))
             };
-            let impact = check::impact(group, findings);
+            let impact = alerts.impact(group, findings);
             SnapshotGroup {
                 group: group.key.clone(),
                 domain: group.domain.clone(),

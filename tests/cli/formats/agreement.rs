@@ -73,6 +73,18 @@ fn compare(place: &str, step: &Step, alerts: &AlertTable) -> CheckReport {
         assert!(scraped.contains(line), "{place}: {line}");
     }
 
+    let events = step.events.iter().map(|outgoing| &outgoing.event.group);
+    // If the epoch has no count, an event gives the last one.
+    let events = events
+        .filter(|told| step.view.groups.iter().any(|it| it.key.as_str() == told.name && it.online.is_some()));
+    for told in events.chain(&step.heartbeat.groups) {
+        let Some(group) = report.groups.iter().find(|group| group.numbers.name == told.name) else {
+            continue;
+        };
+        let shown = status.groups.iter().find(|group| group.group == told.name).expect("the group");
+        assert_eq!((told.online, told.online), (group.numbers.online, shown.online), "{place}");
+    }
+
     let checked = report
         .findings
         .iter()
