@@ -164,9 +164,8 @@ async fn a_member_of_another_version_is_told() {
 
 #[tokio::test]
 async fn a_quorum_that_an_operator_lowers_is_told_and_ends_the_loss_of_it_alone() {
-    // Only 2.15 has this request.
     if tested_version().is_some_and(|version| !version.starts_with("2.15")) {
-        return;
+        return crate::support::skipped("a lowered quorum, because only 2.15 has the request");
     }
     let mut cluster = three().await;
     let survivor = cluster.follower("").await.unwrap();
