@@ -8,7 +8,7 @@ use super::{
     Outgoing, summary,
 };
 use crate::advice::{self, Advice};
-use crate::alert::{State, Transition};
+use crate::alert::Transition;
 use crate::base::code;
 use crate::check::{self, Finding, Impact, Verdict};
 use crate::diagnosis::Diagnosis;

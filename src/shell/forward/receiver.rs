@@ -14,7 +14,7 @@ use url::{Host, Url};
 use super::format::Format;
 use crate::forward::answer::Answer;
 use crate::name::{base62, printable, shortened};
-use crate::shell::config::{Env, Secret, pointed_to, reason};
+use crate::shell::config::{Env, Secret, pointed_to};
 use crate::shell::connect::authorities;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::Stamp;
