@@ -131,6 +131,11 @@ pub const LED_MIN: Duration = Duration::from_secs(2);
 pub const STANDSTILL_MIN: Duration = Duration::from_secs(3);
 /// A report that the storage of a server is full is valid for this long while its JetStream keeps running.
 pub const STORAGE_SAID_MAX: Duration = Duration::from_secs(10);
+/// For this long after its start, a server may be catching up with its streams.
+pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(120);
+/// Meanwhile, a running server may go unheard by us and by its leader for this long (measured: 8 s). Its answers
+/// alone can take longer (measured: 20 s).
+pub(crate) const CATCH_UP_DELAY_MAX: Duration = Duration::from_secs(15);
 /// If a meta group has had no leader for this long, the reason is no longer an election (measured:
 /// 3.5 to 7.5 s).
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(10);

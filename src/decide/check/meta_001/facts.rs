@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use self::Fact::*;
-use crate::check::returning::is_behind_a_catch_up;
+use crate::check::returning::{is_behind_a_catch_up, may_miss_heartbeats};
 use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
 use crate::rules::{
     HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN,
@@ -21,7 +21,7 @@ pub(super) enum Fact {
     Flagged, ContactLost, Silent, Disconnected, Disabled, Announced, Hearsay, Unlisted, Standstill, OutOfStorage,
     // Circumstances.
     AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief,
-    Unled, QuorumGone, ContactLostEarlier, WeAreCutOff, RouteMissing, CatchingUp, Looping, Busy,
+    Unled, QuorumGone, ContactLostEarlier, WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping, Busy,
     // Combinations of these.
     Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent,
     // What only tells causes apart.
@@ -171,6 +171,7 @@ impl<'a> Case<'a> {
         self.facts
             .set(Busy, (sends || peer.has_other_sign_of_life()) && history.is_within_reach(group, peer));
         self.facts.set(CatchingUp, is_behind_a_catch_up(group, peer, self.context));
+        self.facts.set(StillSending, may_miss_heartbeats(peer));
     }
 
     /// Whether the peer has an open alert that its next crash would open again.

@@ -15,6 +15,7 @@ pub(super) const TABLE: &[Rule] = &[
     rule("frozen_leader",       &[Missing, Standstill],         &[],               Fault),
     rule("disk_full",           &[Disabled, OutOfStorage],      &[],               Fault),
     rule("stopping",            &[Announced, ContactLost],      &[],               Fault),
+    rule("congested",           &[CatchingUp, StillSending],    &[Announced],      Unknown),
     rule("unreachable",         &[Out, ContactLost],            &[MayPause],       Fault),
     rule("out_of_sight",        &[Accused, WeAreCutOff],        &[Announced],      Suspect),
     rule("lost_without_leader", &[Unled, Out, Corroborated],    &[],               Fault),

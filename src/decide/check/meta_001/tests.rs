@@ -80,7 +80,7 @@ fn read(file: &str) -> String {
 fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/how-it-decides.md");
     let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent];
-    let grey = [WeAreCutOff, RouteMissing, CatchingUp, Looping];
+    let grey = [WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping];
     let words = |facts: Facts| {
         let own: Vec<Fact> =
             combined.iter().chain(PLAIN).chain(&grey).copied().filter(|fact| facts.has(*fact)).collect();

@@ -64,14 +64,15 @@ impl History {
         group.peer(id).filter(|_| never_met && may_work && group.authority.is_none())
     }
 
-    /// Whether a peer does not answer although our own server holds a route to it.
+    /// Whether a peer does not answer although we are connected to it, or our own server holds a route to it.
     pub(crate) fn is_within_reach(&self, group: &GroupView, peer: &PeerView) -> bool {
-        let own = self.own_server(group).filter(|own| own.id != peer.id && own.cluster == peer.cluster);
+        let own = self.own_server(group).filter(|own| own.cluster == peer.cluster);
         let is_lost = |own: &PeerView| {
             own.name.as_ref().and_then(|name| peer.symptoms.routes.get(name)) == Some(&Route::Lost)
                 || self.mesh(group).is_some_and(|mesh| mesh.lacks(own.id, peer.id))
         };
-        peer.answer == Answer::None && peer.symptoms.routes_held && own.is_some_and(|own| !is_lost(own))
+        let reaches = |own: &PeerView| own.id == peer.id || (peer.symptoms.routes_held && !is_lost(own));
+        peer.answer == Answer::None && own.is_some_and(reaches)
     }
 
     /// Whether a silent peer within reach has sent a flood of messages in this silence, and still sends.
