@@ -44,6 +44,7 @@ pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
 pub use finding::{Finding, Measure, Problem, Unit};
+pub(crate) use meta_006::conclude_early;
 pub(crate) use meta_106::{Replicas, judge_catch_up};
 pub(crate) use server_019::is_about_memory;
 

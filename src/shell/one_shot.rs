@@ -52,19 +52,20 @@ pub async fn observe(
     settings: Settings,
     how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
-    observe_within(config, settings, how, None).await
+    observe_within(config, settings, how, None).await.map(|(seen, _)| seen)
 }
 
-/// Does the same as [`observe`], but ends after `deadline` with what it has seen so far.
+/// Does the same as [`observe`], but ends after `deadline` with what it has seen so far. Also returns the
+/// pipeline, which a command need not free.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
     how: ObserveUntil<'_>,
     deadline: Option<Duration>,
-) -> Result<Observation, Failure> {
+) -> Result<(Observation, Pipeline), Failure> {
     let mut look = Look::new(config, settings, how, deadline);
     let done = tokio::time::timeout(look.deadline, look.take(|_, _| false)).await;
-    look.end(done.ok())
+    Ok((look.end(done.ok())?, look.pipeline))
 }
 
 /// Returns a result from the first epoch alone, if it can.
@@ -143,10 +144,10 @@ impl<'a> Look<'a> {
     }
 
     /// Returns what was seen. `done` is `None` if the deadline ended the look.
-    fn end(self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
+    fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
-        let mut step = self.last.ok_or_else(|| {
+        let mut step = self.last.take().ok_or_else(|| {
             let message = format!("the servers did not answer within the deadline of {deadline}");
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;

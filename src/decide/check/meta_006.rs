@@ -6,6 +6,7 @@
 //! removed peers from its list without a majority. The finding gives the cause.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::returning::is_behind_a_catch_up;
 use super::{
@@ -17,7 +18,7 @@ use crate::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::stamp::human_duration;
-use crate::view::{Answer, GroupView, PeerView, Route, Streak};
+use crate::view::{Answer, ClusterView, GroupView, PeerView, Route, Streak};
 use crate::wire::Row;
 
 pub(super) const CHECK: Check = Check {
@@ -88,6 +89,28 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         problem.since = [leaderless, short].into_iter().flatten().map(|streak| streak.since).min();
     }
     findings.push(Finding { problem: problem.into(), verdict, ..finding });
+}
+
+/// Gives a check that cannot outwait an election its best verdict: without a leader for `least`, and with too
+/// few members for one, the quorum is lost. Otherwise no check with a short deadline would ever say so.
+pub(crate) fn conclude_early(view: &ClusterView, findings: &mut [Finding], least: Duration) {
+    let is_open = |finding: &&mut Finding| finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
+    for finding in findings.iter_mut().filter(is_open) {
+        let group = view.group(&finding.group).filter(|group| group.quorum_gone() && !group.followed);
+        let Some((group, streak)) = group.and_then(|group| Some((group, group.leaderless?))) else {
+            continue;
+        };
+        if streak.duration() >= least {
+            let problem = Problem {
+                grounds: Some(Grounds::Observed),
+                witnesses: vec![Witness::Leaderless],
+                cause: Some(without_a_leader(group, streak)),
+                since: Some(streak.since),
+                words: None,
+            };
+            (finding.verdict, finding.problem) = (Verdict::Fault, problem.into());
+        }
+    }
 }
 
 /// Whether the quorum depends on silent peers that the leader has not heard lately either, or has no route to.

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use crate::base::code;
-use crate::check::{Cause, CauseKind, Finding, Grounds, Problem, Verdict, Witness};
+use crate::check::{Finding, Verdict};
 use crate::pipeline::Step;
 use crate::rules::{CLAIM_SETTLES_MAX, LEADERLESS_MIN};
-use crate::stamp::{Stamp, human_duration};
+use crate::stamp::Stamp;
 use crate::view::{Answer, Streak};
 
 /// A verdict that is still open after this long, and after enough epochs, stays open. A silence counts sooner
@@ -67,33 +67,6 @@ impl Settled {
         } else {
             More::No
         }
-    }
-}
-
-/// Gives a check that cannot outwait an election its best verdict: without a leader and with too few members
-/// for one, the quorum is lost. Otherwise no check with a deadline below [`ELECTION`] would ever say so.
-pub(crate) fn conclude_early(step: &mut Step) {
-    let is_open =
-        |finding: &&mut Finding| finding.check == code::META_006 && finding.verdict == Verdict::Unknown;
-    for finding in step.findings.iter_mut().filter(is_open) {
-        let Some(group) = step.view.group(&finding.group) else { continue };
-        let Some((streak, quorum)) = group.leaderless.zip(group.quorum) else { continue };
-        if streak.duration() < SETTLED || group.followed || !group.quorum_gone() {
-            continue;
-        }
-        let because = vec![
-            format!("it has had no leader for {}", human_duration(streak.duration())),
-            format!("members that answer: {}, the quorum is {quorum}", group.answering),
-        ];
-        let kind = if group.outsiders.is_empty() { CauseKind::TooFewMembers } else { CauseKind::Renamed };
-        let problem = Problem {
-            grounds: Some(Grounds::Observed),
-            witnesses: vec![Witness::Leaderless],
-            cause: Some(Cause { kind, because }),
-            since: Some(streak.since),
-            words: None,
-        };
-        (finding.verdict, finding.problem) = (Verdict::Fault, problem.into());
     }
 }
 
