@@ -26,6 +26,7 @@ The connection flags, their variables and the contexts are those of the nats CLI
 
 Exit codes:
   check: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN (also without a connection)
+  ok-to-stop: 0 they may stop, 2 they may not, 3 unknown
   every other command: 0 success, 1 failure
 
 Most flags can also be set by a variable, such as METAWATCH_INTERVAL; --help names it.
