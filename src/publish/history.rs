@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::Severity;
 use crate::event::Outgoing;
 use crate::stamp::{Stamp, parse_wall_ns};
-pub(crate) use record::Record;
+pub(crate) use record::{Description, Record};
 
 /// How many incidents are kept ...
 const RECORDS_MAX: usize = 1_000;
@@ -126,7 +126,7 @@ impl IncidentLog {
         for mut record in records {
             let count = if record.is_open() { &mut open } else { &mut closed };
             let matters =
-                (record.is_open() || record.fired) && record.lasted_until(ago_ns(EVENTS_KEPT_FOR, now));
+                (record.is_open() || record.worst.fired) && record.lasted_until(ago_ns(EVENTS_KEPT_FOR, now));
             *count += usize::from(matters);
             if !matters || *count > WITH_EVENTS_MAX {
                 record.events.clear();
@@ -176,7 +176,7 @@ impl IncidentLog {
 
 /// How much is lost with an incident.
 fn worth(record: &Record) -> (Severity, bool, bool, Option<i64>) {
-    (record.severity, record.is_open(), record.fired, parse_wall_ns(&record.updated))
+    (record.worst.severity, record.is_open(), record.worst.fired, parse_wall_ns(&record.updated))
 }
 
 #[cfg(test)]

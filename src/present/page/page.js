@@ -223,8 +223,14 @@
   let chosen = 0;
   const date = at => new Date(at).toLocaleString([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
   const gravity = record => (record.fired && record.severity === 'critical' ? 'critical' : 'warning');
-  // An incident whose end nobody saw is drawn up to its last event.
-  const end = (record, period) => (period.ended || record.end_unknown ? Date.parse(period.ended || record.updated) : now());
+  // Each time that an incident was open has its own times, cause and severity.
+  const periods = record => record.periods.map((period, place) => {
+    const next = record.periods[place + 1];
+    const own = period.summary === undefined ? {} : { cause: undefined, impact: period.described_by === record.described_by && record.impact };
+    return { ...record, ...own, ended: undefined, ...period, ...(next && { end_unknown: true, updated: next.since }) };
+  });
+  // One whose end nobody saw is drawn up to the last event.
+  const end = record => (record.ended || record.end_unknown ? Date.parse(record.ended || record.updated) : now());
   const timeline = (records, span) => {
     const tracks = new Map();
     const track = (group, id, name) => {
@@ -235,8 +241,8 @@
     const hurt = status.groups.filter(one => records.some(record => record.group === one.group));
     for (const one of hurt) for (const peer of one.peers) track(one.group, peer.id, peer.name ?? `peer ${peer.id}`);
     const back = at => Math.min(100, Math.max(0, (now() - at) / span * 100));
-    for (const record of records) for (const period of record.periods) {
-      const [from, to] = [Date.parse(period.since), end(record, period)];
+    for (const record of records) {
+      const [from, to] = [Date.parse(record.since), end(record)];
       const title = `${date(from)}, ${ago(to - from)}: ${record.summary}`;
       const bar = el('span', { class: `fg-${gravity(record)}`, role: 'img', title });
       Object.assign(bar.style, { right: `${back(to)}%`, width: `${back(from) - back(to)}%` });
@@ -247,21 +253,21 @@
       el('div', { class: 'axis' }, el('span', {}, date(now() - span)), el('span', {}, 'now')));
   };
   const past = record => {
-    const lasted = record.ended ? `lasted ${ago(record.duration_ms)}` : record.end_unknown ? 'its end is not known' : age(record.since, 'open for ');
+    const lasted = record.ended ? `lasted ${ago(end(record) - Date.parse(record.since))}` : record.end_unknown ? 'its end is not known' : age(record.since, 'open for ');
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
-      record.flaps > 0 && `came back ${plural(record.flaps, 'time')}`,
+      record.flap > 0 && 'soon after the last time',
       ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
     return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
       el('span', { class: 'what', title: record.summary }, record.summary.split('; ')[0], el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));
   };
   const history = () => {
-    const all = status.history?.incidents || [];
+    const all = (status.history?.incidents || []).flatMap(periods).sort((one, other) => Date.parse(one.since) - Date.parse(other.since));
     if (!all.length) return [];
     const reach = Math.min(864e5, Math.max(...all.map(record => now() - Date.parse(record.since))));
     const span = chosen || (spans.find(([, ms]) => ms >= reach) || spans[2])[1];
-    const records = all.filter(record => end(record, record) >= now() - span).reverse();
+    const records = all.filter(record => end(record) >= now() - span).reverse();
     const choice = ([label, ms]) => {
       const button = el('button', { type: 'button', 'aria-pressed': String(ms === span), 'data-key': `span ${ms}` }, label);
       button.addEventListener('click', () => { chosen = ms; soon(); });

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::alert::State::{self, Firing, Resolved, Suspected};
+use crate::check::CauseKind;
 use crate::event::AlertEvent;
 
 const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-observed.json");
@@ -42,11 +43,35 @@ proptest! {
             log.merge(log_of([one]));
         }
         let record = &log.incidents["a"];
-        prop_assert_eq!((record.cause.as_deref(), record.duration_ms), (Some("crashed"), Some(5_000)));
+        prop_assert_eq!((record.worst.cause.as_deref(), record.duration_ms), (Some("crashed"), Some(5_000)));
         prop_assert!(record.events.keys().eq(&[2, 5]));
         let ends = record.periods.iter().map(|period| period.ended.clone());
         prop_assert!(ends.eq([3, 5].map(|second| Some(at(second).to_string()))));
+        let own = record.described_periods().map(|(_, worst)| (worst.severity, worst.cause.as_deref()));
+        prop_assert!(own.take(1).eq([(Severity::Critical, Some("crashed"))]));
     }
+}
+
+#[test]
+fn a_crash_between_two_stops_is_not_lost() {
+    let causes = [CauseKind::Stopping, CauseKind::Crashed, CauseKind::Stopping];
+    let periods = (0..).zip(causes).flat_map(|(flap, cause)| {
+        let seq = 2 * u64::from(flap) + 1;
+        [event("a", seq, Firing), event("a", seq + 1, Resolved)].map(|mut one| {
+            (one.event.flaps, one.event.since) = (flap, at(seq).to_string());
+            one.event.cause.iter_mut().for_each(|told| told.kind = cause);
+            one.event.severity = if flap == 0 { Severity::Warning } else { Severity::Critical };
+            one
+        })
+    });
+    let record = &log_of(periods).incidents["a"];
+    assert_eq!(record.worst.cause.as_deref(), Some("crashed"));
+    let told = record
+        .described_periods()
+        .map(|(period, worst)| (period.duration_ms(), worst.severity, worst.cause.as_deref()));
+    let wanted =
+        [(Severity::Warning, "stopping"), (Severity::Critical, "crashed"), (Severity::Critical, "stopping")];
+    assert!(told.eq(wanted.map(|(severity, cause)| (Some(1_000), severity, Some(cause)))), "{record:#?}");
 }
 
 #[test]

@@ -7,9 +7,8 @@ use clap::Args;
 
 use super::place::{Added, Place};
 use super::runtime::block_on;
-use crate::check::Severity;
 use crate::name::printable;
-use crate::publish::history::{Excerpt, NoMoment, Query, Record, since_ns};
+use crate::publish::history::{Description, Excerpt, NoMoment, Query, Record, since_ns};
 use crate::report::json;
 use crate::shell::cli::{LineFormat, values};
 use crate::shell::config::ConnectConfig;
@@ -108,30 +107,66 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &Query) -> Result<Exce
 }
 
 fn paragraph(record: &Record) -> String {
-    let since = record.since.get(..19).unwrap_or(&record.since).replace('T', " ");
-    let lasted = match record.duration_ms {
-        Some(millis) => format!("{}, {}", human_duration(Duration::from_millis(millis)), record.reason),
-        None if record.end_unknown => "end not seen".to_owned(),
-        None => "still open".to_owned(),
-    };
-    let severity = match record.severity {
-        Severity::Warning if !record.fired => "suspected",
-        Severity::Warning | Severity::Critical => record.severity.as_str(),
-    };
     let subject = if record.peer.is_some() { record.name.clone() } else { format!("group {}", record.group) };
-    let cause = record.cause.as_deref().unwrap_or("cause unknown").replace('_', " ");
-    let mut lines = vec![
-        format!("{since} UTC  {severity:9}  {}  {subject}  {cause}  {lasted}", record.check),
-        format!("    {}", record.summary),
-    ];
+    let mut lines = Vec::new();
+    let mut periods = record.described_periods().peekable();
+    while let Some((period, worst)) = periods.next() {
+        let is_last = periods.peek().is_none();
+        let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
+            Some(lasted) if is_last => format!("{lasted}, {}", record.reason),
+            Some(lasted) => lasted,
+            None if is_last && record.is_open() => "still open".to_owned(),
+            None => "end not seen".to_owned(),
+        };
+        let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
+        let cause = worst.cause.as_deref().unwrap_or("cause unknown").replace('_', " ");
+        let again = if lines.is_empty() { "" } else { " again" };
+        lines.push(format!(
+            "{since} UTC  {:9}  {}  {subject}{again}  {cause}  {lasted}",
+            severity(worst),
+            record.check
+        ));
+        lines.push(format!("    {}", worst.summary));
+    }
     let impact = record.impact.as_ref().and_then(|impact| impact.words());
-    lines.extend(
-        impact
-            .filter(|impact| !record.summary.contains(impact))
-            .map(|impact| format!("    at worst, {impact}")),
-    );
+    let is_news = |impact: &String| !record.worst.summary.contains(impact);
+    lines.extend(impact.filter(is_news).map(|impact| format!("    at worst, {impact}")));
     if record.flaps > 0 {
         lines.push(format!("    it happened {} times in a row", u64::from(record.flaps) + 1));
     }
     lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
+}
+
+fn severity(worst: &Description) -> &'static str {
+    if worst.fired { worst.severity.as_str() } else { "suspected" }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_period_has_its_own_time_duration_and_cause() {
+        let period = |flap: u32, severity: &str, cause: &str| {
+            json!({
+                "flap": flap, "since": format!("2026-01-31T22:0{flap}:00Z"), "ended": format!("2026-01-31T22:0{flap}:12Z"),
+                "described_by": flap, "severity": severity, "fired": true, "cause": cause, "summary": "s1 is offline",
+            })
+        };
+        let mut record = period(0, "critical", "crashed");
+        let more = json!({
+            "incident": "a", "check": "META_001", "group": "default", "peer": "k2My6qdB", "name": "s1", "flaps": 1,
+            "seq": 4, "updated": "", "state": "resolved", "reason": "recovered",
+            "periods": [record, period(1, "warning", "stopping")],
+        });
+        record.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
+        assert_eq!(
+            paragraph(&serde_json::from_value(record).expect("a record")),
+            "2026-01-31 22:00:00 UTC  critical   META_001  s1  crashed  12 s\n    s1 is offline\n\
+             2026-01-31 22:01:00 UTC  warning    META_001  s1 again  stopping  12 s, recovered\n    s1 is offline\n    \
+             it happened 2 times in a row\n"
+        );
+    }
 }
