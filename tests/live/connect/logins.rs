@@ -38,6 +38,9 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
         (".user=u .password=file://DIR/spaces", Refused("spaces ends in spaces")),
         ("--user u --password pa$WORD --token t", Connects),
         (".user=u .password=pa$WORD NATS_TOKEN=t", Connects),
+        ("-s nats://u:pa%24WORD@127.0.0.1:PORT --token t", Connects),
+        (".user=u .password=pa$WORD NATS_TOKEN=t -s nats://127.0.0.1:PORT", Connects),
+        ("-s ws://127.0.0.1:WEB --user u --password pa$WORD --tlsca DIR/self.pem", Refused("TLS")),
         (".user=u .password=pa$WORD NATS_JWT=<jwt>", Connects),
         ("-s ws://127.0.0.1:WEB --user u --password pa$WORD", Connects),
         ("-s ws://127.0.0.1:WEB/nats --user u --password wrong", Refused("refuses the user")),
@@ -48,6 +51,7 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
         ("--user u --password p --token t", Connects),
         ("--user u --password p NATS_TOKEN=t", Connects),
         (".user=u .password=p .token=t", Connects),
+        (".token=t --user u --password p -s nats://127.0.0.1:PORT", Connects),
     ];
     let jwts = vec![
         ("--creds DIR/creds", Connects),
@@ -61,6 +65,7 @@ fn table(operator: &Operator) -> Vec<(String, Vec<(&'static str, End)>)> {
         (".ca=file://DIR/self.pem .cert=file://DIR/v1.pem .key=file://DIR/v1.key", Connects),
         (".ca=DIR/self.pem .cert=DIR/v1.pem .key=DIR/self.key", Refused("does not belong")),
         ("-s wss://127.0.0.1:WEB --tlsca DIR/self.pem", Connects),
+        ("-s ws://127.0.0.1:WEB --tlsca DIR/self.pem", Connects),
         ("-s wss://127.0.0.1:WEB SSL_CERT_FILE=DIR/self.pem", Connects),
         ("-s wss://127.0.0.1:WEB", Refused("--tlsca")),
     ];

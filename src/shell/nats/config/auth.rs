@@ -2,6 +2,7 @@
 
 use super::flags::{Layer, Origin, Setting};
 use super::secret::{self, ConfigValue, NSC_HINT, broken};
+use super::server::{self, Login};
 use super::{Auth, Embedded, Layers, SecretSource};
 use crate::shell::failure::{Failure, FailureKind};
 
@@ -41,8 +42,7 @@ impl Layers<'_> {
                     return Ok((auth, token.transpose()?));
                 }
                 ([], Some((from, login))) if *from == index => {
-                    let password = login.password.clone().map(SecretSource::from);
-                    return Ok((self.user(login.user.clone().into(), password, layer)?, None));
+                    return Ok((self.embedded(login, layer)?, None));
                 }
                 ([], _) => {}
             }
@@ -62,6 +62,21 @@ impl Layers<'_> {
         Ok((Auth::Nothing, None))
     }
 
+    fn embedded(&self, login: &Login, layer: &Layer) -> Result<Auth, Failure> {
+        self.user(login.user.clone().into(), login.password.clone().map(SecretSource::from), layer)
+    }
+
+    /// Whether no flag or variable names a server that the context lacks.
+    fn stays_with_the_context(&self) -> bool {
+        let servers =
+            |layer: &Layer| layer.with(Setting::Server, |written| server::parse(written.name, written.value));
+        let Some(named) = self.layers.iter().filter(|layer| !layer.is_context()).find_map(servers) else {
+            return true;
+        };
+        let own = self.layers.iter().filter(|layer| layer.is_context()).find_map(servers);
+        matches!((named, own), (Ok(named), Some(Ok(own))) if named.addresses.iter().all(|one| own.addresses.contains(one)))
+    }
+
     fn token(&self, layer: &Layer) -> Option<Result<SecretSource, Failure>> {
         layer.with(Setting::Token, |written| secret::secret(written, self.env))
     }
@@ -73,14 +88,14 @@ impl Layers<'_> {
         auth: &Auth,
         token: Option<&SecretSource>,
     ) -> Vec<OtherLogin> {
-        let others = [self.merged(auth), self.expanded(embedded)].into_iter().flatten();
+        let others = [self.merged(embedded, auth), self.expanded(embedded)].into_iter().flatten();
         others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
     }
 
     /// Reads the layers as the nats CLI does: a token of one goes with the login of another, and `NATS_JWT`
     /// gives way to every other login. The secrets of a context still go only to its own servers.
-    fn merged(&self, auth: &Auth) -> Option<OtherLogin> {
-        let elsewhere = self.layers.iter().any(|layer| !layer.is_context() && layer.has(Setting::Server));
+    fn merged(&self, embedded: &Embedded, auth: &Auth) -> Option<OtherLogin> {
+        let elsewhere = !self.stays_with_the_context();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
         let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.origin);
         let (gives_way, token) = match auth {
@@ -88,8 +103,12 @@ impl Layers<'_> {
             Auth::Jwt { .. } => (jwt_from == Some(&Origin::NatsVariables), None),
             Auth::Nothing | Auth::Password { .. } | Auth::Nkey(_) | Auth::Creds(_) => (false, None),
         };
-        let mut logins =
+        let in_address = embedded.iter().filter(|(from, _)| !(self.layers[*from].is_context() && elsewhere));
+        let in_address =
+            in_address.filter_map(|(from, login)| self.embedded(login, &self.layers[*from]).ok());
+        let given =
             LOGINS.into_iter().filter_map(|key| self.login(key, layers().find(|layer| layer.has(key))?).ok());
+        let mut logins = in_address.chain(given);
         Some(OtherLogin {
             auth: if gives_way {
                 logins.find(|login| !matches!(login, Auth::Token(_)))?

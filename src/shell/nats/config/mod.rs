@@ -144,13 +144,18 @@ impl ConnectConfig {
         layers.layers.extend(context::load(&choice, env)?);
         let (servers, login) = layers.servers()?;
         let (auth, token) = layers.auth(&login)?;
+        let tls = layers.tls()?;
         Ok(Self {
             cli_context: layers.cli_context(&choice, &login),
-            servers,
+            servers: if tls.required() {
+                servers.into_iter().map(server::encrypted).collect()
+            } else {
+                servers
+            },
             other_logins: layers.other_logins(&login, &auth, token.as_ref()),
             auth,
             token,
-            tls: layers.tls()?,
+            tls,
             inbox_prefix: layers.inbox_prefix()?,
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
             timeout: layers.timeout()?,

@@ -65,6 +65,14 @@ pub(super) fn parse(name: &str, list: &str) -> Result<Servers, Failure> {
     Ok(servers)
 }
 
+/// Turns `ws://` into `wss://`. The client decides on TLS for WebSockets by the scheme alone.
+pub(super) fn encrypted(address: ServerAddr) -> ServerAddr {
+    let mut url = address.clone().into_inner();
+    let is_changed =
+        url.scheme() == "ws" && url.set_scheme("wss").is_ok() && url.set_port(Some(address.port())).is_ok();
+    if is_changed { ServerAddr::from_url(url).unwrap_or(address) } else { address }
+}
+
 const HINT: &str = "write nats://HOST:4222, or tls://, ws:// or wss://, with commas between several";
 const ESCAPE_HINT: &str = "give the login with --user and --password, or write , / ? # in it as %2C %2F %3F %23; \
     in a list, begin every address with its scheme";

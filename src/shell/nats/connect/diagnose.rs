@@ -132,7 +132,7 @@ pub(super) fn most_telling(failures: Vec<Failure>) -> Failure {
 
 const CA_HINT: &str = "give the CA certificate that signed the server's certificate with --tlsca FILE";
 const PORT_HINT: &str = "use the client port: 4222, unless the server's configuration has another one";
-const PLAIN_HINT: &str = "the server probably does not use TLS: use nats:// and remove --tlsca, --tlscert, \
+const PLAIN_HINT: &str = "the server probably does not use TLS: use nats:// or ws://, and remove --tlsca, --tlscert, \
     --tlskey and --tlsfirst, or turn TLS on at the server";
 
 fn unreachable(message: String, hint: &str) -> Failure {
