@@ -478,9 +478,23 @@ pub(super) fn parse_with(
 }
 
 /// Adds the exit code to an error: 0 for help, 3 for `check`, because it has no verdict, otherwise 1.
-pub(super) fn refuse(error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
+pub(super) fn refuse(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
+    hide_stray_value(&mut error, words);
     let wrong = if called(command, words) == Some("check") { UNKNOWN } else { 1 };
     Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
+}
+
+/// A word too many behind a flag may be a second key, or the rest of a password with a blank in it.
+fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
+    use clap::error::{ContextKind, ContextValue, ErrorKind};
+    let is_for_command = error.kind() == ErrorKind::InvalidSubcommand;
+    let context = if is_for_command { ContextKind::InvalidSubcommand } else { ContextKind::InvalidArg };
+    let Some(ContextValue::String(stray)) = error.get(context) else { return };
+    let before = words.iter().take_while(|word| *word != stray.as_str()).filter_map(|word| word.to_str());
+    let flag = before.filter(|word| word.starts_with('-')).last().and_then(|flag| flag.split('=').next());
+    if let Some(flag) = flag.filter(|_| !stray.starts_with('-')) {
+        error.insert(context, ContextValue::String(format!("<a further word after {flag}>")));
+    }
 }
 
 /// Returns the command that a line which cannot be parsed was meant for.

@@ -162,6 +162,19 @@ fn one_command_installs_the_manual_and_the_completions_where_they_are_looked_for
 }
 
 #[test]
+fn a_word_too_many_behind_a_flag_is_not_printed() {
+    for (line, flag) in [
+        ("forward --pagerduty one s3cret", "--pagerduty"),
+        ("forward --slack=https://chat.invalid/one https://chat.invalid/s3cret", "--slack"),
+        ("--password my s3cret view", "--password"),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        let said = check(&words, "", 1, &[], &[&format!("<a further word after {flag}>")]);
+        assert!(!said.err.contains("s3cret") && !said.err.contains("one"), "{said:?}");
+    }
+}
+
+#[test]
 fn secrets_are_never_printed() {
     let mut command =
         metawatch(&["view", "-v", "--token", "s3cr3t", "-s", "nats://127.0.0.1:1", "--timeout", "1s"]);
