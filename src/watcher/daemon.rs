@@ -504,7 +504,7 @@ impl Daemon {
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();
             if waiting > 0 {
-                self.lines.push(Line::warn(format!("{waiting} alert events may not have arrived")));
+                self.lines.push(Line::warn(format!("alert events that may not have arrived: {waiting}")));
             }
             effects.push(Effect::Stop);
         }

@@ -85,7 +85,11 @@ impl FindingReport {
             Some(State::Firing) if finding.about() == Subject::Condition => {
                 format!("{subject} still has an open alert: {}", title(finding))
             }
-            Some(State::Firing) => format!("last known state of {subject}: fault ({summary})"),
+            Some(State::Firing) => {
+                let fault =
+                    check::by_code(finding.check).map_or("fault", |check| check.event).replace('_', " ");
+                format!("last known state of {subject}: {fault}; now: {summary}")
+            }
             Some(State::Suspected) => format!("last known state of {subject}: suspected ({summary})"),
             Some(State::Resolved) | None => summary,
         };

@@ -82,7 +82,7 @@ impl Template {
         }
         if self.is_json {
             serde_json::from_str::<IgnoredAny>(&body)
-                .map_err(|error| format!("what it writes is no JSON: {error}"))?;
+                .map_err(|error| format!("what it writes is no JSON: {error} of its output"))?;
         }
         Ok(Some(body.trim().to_owned()))
     }
