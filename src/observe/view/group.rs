@@ -26,6 +26,9 @@ use crate::rules::Rules;
 use crate::stamp::Stamp;
 use crate::wire::{Meta, Reply, Row};
 
+/// For this long after two answers under the leader's name, a single one may be the wrong one.
+const DISPUTED_FOR: Duration = Duration::from_secs(30);
+
 /// Makes the view of every group: those that answered, and those that are remembered. The `unchanged` ones
 /// remain as they are. Also returns the keys of the groups that continue under another key.
 pub(super) fn merge_all(
@@ -204,11 +207,14 @@ impl Merge<'_> {
         self.finish(&mut view, group, &members);
         let pending = leader.and_then(|(_, meta)| meta.usage.pending.get());
         group.changes.finish(&mut view, pending, self.gathered, self.rules);
-        group.two_leader_answers = leader.is_some_and(|(reply, _)| {
+        let disputed = leader.filter(|(reply, _)| {
             let namesakes =
                 replies.members.iter().filter(|(other, _)| other.server.peer == reply.server.peer);
             self.is_contradicted(reply) || namesakes.count() > 1
         });
+        let disputed = disputed.map(|(reply, _)| (reply.server.peer, self.gathered.closed));
+        let is_recent = |(_, at): &(PeerId, Stamp)| self.gathered.closed.since(*at) <= DISPUTED_FOR;
+        group.two_leader_answers = disputed.or(group.two_leader_answers.filter(is_recent));
         self.track_restarts_and_routes(&view, group);
         let mut gone = forget_absent(group, &view.peers);
         gone.extend(forget_surplus(group, &view.peers));

@@ -147,8 +147,8 @@ pub(super) struct GroupHistory {
     pub(super) changes: Changes,
     pub(super) restarts: Restarts,
     pub(super) mesh: Mesh,
-    /// Whether different answers came under the leader's name in the last epoch.
-    pub(super) two_leader_answers: bool,
+    /// The last leader under whose name different answers came, and when.
+    pub(super) two_leader_answers: Option<(PeerId, Stamp)>,
     pub(super) first_heard: Option<Stamp>,
     /// When a member last gave a sign of life; before that, when it was taken over from saved alerts.
     pub(super) last_heard: Option<Stamp>,

@@ -196,7 +196,7 @@ pub(super) fn is_settled(view: &GroupView, group: &GroupHistory, gathered: &Epoc
         && !view.followed
         && !group.leader_unseen
         && group.has_list
-        && !group.two_leader_answers
+        && group.two_leader_answers.is_none()
         && clocks.iter().all(Option::is_none)
         && view.unagreed_removal.is_none()
         && view.sizes.is_none()

@@ -26,9 +26,10 @@ impl History {
         Some(&self.group(&group.key)?.mesh)
     }
 
-    /// Whether different answers came under the leader's name in the last epoch.
+    /// Whether different answers came under the leader's name lately. An epoch may end after the first of them.
     pub(crate) fn has_two_leader_answers(&self, group: &GroupView) -> bool {
-        self.group(&group.key).is_some_and(|group| group.two_leader_answers)
+        let last = self.group(&group.key).and_then(|group| group.two_leader_answers);
+        last.zip(group.authority.as_ref()).is_some_and(|((id, _), leader)| id == leader.peer)
     }
 
     /// Returns the peer that we ask through.
