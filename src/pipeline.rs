@@ -293,6 +293,12 @@ impl Pipeline {
         Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups }
     }
 
+    /// See [`check::conclude_early`].
+    pub(crate) fn conclude_early(&self, step: &mut Step, least: Duration) {
+        let context = check::Context::new(&step.view, &self.settings.rules, &self.history);
+        check::conclude_early(&step.view, &mut step.findings, least, &context);
+    }
+
     /// Runs the checks. They need to know which alerts are open, and which causes were announced.
     fn evaluate(&self, view: &ClusterView, last: Vec<Finding>, unchanged: &[bool]) -> Vec<Finding> {
         let alerts = &self.alert_table;

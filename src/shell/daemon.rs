@@ -2,7 +2,6 @@
 //! thread and reports back with a wake. The loop itself waits only for the next wake.
 
 mod annex_files;
-mod detour;
 mod epochs;
 mod page;
 
@@ -31,6 +30,7 @@ use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::shell::http::HttpOptions;
+use crate::shell::nats::detour::Detour;
 use crate::shell::nats::inventory::InventoryTasks;
 use crate::shell::peer_channel::PeerChannel;
 use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
@@ -40,7 +40,6 @@ use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
 use crate::system::SystemId;
 use annex_files::AnnexFiles;
-use detour::Detour;
 use epochs::{EpochReport, Epochs};
 use page::{Page, TURN_MAX};
 

@@ -15,6 +15,7 @@ use crate::shell::config::ConnectConfig;
 use crate::shell::connect::{Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
+use crate::shell::nats::detour::Detour;
 use crate::stamp::Stamp;
 
 /// The time between two epochs.
@@ -128,8 +129,9 @@ impl<'a> Look<'a> {
     /// Connects and looks. `is_enough` may end the look before the first epoch is judged.
     async fn take(&mut self, is_enough: impl FnMut(&EpochData, &Settings) -> bool) -> Result<(), Failure> {
         let link = connect(&self.config, Retry::Once).await?;
+        let detour = Detour::new(link.roamer());
         let mut collector = Collector::new(link, self.clock, CollectorOptions::default()).await;
-        self.settle(&mut collector, is_enough).await?;
+        self.settle(&mut collector, Some(detour), is_enough).await?;
         if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(collector.client()).await {
             let plan = self.pipeline.plan(u64::from(self.epochs) + 1, self.clock.now(), self.config.timeout);
             let gathered = collector.epoch(plan).await;
@@ -180,6 +182,7 @@ impl<'a> Look<'a> {
     async fn settle<P: Transport>(
         &mut self,
         collector: &mut Collector<P>,
+        mut detour: Option<Detour>,
         mut is_enough: impl FnMut(&EpochData, &Settings) -> bool,
     ) -> Result<(), Failure> {
         let (mut settled, mut reported) = (Settled::default(), false);
@@ -187,6 +190,12 @@ impl<'a> Look<'a> {
         for number in 1.. {
             let gathered = collector.epoch(self.pipeline.plan(number, self.clock.now(), timeout)).await;
             match collector.trouble(&gathered) {
+                Some(Trouble::Disconnected)
+                    if detour.as_ref().is_some_and(Detour::is_wanted)
+                        && collector.reconnected(gathered.closed.plus(timeout)).await =>
+                {
+                    continue;
+                }
                 // What was seen before still counts; it is only not final.
                 Some(_) if self.last.is_some() => break,
                 Some(Trouble::Disconnected)
@@ -200,6 +209,7 @@ impl<'a> Look<'a> {
             }
             let step = self.last.insert(self.pipeline.step(&gathered));
             let ObserveUntil::UntilSettled { progress } = &mut self.how else { break };
+            detour.iter_mut().for_each(|detour| detour.epoch_ended(&gathered));
             let surveys = self.epochs == 1 && self.pipeline.survey_next();
             match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
                 More::No if surveys => continue,

@@ -76,10 +76,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         problem.witnesses.push(Witness::Leaderless);
         problem.cause = Some(without_a_leader(group, streak));
     }
-    if let (Some(cause), Some(own)) = (&mut problem.cause, context.history.started_alone(group)) {
-        cause.kind = CauseKind::PartlyCutOff;
-        cause.because.insert(0, format!("{} has no routes", own.label()));
-    }
+    problem.cause = problem.cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if short.is_some() {
         problem.witnesses.push(Witness::Short);
         problem.cause = problem.cause.or_else(|| too_few_online(group));
@@ -91,9 +88,23 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     findings.push(Finding { problem: problem.into(), verdict, ..finding });
 }
 
+/// A server that has had no route since its start cannot tell whether the others have a leader.
+fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Context<'_>) -> Cause {
+    if let Some(own) = context.history.started_alone(group) {
+        cause.kind = CauseKind::PartlyCutOff;
+        cause.because.insert(0, format!("{} has no routes", own.label()));
+    }
+    cause
+}
+
 /// Gives a check that cannot outwait an election its best verdict: without a leader for `least`, and with too
 /// few members for one, the quorum is lost. Otherwise no check with a short deadline would ever say so.
-pub(crate) fn conclude_early(view: &ClusterView, findings: &mut [Finding], least: Duration) {
+pub(crate) fn conclude_early(
+    view: &ClusterView,
+    findings: &mut [Finding],
+    least: Duration,
+    context: &Context<'_>,
+) {
     let is_open = |finding: &&mut Finding| finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
     for finding in findings.iter_mut().filter(is_open) {
         let group = view.group(&finding.group).filter(|group| group.quorum_gone() && !group.followed);
@@ -104,7 +115,7 @@ pub(crate) fn conclude_early(view: &ClusterView, findings: &mut [Finding], least
             let problem = Problem {
                 grounds: Some(Grounds::Observed),
                 witnesses: vec![Witness::Leaderless],
-                cause: Some(without_a_leader(group, streak)),
+                cause: Some(as_seen_from_our_server(without_a_leader(group, streak), group, context)),
                 since: Some(streak.since),
                 words: None,
             };

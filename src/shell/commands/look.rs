@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
-use crate::check::conclude_early;
 use crate::event::PREFIX;
 use crate::pipeline::Settings;
 use crate::present::assets::Assets;
@@ -92,11 +91,11 @@ pub(super) fn observe(
         Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
     let (mut seen, pipeline) = block_on(one_shot::observe_within(&config, settings, how, deadline))?;
+    if deadline.is_some() {
+        pipeline.conclude_early(&mut seen.step, SETTLED);
+    }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);
-    if deadline.is_some() {
-        conclude_early(&seen.step.view, &mut seen.step.findings, SETTLED);
-    }
     Ok(seen)
 }
 

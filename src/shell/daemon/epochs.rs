@@ -6,12 +6,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use super::detour::Detour;
 use crate::daemon::{EpochEnd, LossKind};
 use crate::epoch::Plan;
 use crate::shell::clock::Clock;
 use crate::shell::collect::{Access, Collector, WakeReason};
 use crate::shell::connect::LinkEvent;
+use crate::shell::nats::detour::Detour;
 use crate::shell::record::Recorder;
 use crate::stamp::Stamp;
 

@@ -4,6 +4,7 @@ mod census;
 pub mod collect;
 pub mod config;
 pub mod connect;
+pub(crate) mod detour;
 pub mod follow_up;
 pub(crate) mod inventory;
 pub mod listen;

@@ -26,7 +26,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let mut progress = |text: &str| reported.push(text.to_owned());
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
     let mut look = Look { clock, ..Look::new(&config, settings, how, None) };
-    let done = look.settle(&mut collector, |_, _| false).await;
+    let done = look.settle(&mut collector, None, |_, _| false).await;
     let observation = look.end(Some(done));
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }

@@ -58,7 +58,7 @@ impl Reach {
 
 /// The search for a better server. No epoch waits for it.
 #[derive(Debug)]
-pub(super) struct Detour {
+pub(crate) struct Detour {
     roamer: Roamer,
     /// When to search next, and the pause after that.
     due: Option<(Stamp, Duration)>,
@@ -67,16 +67,21 @@ pub(super) struct Detour {
 }
 
 impl Detour {
-    pub(super) fn new(roamer: Roamer) -> Self {
+    pub(crate) fn new(roamer: Roamer) -> Self {
         Self { roamer, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
     }
 
     /// The ids of the servers that answer while they are a majority but not all; otherwise none.
-    pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
+    pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.majority.subscribe()
     }
 
-    pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
+    /// Whether the last epoch gave a reason to move.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.due.is_some()
+    }
+
+    pub(crate) fn epoch_ended(&mut self, epoch: &EpochData) {
         let reach = Reach::of(epoch);
         let mut ids = BTreeSet::new();
         if matches!(reach, Some(Reach::Majority | Reach::LessThanTheLeader)) {
