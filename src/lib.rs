@@ -45,8 +45,8 @@
 //!
 //! The active watcher also replicates what it remembers of the servers ([`view::SavedHistory`]). A reserve,
 //! which polls no server, therefore detects a crash at the moment of its takeover as fast as any other
-//! watcher. The inventory and the history of incidents are saved and shared apart from the state, each as an
-//! *annex*, so their size or damage holds up no alert.
+//! watcher. The inventory, the history of incidents and the runs of the servers are saved and shared apart from
+//! the state, each as an *annex*, so their size or damage holds up no alert.
 //!
 //! # Invariants
 //!

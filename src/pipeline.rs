@@ -163,6 +163,10 @@ impl Pipeline {
         self.history.restore(history, at);
     }
 
+    pub(crate) fn history(&mut self) -> &mut History {
+        &mut self.history
+    }
+
     /// Continues from this state. Returns the events that still wait, and how many entries were rejected as
     /// invalid.
     pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {

@@ -15,6 +15,7 @@ mod history;
 mod inventory;
 mod losses;
 mod persistence;
+mod runs;
 mod status;
 mod supervision;
 
@@ -31,6 +32,7 @@ use crate::publish::history::IncidentLog;
 use crate::replicated_state::{ReplicatedState, StateVersion};
 use crate::stamp::Stamp;
 use crate::system::SystemId;
+use crate::view::SavedRuns;
 use crate::wire::AnnouncementKind;
 use coordinator::Coordinator;
 pub use dispatch::{Dispatcher, Mode};
@@ -116,6 +118,7 @@ pub struct Daemon {
     /// What is remembered for the status page and the metrics.
     shown: StatusHistory,
     incident_log: IncidentLog,
+    kept_runs: Option<SavedRuns>,
     lines: Vec<Line>,
 }
 
@@ -151,6 +154,7 @@ impl Daemon {
             farewell: false,
             shown: StatusHistory::new(now),
             incident_log: IncidentLog::default(),
+            kept_runs: None,
             lines: Vec::new(),
         };
         if let Some(state) = restored {
@@ -435,6 +439,7 @@ impl Daemon {
             if let Some((history, at)) = self.coordinator.take_inherited(now) {
                 self.pipeline.inherit(history, at);
             }
+            self.recall_runs(now);
             let plan = self.pipeline.plan(self.number, now, self.timeout);
             self.phase = Phase::Gathering(now, plan.patience);
             effects.push(Effect::OpenEpoch(plan));
@@ -462,6 +467,7 @@ impl Daemon {
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.keep_history(now);
         if std::mem::take(&mut self.changed) {
+            self.keep_runs(now);
             let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());
             let others = self.coordinator.watchers() > 1;
             state.history = (others && self.is_active(now)).then(|| self.pipeline.saved_history(now));

@@ -1,16 +1,21 @@
 //! Real servers that are neither cleanly up nor cleanly down.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use metawatch::alert::State;
 use metawatch::check::{CauseKind, Severity};
-use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
+use metawatch::event::{AlertEvent, Heartbeat};
 use metawatch::shell::one_shot::{ObserveUntil, observe};
 
 use super::three;
+use crate::cluster::application::{Application, assets};
+use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching, settings};
 use crate::cluster::{Cluster, LONG, Layout, Mode, tested_version};
+use crate::support::texts;
 
 async fn proxied() -> Cluster {
     Cluster::start(Layout::cluster(3).version(tested_version().as_deref()).proxied()).await.unwrap()
@@ -24,6 +29,16 @@ async fn watch_at(cluster: &Cluster, server: &str) -> Watch {
     let mut watch = cluster.watch(at(cluster, server)).await.unwrap();
     watch.expect_status(Status::Ok).await;
     watch
+}
+
+/// Waits until a server that was just started listens, and so many answer through it.
+async fn answers_through(cluster: &Cluster, server: &str, count: usize) {
+    let listens = async {
+        while cluster.wait_for_replies(server, count).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(LONG, listens).await.unwrap();
 }
 
 async fn expect(watch: &mut Watch, check: &str, state: State) -> AlertEvent {
@@ -77,16 +92,153 @@ async fn a_server_that_starts_without_routes_accuses_nobody() {
     cluster.kill(&own).unwrap();
     cluster.routes(&own, Mode::Reset);
     cluster.boot(&own).unwrap();
-    let listens = async {
-        while cluster.wait_for_replies(&own, 1).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(LONG, listens).await.unwrap();
+    answers_through(&cluster, &own, 1).await;
     let config = cluster.connection(&at(&cluster, &own)).unwrap();
     let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
     let seen = observe(&config, settings(Duration::from_secs(1)), until).await.unwrap();
     let faults = seen.step.findings.iter().filter(|finding| finding.problem.grounds.is_some());
     let faults: Vec<_> = faults.map(|finding| (finding.check, finding.cause())).collect();
     assert_eq!(faults, [("META_006", Some(CauseKind::PartlyCutOff))]);
+
+    let check = async |servers: String| {
+        let words = "check --deadline 9s --no-context --user admin --password admin --server";
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_metawatch"));
+        String::from_utf8(command.args(words.split(' ')).arg(servers).output().await.unwrap().stdout).unwrap()
+    };
+    let hurried = check(cluster.url(&own)).await;
+    assert!(hurried.contains(&format!("{own} has no routes")) && !hurried.contains("rescue"), "{hurried}");
+    let moved = check(format!("{},{}", cluster.url(&own), cluster.urls())).await;
+    assert!(moved.contains("online=2;") && !moved.contains("META_006"), "{moved}");
+}
+
+/// Starts three servers with messages in streams.
+async fn with_streams(version: Option<&str>) -> Cluster {
+    let cluster = Cluster::start(Layout::cluster(3).version(version)).await.unwrap();
+    let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 2)]));
+    app.create(&all, "file").await.unwrap();
+    app.fill(&all, 100).await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn servers_that_come_back_with_empty_volumes_are_a_warning() {
+    let mut cluster = with_streams(tested_version().as_deref()).await;
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    for name in cluster.names() {
+        cluster.wipe(&name).unwrap();
+        cluster.boot(&name).unwrap();
+    }
+    // The subscriber connects again as well, and may miss the event.
+    let beat = watch.expect_heartbeat("META_105", |beat| has_open(beat, "META_105")).await;
+    let lost: Vec<_> = beat.active.iter().filter(|it| it.check == "META_105").collect();
+    assert!(matches!(lost[..], [one] if one.severity == Severity::Warning), "{beat:?}");
+}
+
+/// Before 2.12, the emptied server votes like any other.
+#[tokio::test]
+async fn an_election_that_waits_for_a_stopped_server_names_it() {
+    let mut cluster = with_streams(Some("2.15.1")).await;
+    let mut watch = watch_at(&cluster, "s1").await;
+    cluster.stop("s2").await.unwrap();
+    cluster.stop("s3").await.unwrap();
+    cluster.wipe("s3").unwrap();
+    // A leader that has not given up would take the emptied server back.
+    watch.expect_heartbeat("no leader", |beat| beat.groups.iter().all(|group| group.leader.is_none())).await;
+    cluster.boot("s3").unwrap();
+    let names_it =
+        |event: &AlertEvent| texts(event).iter().any(|text| text.contains("start s2 with the old store"));
+    assert_eq!(watch.expect("the advice to start s2", names_it).await.event.check, "META_006");
+    cluster.boot("s2").unwrap();
+    expect(&mut watch, "META_006", State::Resolved).await;
+}
+
+#[tokio::test]
+async fn a_rolling_restart_that_adds_a_domain_is_three_incidents() {
+    let mut cluster = three().await;
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let mut incidents = BTreeSet::new();
+    for name in cluster.names() {
+        cluster.stop(&name).await.unwrap();
+        let is_about_it = |beat: &Heartbeat| beat.active.iter().any(|it| it.name == name);
+        let beat = watch.expect_heartbeat("the stop", is_about_it).await;
+        incidents.extend(beat.active.into_iter().map(|it| it.incident));
+        cluster.set_domain(&name, "hub");
+        cluster.boot(&name).unwrap();
+        watch.expect_status(Status::Ok).await;
+    }
+    let has_moved = |beat: &Heartbeat| matches!(&beat.groups[..], [group] if group.name.contains("hub"));
+    let beat = watch.expect_heartbeat("the new name", has_moved).await;
+    assert_eq!((beat.epoch.heard, beat.epoch.expected, beat.status), (3, 3, Status::Ok));
+    let told = watch.seen().iter().filter(|seen| seen.event.check == "META_001");
+    incidents.extend(told.map(|seen| seen.event.incident.clone()));
+    assert_eq!(incidents.len(), 3, "{}", watch.story());
+}
+
+/// Returns a sidecar with a state file once it has heard the present run of its server.
+async fn sidecar_of(cluster: &Cluster, name: &str) -> Sidecar {
+    let program = Path::new(env!("CARGO_BIN_EXE_metawatch"));
+    let sidecar = Sidecar::start(cluster, program, name, &cluster.url(name), &[]).unwrap();
+    let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+    let run = options.connect(cluster.url(name)).await.unwrap().server_info().server_id;
+    let file = cluster.folder().join(format!("{name}.state.runs"));
+    let saved = async {
+        while !std::fs::read_to_string(&file).is_ok_and(|runs| runs.contains(&run)) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(LONG, saved).await.unwrap_or_else(|_| panic!("{}", sidecar.log()));
+    sidecar
+}
+
+fn has_open(beat: &Heartbeat, check: &str) -> bool {
+    beat.active.iter().any(|open| open.check == check)
+}
+
+#[tokio::test]
+async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_stop() {
+    let mut cluster = three().await;
+    let own = cluster.follower("").await.unwrap();
+    let other = cluster.follower(&own).await.unwrap();
+    let mut watch = cluster.observe(at(&cluster, &other)).await.unwrap();
+    let mut sidecar = sidecar_of(&cluster, &own).await;
+    for is_crash in [false, false, true, true, true] {
+        let beat = watch.expect_heartbeat("any", |_| true).await;
+        assert!(!has_open(&beat, "META_103"), "{beat:?}");
+        if is_crash {
+            sidecar.kill().unwrap();
+            cluster.kill(&own).unwrap();
+        } else {
+            sidecar.signal("TERM").unwrap();
+            sidecar.wait().unwrap();
+            cluster.stop(&own).await.unwrap();
+        }
+        cluster.boot(&own).unwrap();
+        cluster.wait_until_well().await.unwrap();
+        sidecar = sidecar_of(&cluster, &own).await;
+    }
+    watch.expect_heartbeat("a loop", |beat| has_open(beat, "META_103")).await;
+    let event = expect(&mut watch, "META_103", State::Firing).await;
+    assert!(event.summary.starts_with(&format!("{own} is in a crash loop: 3 unannounced")), "{event:?}");
+}
+
+#[tokio::test]
+async fn a_sidecar_that_restarts_with_the_servers_sees_their_empty_volumes() {
+    let mut cluster = with_streams(tested_version().as_deref()).await;
+    sidecar_of(&cluster, "s1").await.kill().unwrap();
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    for name in cluster.names() {
+        cluster.wipe(&name).unwrap();
+        cluster.boot(&name).unwrap();
+    }
+    answers_through(&cluster, "s1", 3).await;
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _sidecar = sidecar_of(&cluster, "s1").await;
+    let event = expect(&mut watch, "META_105", State::Firing).await;
+    assert!(
+        event.severity == Severity::Warning && event.summary.contains("without their streams"),
+        "{event:?}"
+    );
 }

@@ -4,6 +4,7 @@ mod answers;
 mod domains;
 mod plan;
 mod recall;
+mod runs;
 mod saved;
 
 use std::cmp::Reverse;
@@ -24,6 +25,7 @@ use crate::name::{Name, PeerId};
 use crate::rare::Rare;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
+pub(crate) use runs::SavedRuns;
 pub(crate) use saved::is_possible_size;
 pub use saved::{AlertedGroup, SavedHistory, read_leniently};
 
@@ -77,6 +79,7 @@ pub struct History {
     gateways: BTreeSet<Name>,
     moves: domains::DomainMoves,
     pub(crate) stores: Stores,
+    recalled: BTreeMap<Name, runs::Recalled>,
 }
 
 /// One server, whether it is a member or not.
@@ -270,7 +273,9 @@ impl History {
     /// Takes a group out in order to change it; [`Self::put`] puts it back.
     pub(super) fn take(&mut self, key: &Name) -> Box<GroupHistory> {
         self.member_order.take();
-        self.groups.remove(key).unwrap_or_default()
+        let mut group = self.groups.remove(key).unwrap_or_default();
+        self.deliver_recalled(key, &mut group);
+        group
     }
 
     pub(super) fn put(&mut self, key: Name, group: Box<GroupHistory>) {

@@ -1,6 +1,6 @@
 //! The unannounced restarts in a group, and whether they form a crash loop.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::ages::{HistoryTimes, Saved};
@@ -22,13 +22,17 @@ pub(crate) struct Restarts {
     /// The runs whose stop was announced.
     stopped: VecDeque<Name>,
     last_loop: Option<Loop>,
+    /// The last runs that an earlier watcher heard, and whether they led, until their servers answer.
+    earlier: BTreeMap<PeerId, (Name, bool)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Crash {
     /// When the next run was first heard.
     pub(crate) at: Stamp,
     pub(crate) peer: PeerId,
+    /// The run that ended.
+    run: Name,
     pub(crate) cost_leader: bool,
     /// Whether the group could not have lost another member meanwhile.
     pub(crate) cost_margin: bool,
@@ -93,41 +97,63 @@ impl Restarts {
                 self.last_loop = Some(Loop { until: now, ..found });
             }
         }
-        let Some(new) = new.filter(|new| new.at == now) else { return };
-        if new.is_upgrade || self.stopped.contains(&new.after) || peer.symptoms.flag_announced {
-            return;
+        let earlier = (peer.answer == Answer::Member).then(|| self.earlier.remove(&peer.id)).flatten();
+        let (run, cost_leader) = match (new.filter(|new| new.at == now), earlier) {
+            (Some(new), _) if new.is_upgrade => return self.on_stop(&new.after),
+            (Some(new), earlier) => {
+                let was_replaced =
+                    group.leader_changes.iter().any(|it| it.from.0 == peer.id && it.at > new.last_heard);
+                (
+                    new.after.clone(),
+                    leader == Some(peer.id) || was_replaced || earlier.is_some_and(|(_, led)| led),
+                )
+            }
+            (None, Some((run, led))) if run != peer.server_id => (run, led),
+            (None, _) => return,
+        };
+        if !peer.symptoms.flag_announced {
+            let cost_margin = group.quorum >= Some(group.answering.saturating_sub(1));
+            self.on_crash(Crash { at: now, peer: peer.id, run, cost_leader, cost_margin });
         }
-        let was_replaced =
-            group.leader_changes.iter().any(|it| it.from.0 == peer.id && it.at > new.last_heard);
-        self.on_crash(Crash {
-            at: now,
-            peer: peer.id,
-            cost_leader: leader == Some(peer.id) || was_replaced,
-            cost_margin: group.quorum >= Some(group.answering.saturating_sub(1)),
-        });
+    }
+
+    /// If the peer next answers from another run than this one, it has crashed.
+    pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, leads: bool) {
+        self.earlier.insert(peer, (run, leads));
     }
 
     fn on_crash(&mut self, crash: Crash) {
-        keep(&mut self.recent, crash);
-        if let Some(found) = self.running_loop(crash.at) {
-            self.last_loop =
-                Some(Loop { restarts: found.restarts.saturating_add(1), until: crash.at, ..found });
+        if self.stopped.contains(&crash.run) || self.recent.iter().any(|known| known.run == crash.run) {
             return;
         }
-        self.recent.retain(|earlier| crash.at.since(earlier.at) <= LOOP_WINDOW);
+        keep(&mut self.recent, crash);
+        self.recent.make_contiguous().sort_by_key(|crash| crash.at);
+        let Some(at) = self.recent.back().map(|last| last.at) else { return };
+        if let Some(found) = self.running_loop(at) {
+            self.last_loop = Some(Loop {
+                restarts: found.restarts.saturating_add(1),
+                until: found.until.max(at),
+                ..found
+            });
+            return;
+        }
+        self.recent.retain(|earlier| at.since(earlier.at) <= LOOP_WINDOW);
         // One restart of each server is a power cut, or a rolling restart whose announcements we missed.
         let all = || self.recent.iter();
         let repeats = all().any(|one| all().filter(|other| other.peer == one.peer).count() > 1);
         let hunts_leaders = all().filter(|one| one.cost_leader).count() >= LOOP_MIN;
         if self.recent.len() >= LOOP_MIN && (repeats || hunts_leaders) {
             let restarts = self.recent.len() as u64;
-            self.last_loop = Some(Loop { since: self.recent[0].at, restarts, until: crash.at });
+            self.last_loop = Some(Loop { since: self.recent[0].at, restarts, until: at });
         }
     }
 
     pub(super) fn save(&self, now: Stamp) -> Saved {
         let (mut saved, age) = (Saved::default(), |at| millis(now.since(at)));
-        let recent = self.recent.iter().map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin));
+        let recent = self
+            .recent
+            .iter()
+            .map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone()));
         saved.put("restarts", recent.collect::<Vec<_>>());
         saved.put("stopped_runs", self.stopped.clone());
         saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
@@ -135,13 +161,43 @@ impl Restarts {
     }
 
     pub(super) fn restore(saved: &Saved, at: HistoryTimes) -> Self {
-        let crash =
-            |(age, peer, cost_leader, cost_margin)| Crash { at: at.ago(age), peer, cost_leader, cost_margin };
+        let crash = |(age, peer, cost_leader, cost_margin, run)| Crash {
+            at: at.ago(age),
+            peer,
+            run,
+            cost_leader,
+            cost_margin,
+        };
         let last = |(since, restarts, until)| Loop { since: at.ago(since), restarts, until: at.ago(until) };
         Self {
             recent: saved.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
-            stopped: saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect(),
+            stopped: Self::stops(saved),
             last_loop: saved.get::<Option<_>>("loop").map(last),
+            earlier: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn stops(saved: &Saved) -> VecDeque<Name> {
+        saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
+    }
+
+    /// Adds the restarts that another watcher has counted.
+    pub(super) fn add(&mut self, other: Self, now: Stamp) {
+        other.stopped.iter().for_each(|run| self.on_stop(run));
+        for crash in other.recent {
+            // What we had to forget is counted already.
+            let is_forgotten = self.recent.len() == KEPT_MAX && crash.at <= self.recent[0].at;
+            if now.since(crash.at) <= LOOP_WINDOW && !is_forgotten {
+                self.on_crash(crash);
+            }
+        }
+        if let Some(found) = other.last_loop.filter(|found| now.since(found.until) <= LOOP_WINDOW) {
+            let own = self.running_loop(now).unwrap_or(found);
+            self.last_loop = Some(Loop {
+                since: own.since.min(found.since),
+                restarts: own.restarts.max(found.restarts),
+                until: own.until.max(found.until),
+            });
         }
     }
 }

@@ -7,6 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use super::mesh::MESH_MAX;
 use super::{ClusterView, GroupView, PeerView};
 use crate::name::{Name, PeerId};
 use crate::rules::CHANGE_SHOWN;
@@ -16,7 +19,7 @@ use crate::stamp::Stamp;
 const RECREATED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What one or more members store.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stored {
     /// Replicas of streams.
     pub(crate) streams: u64,
@@ -53,13 +56,20 @@ pub(crate) struct Loss {
     pub(crate) before: Stored,
 }
 
-#[derive(Clone, Debug)]
-struct Member {
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Member {
     run: Name,
     /// What it stored last, or before the restart if it `is_emptied`.
     stored: Stored,
     /// Whether it was restarted and has had no stream since.
     is_emptied: bool,
+}
+
+impl Member {
+    /// Returns its run, whether it had streams, and whether it has lost them.
+    pub(super) fn facts(&self) -> (&Name, bool, bool) {
+        (&self.run, self.stored.streams > 0, self.is_emptied)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,6 +100,15 @@ impl Stores {
         }
     }
 
+    pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, Member>> {
+        Some(&self.0.get(group)?.members)
+    }
+
+    /// Continues with what another watcher knew of these members.
+    pub(super) fn recall(&mut self, group: &Name, members: BTreeMap<PeerId, Member>) {
+        self.0.entry(group.clone()).or_default().members.extend(members);
+    }
+
     pub(crate) fn loss(&self, group: &Name) -> Option<&Loss> {
         self.0.get(group)?.loss.as_ref()
     }
@@ -97,7 +116,9 @@ impl Stores {
 
 impl Group {
     fn follow_members(&mut self, group: &GroupView) {
-        self.members.retain(|id, _| group.peer(*id).is_some());
+        // Without a leader, a member that has not started yet may not be among the peers.
+        let may_come = !group.led && self.members.len() <= MESH_MAX;
+        self.members.retain(|id, _| may_come || group.peer(*id).is_some());
         for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, Stored::of(peer)?))) {
             let was_restarted = |last: &&Member| last.is_emptied || last.run != peer.server_id;
             let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);

@@ -227,7 +227,7 @@ pub(super) fn group_fault(
              under way"
         }
         Some(CauseKind::Renamed) => {
-            "has no leader, the JetStream API does not work; were its servers renamed?"
+            "has no leader, the JetStream API does not work; its servers were probably renamed"
         }
         Some(CauseKind::RemovalNotAgreed) => {
             "has lost its quorum, and peers were removed without a majority: the JetStream API does not work"

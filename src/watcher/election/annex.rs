@@ -23,16 +23,19 @@ pub(crate) enum Annex {
     Inventory,
     /// The closed incidents.
     Incidents,
+    /// The last run of each server, and the recent restarts.
+    Runs,
 }
 
 impl Annex {
-    pub(crate) const ALL: [Self; 2] = [Self::Inventory, Self::Incidents];
+    pub(crate) const ALL: [Self; 3] = [Self::Inventory, Self::Incidents, Self::Runs];
 
     /// Its key in a state, and the ending of its file.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Inventory => "inventory",
             Self::Incidents => "incidents",
+            Self::Runs => "runs",
         }
     }
 }

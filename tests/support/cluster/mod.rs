@@ -159,6 +159,21 @@ impl Cluster {
         }
     }
 
+    /// Sets the JetStream domain of a server, from its next start on.
+    pub fn set_domain(&mut self, name: &str, domain: &str) {
+        for node in self.layout.nodes.iter_mut().filter(|node| node.name == name) {
+            domain.clone_into(&mut node.domain);
+        }
+    }
+
+    /// Deletes the store of a server, whether it runs or not.
+    pub fn wipe(&self, name: &str) -> io::Result<()> {
+        // A running server adds files while a folder is being emptied.
+        let home = self.folder.path().join(name);
+        fs::rename(home.join("js"), home.join("wiped"))?;
+        fs::remove_dir_all(home.join("wiped"))
+    }
+
     /// Lets a running server read its configuration again.
     pub fn reload(&mut self, name: &str) -> io::Result<()> {
         self.configure(name)?;

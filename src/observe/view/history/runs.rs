@@ -1,0 +1,119 @@
+//! What must outlive a watcher that restarts together with its server: the last run of each member, what it
+//! stored, and the recent restarts. Without it, such a watcher sees neither a crash loop nor an emptied volume.
+//!
+//! Every watcher saves its own copy, and adds those of the others to it. A restart is known by the run that it
+//! ended, so it counts once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{GroupHistory, History};
+use crate::name::{Name, PeerId};
+use crate::stamp::Stamp;
+use crate::view::ages::{HistoryTimes, Saved};
+use crate::view::mesh::MESH_MAX;
+use crate::view::restarts::{LOOP_WINDOW, Restarts};
+use crate::view::stores::Member;
+
+/// A copy is renewed after this long, even if only the stored amounts have changed.
+const RENEWED_AFTER: Duration = Duration::from_secs(600);
+/// Streams that were there longer ago may have been deleted on purpose since.
+const STORES_VALID_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+/// A watcher that has heard a group for less than this has only begun, and knows no earlier runs itself.
+const NEW_FOR: Duration = Duration::from_secs(15);
+
+/// The document.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SavedRuns {
+    /// When it was made, in nanoseconds since 1970. Its ages count back from then.
+    at_ns: i64,
+    /// Whether its watcher was stopped. It may then have missed the announcement of its server.
+    stopped: bool,
+    groups: BTreeMap<Name, GroupRuns>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct GroupRuns {
+    leader: Option<PeerId>,
+    members: BTreeMap<PeerId, Member>,
+    restarts: Saved,
+}
+
+/// What a copy says about a group, until an epoch merges that group.
+#[derive(Clone, Debug)]
+pub(super) struct Recalled {
+    runs: GroupRuns,
+    /// Whether a run that has ended since counts as a crash.
+    counts_crashes: bool,
+    times: HistoryTimes,
+}
+
+impl SavedRuns {
+    pub(crate) fn of_a_stopped_watcher(self) -> Self {
+        Self { stopped: true, ..self }
+    }
+
+    /// Whether this copy is worth saving after the `last` one.
+    pub(crate) fn is_news_after(&self, last: &Self) -> bool {
+        let same = |(one, other): (&GroupRuns, &GroupRuns)| {
+            one.leader == other.leader
+                && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
+                && one.members.values().map(Member::facts).eq(other.members.values().map(Member::facts))
+        };
+        Duration::from_nanos(self.at_ns.abs_diff(last.at_ns)) >= RENEWED_AFTER
+            || self.stopped != last.stopped
+            || !self.groups.keys().eq(last.groups.keys())
+            || !self.groups.values().zip(last.groups.values()).all(same)
+    }
+}
+
+impl History {
+    /// Returns the document; `None` if the system is large, or if this watcher knows less than it was given.
+    pub(crate) fn save_runs(&self, stopped: bool, now: Stamp) -> Option<SavedRuns> {
+        if self.servers.len() > MESH_MAX {
+            return None;
+        }
+        let of = |(key, group): (&Name, &GroupHistory)| {
+            let members = self.stores.members(key).filter(|_| !self.recalled.contains_key(key))?.clone();
+            Some((
+                key.clone(),
+                GroupRuns {
+                    leader: group.changes.last_leader(),
+                    members,
+                    restarts: group.restarts.save(now),
+                },
+            ))
+        };
+        let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
+        (!groups.is_empty()).then_some(SavedRuns { at_ns: now.wall_ns(), stopped, groups })
+    }
+
+    /// Adds the copy of an earlier run of this watcher, or of another watcher.
+    pub(crate) fn recall_runs(&mut self, saved: SavedRuns, now: Stamp) {
+        let made = Stamp::at_wall(saved.at_ns.min(now.wall_ns()), now);
+        let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed: made, now });
+        self.recalled.clear();
+        for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
+            let known = self.groups.get_mut(&key);
+            let first_heard = known.as_ref().and_then(|group| group.first_heard);
+            if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
+                runs.members.clear();
+            }
+            known.into_iter().for_each(|group| group.settled = false);
+            let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
+            self.recalled.insert(key, Recalled { runs, counts_crashes, times });
+        }
+    }
+
+    /// Hands what was recalled to a group that is about to be merged.
+    pub(super) fn deliver_recalled(&mut self, key: &Name, group: &mut GroupHistory) {
+        let Some(Recalled { runs, counts_crashes, times }) = self.recalled.remove(key) else { return };
+        group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
+        for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
+            group.restarts.expect_run(*peer, member.facts().0.clone(), runs.leader == Some(*peer));
+        }
+        self.stores.recall(key, runs.members);
+    }
+}
