@@ -83,6 +83,10 @@ impl Claims {
         self.claims.retain(|claim| claim.message.instance != instance);
     }
 
+    pub(super) fn has(&self, instance: &str) -> bool {
+        self.claims.iter().any(|claim| claim.message.instance == instance)
+    }
+
     /// Whether this watcher claims to be active and has sent a heartbeat.
     pub(super) fn is_backed(&self, instance: &str) -> bool {
         self.claims.iter().any(|claim| claim.message.instance == instance && claim.backed.is_some())

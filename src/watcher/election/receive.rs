@@ -29,7 +29,10 @@ impl Election {
         if self.subscribes_to_all() && !self.members.receive(&message, now) {
             self.refused += 1;
         }
-        if message.leaving || message.resigns {
+        // The last state of a watcher may arrive after its resignation, and renew its claim.
+        let has_resigned =
+            message.role == Role::Joining && !message.sees_servers && self.claims.has(&message.instance);
+        if message.leaving || message.resigns || has_resigned {
             self.receive_resignation(&message, now);
             return StateUpdate::Nothing;
         }

@@ -88,6 +88,19 @@ fn one_that_does_not_hear_itself_any_more_stops_before_others_take_over() {
 }
 
 #[test]
+fn a_claim_that_arrives_after_the_resignation_delays_no_takeover() {
+    let mut standby = election("b", 1);
+    let named = PeerMessage { standbys: vec!["b".into()], ..beat("a", 1) };
+    for millis in (0..=2_000).step_by(500) {
+        standby.receive(named.clone(), at(millis));
+        pass(&mut standby, millis, millis + 450);
+    }
+    let blind = PeerMessage { role: Role::Joining, sees_servers: false, standbys: Vec::new(), ..named };
+    standby.receive(blind, at(2_500));
+    assert_eq!(pass(&mut standby, 2_500, 2_800), Role::Active);
+}
+
+#[test]
 fn one_that_may_not_hear_the_others_is_active_all_the_same() {
     let mut denied = election("a", 0);
     denied.set_denied(true);
