@@ -225,6 +225,30 @@ async fn a_sidecar_that_dies_with_its_server_counts_the_crashes_and_no_orderly_s
 }
 
 #[tokio::test]
+async fn orderly_stops_of_another_server_that_a_killed_watcher_missed_are_no_loop() {
+    let mut cluster = three().await;
+    let other = cluster.follower("s1").await.unwrap();
+    let mut watch = cluster.observe(at(&cluster, "s1")).await.unwrap();
+    let mut sidecar = sidecar_of(&cluster, "s1").await;
+    for sees_it_down in [true, true, true, false, false, false] {
+        sidecar.kill().unwrap();
+        cluster.stop(&other).await.unwrap();
+        if sees_it_down {
+            sidecar.again().unwrap();
+            watch.expect_heartbeat("the stop", |beat| has_open(beat, "META_001")).await;
+        }
+        cluster.boot(&other).unwrap();
+        cluster.wait_until_well().await.unwrap();
+        if !sees_it_down {
+            sidecar.again().unwrap();
+        }
+        let beat = watch.expect_heartbeat("all answer", |beat| beat.epoch.heard == 3).await;
+        assert!(!has_open(&beat, "META_103"), "{}", watch.story());
+        watch.expect_status(Status::Ok).await;
+    }
+}
+
+#[tokio::test]
 async fn a_sidecar_that_restarts_with_the_servers_sees_their_empty_volumes() {
     let mut cluster = with_streams(tested_version().as_deref()).await;
     sidecar_of(&cluster, "s1").await.kill().unwrap();

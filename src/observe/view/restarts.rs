@@ -77,18 +77,21 @@ impl Restarts {
         }
     }
 
-    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen.
+    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen. `is_ours`: we
+    /// are connected to the peer.
     pub(super) fn update(
         &mut self,
         group: &GroupView,
         peer: &PeerView,
         new: Option<&NewRun>,
         leader: Option<PeerId>,
+        is_ours: bool,
         now: Stamp,
     ) {
         if peer.answer == Answer::None {
             if peer.symptoms.flag_announced {
-                self.on_stop(&peer.server_id);
+                let run = self.earlier.remove(&peer.id).map_or(peer.server_id.clone(), |(run, _)| run);
+                self.on_stop(&run);
             }
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
             let waits =
@@ -108,7 +111,10 @@ impl Restarts {
                     leader == Some(peer.id) || was_replaced || earlier.is_some_and(|(_, led)| led),
                 )
             }
-            (None, Some((run, led))) if run != peer.server_id => (run, led),
+            // Any other server may have announced its stop, and come back, while no watcher listened.
+            (None, Some((run, led))) if run != peer.server_id && (is_ours || peer.back_since.is_some()) => {
+                (run, led)
+            }
             (None, _) => return,
         };
         if !peer.symptoms.flag_announced {
@@ -117,7 +123,7 @@ impl Restarts {
         }
     }
 
-    /// If the peer next answers from another run than this one, it has crashed.
+    /// Takes in the run that an earlier watcher last heard.
     pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, leads: bool) {
         self.earlier.insert(peer, (run, leads));
     }
