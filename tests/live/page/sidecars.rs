@@ -158,6 +158,7 @@ async fn a_lost_quorum_is_critical_before_the_deadline() {
     cluster.boot("s1").unwrap();
     cluster.client_soon("app").await;
     let hurried = said(&cluster.url("s1"), "check --deadline 9s").await;
-    assert!(hurried.starts_with("CRITICAL metawatch meta group default has"), "{hurried}");
+    // A server that has had no route since its start cannot know that the others are down.
+    assert!(hurried.starts_with("CRITICAL metawatch meta group default is out of sight"), "{hurried}");
     assert!(hurried.contains("note: the deadline of 9s ended the check"), "{hurried}");
 }
