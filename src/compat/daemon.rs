@@ -1,0 +1,1 @@
+//! Released items of the daemon.

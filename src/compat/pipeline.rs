@@ -1,0 +1,43 @@
+//! Released items of the data path.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::alert::{AlertTable, Identity};
+use crate::check::{CauseKind, Finding};
+use crate::diagnosis::{Question, Replies};
+use crate::epoch::{Epoch, EpochData, EpochInput};
+use crate::event::heartbeat::ActiveIncident;
+use crate::event::{AlertEvent, Outgoing};
+use crate::pipeline::{FollowUp, Pipeline, Step};
+use crate::replicated_state::ReplicatedState;
+use crate::stamp::Stamp;
+use crate::view::Streak;
+
+renamed! {
+    ActiveIncident, "use `reported_by`": pub fn told_by(event: &AlertEvent) -> Self { Self::reported_by(event) }
+    AlertTable, "use `followed_up`": pub fn asked(&mut self, finding: &Finding) { self.followed_up(finding); }
+    AlertTable, "use `announced_cause`": pub fn told_cause(&self, identity: &Identity) -> Option<CauseKind> {
+        self.announced_cause(identity)
+    }
+    CauseKind, "use `to_string`": pub fn as_str(self) -> &'static str {
+        const KINDS: usize = CauseKind::Unknown as usize + 1;
+        static WORDS: [OnceLock<String>; KINDS] = [const { OnceLock::new() }; KINDS];
+        WORDS[self as usize].get_or_init(|| self.to_string())
+    }
+    Epoch, "use `receive`": pub fn hear(&mut self, at: Stamp, input: EpochInput<'_>) { self.receive(at, input); }
+    EpochData, "use `proves_absence`": pub fn counts_absence(&self) -> bool { self.proves_absence() }
+    Pipeline, "use `alert_table`": pub fn book(&self) -> &AlertTable { self.alert_table() }
+    Pipeline, "use `follow_ups`": pub fn inquire(&mut self, step: &Step) -> Option<FollowUp> {
+        self.follow_ups(step)
+    }
+    Pipeline, "use `replicated_state`":
+    pub fn ledger<'a>(&self, waiting: impl DoubleEndedIterator<Item = &'a Outgoing>) -> ReplicatedState {
+        self.replicated_state(waiting)
+    }
+    Pipeline, "use `set_active`": pub fn set_silent(&mut self, silent: bool) { self.set_active(!silent); }
+    Replies, "use `receive`": pub fn hear(&mut self, question: &Question, payload: &[u8]) {
+        self.receive(question, payload);
+    }
+    Streak, "use `duration`": pub fn lasted(self) -> Duration { self.duration() }
+}
