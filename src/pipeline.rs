@@ -7,7 +7,7 @@ use crate::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, State, SubjectInfo, Transition,
 };
 use crate::cadence::Cadence;
-use crate::check::{self, CauseKind, Check, Finding, KnownAlerts, Subject, Verdict};
+use crate::check::{self, CauseKind, Check, Finding, KnownAlerts, Verdict};
 use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
@@ -78,7 +78,7 @@ pub struct Step {
     pub heartbeat: Heartbeat,
     /// When the next epoch should open, counted from the opening of this one.
     pub next_in: Duration,
-    /// How many groups have not changed since the last epoch and were taken from it.
+    /// Always 0: every group is merged in every epoch.
     pub unchanged_groups: usize,
 }
 
@@ -267,18 +267,10 @@ impl Pipeline {
     /// Runs the data path: replies → view → findings → alerts → events. Its reference time is the end of the
     /// epoch.
     pub fn step(&mut self, gathered: &EpochData) -> Step {
-        self.step_after(gathered, None)
-    }
-
-    /// Does the same as [`Self::step`] for less work: what has not changed since `last`, the result of the
-    /// last epoch, is taken from it. The result is the same.
-    pub fn step_after(&mut self, gathered: &EpochData, last: Option<Step>) -> Step {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
-        let (last_view, last_findings) = last.map(|last| (last.view, last.findings)).unzip();
-        let (view, mut unchanged) = view::merge_after(gathered, &mut self.history, rules, last_view);
-        self.mark_open_conditions_changed(&view, &mut unchanged);
-        let mut findings = self.evaluate(&view, last_findings.unwrap_or_default(), &unchanged);
+        let view = view::merge(gathered, &mut self.history, rules);
+        let mut findings = self.evaluate(&view);
         self.keeper.follow(&view, &findings, &self.alert_table);
         self.keeper.judge(&view, &self.settings.rules, &self.alert_table, &mut findings);
         if let Some(grace) = self.planned_grace {
@@ -293,8 +285,7 @@ impl Pipeline {
         let Settings { rules, .. } = &self.settings;
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
-        let unchanged_groups = unchanged.iter().filter(|unchanged| **unchanged).count();
-        Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups }
+        Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 }
     }
 
     /// See [`check::conclude_early`].
@@ -304,13 +295,13 @@ impl Pipeline {
     }
 
     /// Runs the checks. They need to know which alerts are open, and which causes were announced.
-    fn evaluate(&self, view: &ClusterView, last: Vec<Finding>, unchanged: &[bool]) -> Vec<Finding> {
+    fn evaluate(&self, view: &ClusterView) -> Vec<Finding> {
         let alerts = &self.alert_table;
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
         let open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
         let known = KnownAlerts { announced: &announced, open: &open };
         let context = check::Context::new(view, &self.settings.rules, &self.history);
-        check::evaluate_in(view, context, known, last, unchanged)
+        check::evaluate_in(view, context, known)
     }
 
     /// Applies the findings to the alerts and returns what has changed. A standby leaves its alerts as they
@@ -376,20 +367,6 @@ impl Pipeline {
             system: self.system.id().map(str::to_owned),
             system_aliases: self.system.aliases(view),
             ..Heartbeat::new(view, findings, &self.alert_table, rules.interval, monitor)
-        }
-    }
-
-    /// Marks groups with an open condition alert as changed: whether such an alert is open affects what the
-    /// checks find.
-    fn mark_open_conditions_changed(&self, view: &ClusterView, unchanged: &mut [bool]) {
-        let of_condition = |alert: &&Alert| {
-            check::by_code(alert.identity.check).is_some_and(|check| check.about == Subject::Condition)
-        };
-        let open: BTreeSet<&Name> =
-            self.alert_table.active().filter(of_condition).map(|alert| &alert.identity.group).collect();
-        if !open.is_empty() {
-            let groups = view.groups.iter().zip(unchanged);
-            groups.for_each(|(group, unchanged)| *unchanged &= !open.contains(&group.key));
         }
     }
 

@@ -4,15 +4,46 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::alert::{AlertTable, Identity};
-use crate::check::{CauseKind, Finding};
+use crate::check::{self, CauseKind, Finding, KnownAlerts};
 use crate::diagnosis::{Question, Replies};
 use crate::epoch::{Epoch, EpochData, EpochInput};
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{AlertEvent, Outgoing};
 use crate::pipeline::{FollowUp, Pipeline, Step};
 use crate::replicated_state::ReplicatedState;
+use crate::rules::Rules;
 use crate::stamp::Stamp;
-use crate::view::Streak;
+use crate::view::{self, ClusterView, History, Streak};
+
+/// Does the same as [`view::merge`]. No group is taken from the last view, so none is returned as unchanged.
+pub fn merge_after(
+    gathered: &EpochData,
+    history: &mut History,
+    rules: &Rules,
+    _last: Option<ClusterView>,
+) -> (ClusterView, Vec<bool>) {
+    let view = view::merge(gathered, history, rules);
+    let unchanged = vec![false; view.groups.len()];
+    (view, unchanged)
+}
+
+/// Does the same as [`check::evaluate`].
+pub fn evaluate_after(
+    view: &ClusterView,
+    rules: &Rules,
+    known: KnownAlerts<'_>,
+    _last: Vec<Finding>,
+    _unchanged: &[bool],
+) -> Vec<Finding> {
+    check::evaluate(view, rules, known)
+}
+
+impl Pipeline {
+    /// Does the same as [`Self::step`].
+    pub fn step_after(&mut self, gathered: &EpochData, _last: Option<Step>) -> Step {
+        self.step(gathered)
+    }
+}
 
 renamed! {
     ActiveIncident, "use `reported_by`": pub fn told_by(event: &AlertEvent) -> Self { Self::reported_by(event) }

@@ -29,7 +29,7 @@ mod server_017;
 mod server_019;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -280,59 +280,22 @@ pub struct KnownAlerts<'a> {
 /// Runs every chosen check on every group. If this watcher knows less about a cause than was announced
 /// before, the announced cause is kept.
 pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Vec<Finding> {
-    evaluate_after(view, rules, known, Vec::new(), &[])
+    evaluate_in(view, Context::new(view, rules, &History::default()), known)
 }
 
-/// Does the same as [`evaluate`], but reuses findings of the previous epoch (`last`) for groups that are
-/// `unchanged`, if all findings about the group were clear and had nothing to explain.
-pub fn evaluate_after(
-    view: &ClusterView,
-    rules: &Rules,
-    known: KnownAlerts<'_>,
-    last: Vec<Finding>,
-    unchanged: &[bool],
-) -> Vec<Finding> {
-    evaluate_in(view, Context::new(view, rules, &History::default()), known, last, unchanged)
-}
-
-/// Does the same as [`evaluate_after`], with what is remembered beyond the view.
-pub(crate) fn evaluate_in(
-    view: &ClusterView,
-    context: Context<'_>,
-    known: KnownAlerts<'_>,
-    last: Vec<Finding>,
-    unchanged: &[bool],
-) -> Vec<Finding> {
+/// Does the same as [`evaluate`], with what is remembered beyond the view.
+pub(crate) fn evaluate_in(view: &ClusterView, context: Context<'_>, known: KnownAlerts<'_>) -> Vec<Finding> {
     let context = Context { open: known.open, ..context };
     let chosen = chosen(context.rules);
-    // The findings of the last epoch leave at the front, and those of this epoch join at the back. So there
-    // is never a second list.
-    let mut findings = VecDeque::from(last);
-    let mut left = findings.len();
-    let mut found = Vec::new();
-    for (place, group) in view.groups.iter().enumerate() {
-        let obsolete = findings.iter().take(left).take_while(|finding| finding.group < group.key).count();
-        findings.drain(..obsolete);
-        left -= obsolete;
-        let own = findings.iter().take(left).take_while(|finding| finding.group == group.key).count();
-        left -= own;
-        let is_clear = |finding: &Finding| finding.verdict == Verdict::Clear && finding.problem.is_default();
-        let is_unchanged = unchanged.get(place) == Some(&true);
-        if is_unchanged && own > 0 && findings.iter().take(own).all(is_clear) {
-            findings.rotate_left(own);
-            continue;
-        }
-        findings.drain(..own);
+    let (mut findings, mut found) = (Vec::new(), Vec::new());
+    for group in &view.groups {
         for check in &chosen {
             (check.run)(check, group, &context, &mut found);
         }
         keep_announced(&mut found, group, &context, known.announced);
-        findings.extend(found.drain(..));
+        findings.append(&mut found);
     }
-    findings.drain(..left);
-    // In a full list, the findings about an unchanged group need not be moved.
-    findings.shrink_to_fit();
-    findings.into()
+    findings
 }
 
 /// Returns the name of the rule that gave a finding, if its check names its rules.
@@ -485,6 +448,8 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
         Verdict::Clear | Verdict::Gone | Verdict::Unknown => false,
     }
 }
+
+pub use crate::compat::pipeline::evaluate_after;
 
 // Names of release ae79cf5.
 #[doc(hidden)]

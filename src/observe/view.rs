@@ -22,21 +22,20 @@ mod opinions;
 mod peer;
 mod reply_index;
 mod restarts;
+mod settled;
 mod sighting;
 mod stores;
 mod streak;
 mod trackers;
 mod types;
-mod unchanged;
 
 use crate::epoch::EpochData;
 use crate::name::Name;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
-use crate::wire::{Advisory, AdvisoryKind, Reply};
+use crate::wire::{Advisory, AdvisoryKind};
 use inconsistencies::{INCONSISTENT_MAX, Inconsistencies};
 use notes::NAMED_MAX;
-use unchanged::Unchanged;
 
 pub use ages::HistoryTimes;
 pub use contact::TermLength;
@@ -56,42 +55,20 @@ pub use types::{
 
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
 pub fn merge(gathered: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
-    merge_after(gathered, history, rules, None).0
-}
-
-/// Does the same as [`merge`], but copies what has not changed from `last`, the view of the previous epoch
-/// (see `view/unchanged.rs`). Also returns, for each group in order, whether it is unchanged.
-pub fn merge_after(
-    gathered: &EpochData,
-    history: &mut History,
-    rules: &Rules,
-    last: Option<ClusterView>,
-) -> (ClusterView, Vec<bool>) {
     let gathered = &*history.follow_domains(gathered);
     let mut inconsistent = Inconsistencies::default();
     gathered.conflicts.iter().for_each(|conflict| inconsistent.warn(conflict.to_string()));
-    let last = last.filter(|last| history.last_closed(gathered) == Some(last.epoch.closed));
-    let (last_groups, last_servers) =
-        last.map(|last| (last.groups, (last.servers, last.smallest_run))).unzip();
-    let unchanged = Unchanged::new(gathered, history, rules, last_groups.is_some());
     history.begin(gathered, rules);
-    let (kept, same) = unchanged.renew(last_groups.unwrap_or_default(), gathered, history, rules);
-    let (links, strays) = grouping::link(gathered, &unchanged, history, &mut inconsistent);
-    history.mixed_domains = strays;
-    let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut inconsistent, kept);
+    let links = grouping::link(gathered, history, &mut inconsistent);
+    let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut inconsistent);
     history.end(gathered);
-    let mut unchanged: Vec<bool> =
-        groups.iter().map(|group| same.binary_search(&group.key).is_ok()).collect();
     groups.iter().for_each(|group| inconsistent.sizes_of(group));
     note_strange_elections(gathered, &groups, &mut inconsistent);
-    let changed = gathered.changed();
-    note_flaws(gathered, &changed, &mut inconsistent);
+    note_flaws(gathered, &mut inconsistent);
     let Inconsistencies { all, warnings, .. } = inconsistent;
-    let same_servers =
-        last_servers.filter(|(last, _)| changed.is_empty() && last.len() == gathered.replies.len());
-    let (servers, smallest_run) = same_servers.unwrap_or_else(|| servers(gathered));
+    let (servers, smallest_run) = servers(gathered);
     let epoch = facts(gathered, history);
-    let mut notes = notes::of_epoch(gathered, &groups, &unchanged, rules);
+    let mut notes = notes::of_epoch(gathered, &groups, &vec![false; groups.len()], rules);
     notes.extend(history.notes_on_domains());
     let answering_groups = groups.iter().filter(|group| group.answering > 0).count();
     let inconsistent = all;
@@ -106,8 +83,8 @@ pub fn merge_after(
         warnings,
         notes,
     };
-    history.stores.update(&view, &mut unchanged);
-    (view, unchanged)
+    history.stores.update(&view);
+    view
 }
 
 /// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
@@ -126,14 +103,14 @@ fn note_strange_elections(gathered: &EpochData, groups: &[GroupView], inconsiste
 }
 
 /// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
-fn note_flaws(gathered: &EpochData, changed: &[&Reply], inconsistent: &mut Inconsistencies) {
+fn note_flaws(gathered: &EpochData, inconsistent: &mut Inconsistencies) {
     let dropped = gathered.counts.announcements_dropped;
     if dropped > 0 {
         inconsistent.note(format!(
             "{dropped} announcements of stopping servers were ignored, because there were too many"
         ));
     }
-    let replies = changed.iter().map(|reply| (&reply.server.name, &reply.flaws));
+    let replies = gathered.replies.iter().map(|reply| (&reply.server.name, &reply.flaws));
     let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server.name, &statsz.flaws));
     for (name, flaws) in replies.chain(statsz).filter(|(_, flaws)| !flaws.is_empty()).take(INCONSISTENT_MAX) {
         flaws.iter().for_each(|flaw| inconsistent.note(format!("{name}: {flaw}")));
@@ -184,6 +161,8 @@ fn servers(gathered: &EpochData) -> (Vec<ServerView>, Option<Name>) {
     let smallest_run = servers.iter().map(|server| &server.id).filter(|id| !id.is_empty()).min().cloned();
     (servers, smallest_run)
 }
+
+pub use crate::compat::pipeline::merge_after;
 
 // Names of release ae79cf5.
 #[doc(hidden)]

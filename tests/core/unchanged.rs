@@ -1,5 +1,5 @@
-//! What has not changed since the last epoch is neither parsed nor merged again. The result must always equal
-//! that of parsing and merging everything.
+//! What has not changed since the last epoch is not parsed again. The result must always equal that of parsing
+//! everything.
 
 use std::time::Duration;
 
@@ -17,21 +17,20 @@ use crate::core::recordings::{Line, lines, read};
 use crate::simulation::model::{Answers, Group, World, announcement, server};
 use crate::support::{Random, files, pipeline_with};
 
-/// Two watchers of one system. One remembers earlier replies, the other parses and merges everything again.
+/// Two watchers of one system. One remembers earlier replies, the other parses everything again.
 struct Both {
     fresh: Pipeline,
     remembering: Pipeline,
     last_replies: LastReplies,
     last: Option<Step>,
     number: u64,
-    /// How many replies and how many groups were taken from the epoch before.
-    unchanged: (usize, usize),
+    /// How many replies were taken from the epoch before.
+    unchanged: usize,
 }
 
-/// Returns a pipeline that evaluates all checks but one. A group with an open alert about a condition is
-/// always evaluated again, and these groups have servers of different versions from the beginning.
+/// Returns a pipeline that evaluates all checks.
 fn pipeline(interval: Duration) -> Pipeline {
-    let checks = CHECKS.iter().map(|check| check.code).filter(|code| *code != "SERVER_002");
+    let checks = CHECKS.iter().map(|check| check.code);
     let checks = Some(checks.collect());
     pipeline_with(Rules { interval, checks, ..Rules::default() }, AlertRules::default())
 }
@@ -47,7 +46,7 @@ impl Both {
             last_replies: LastReplies::new(),
             last: None,
             number: 0,
-            unchanged: (0, 0),
+            unchanged: 0,
         }
     }
 
@@ -67,10 +66,9 @@ impl Both {
         self.last_replies = last_replies;
         let place = format!("{what}: epoch {}", self.number);
         check_same(&place, &shown(&fresh), &shown(&remembering));
-        self.unchanged.0 += remembering.respondents.iter().filter(|heard| heard.unchanged).count();
+        self.unchanged += remembering.respondents.iter().filter(|heard| heard.unchanged).count();
         let step = self.fresh.step(&fresh);
-        let mut again = self.remembering.step_after(&remembering, self.last.take());
-        self.unchanged.1 += std::mem::take(&mut again.unchanged_groups);
+        let again = self.remembering.step_after(&remembering, self.last.take());
         check_same(&place, &format!("{step:#?}"), &format!("{again:#?}"));
         self.last = Some(again);
     }
@@ -135,7 +133,7 @@ fn play(both: &mut Both, what: &str, line: &Line) {
 
 #[test]
 fn recordings_lead_to_the_same_with_and_without_a_memory() {
-    let mut unchanged = (0, 0);
+    let mut unchanged = 0;
     for file in files("recordings", ".ndjson.gz") {
         let what = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         // Once unchanged, and once without asking for routes, so that quiet times are really quiet.
@@ -145,10 +143,10 @@ fn recordings_lead_to_the_same_with_and_without_a_memory() {
                 let line = Line { statsz: line.statsz.clone().filter(|_| asks), ..line.clone() };
                 play(&mut both, &what, &line);
             }
-            unchanged = (unchanged.0 + both.unchanged.0, unchanged.1 + both.unchanged.1);
+            unchanged += both.unchanged;
         }
     }
-    assert!(unchanged.0 > 1_000 && unchanged.1 > 100, "hardly anything was unchanged: {unchanged:?}");
+    assert!(unchanged > 1_000, "hardly anything was unchanged: {unchanged}");
 }
 
 /// Returns a system of groups of which some share domains and names.
@@ -276,7 +274,7 @@ fn spelled(reply: &str, number: u64, random: &mut Random) -> String {
 }
 
 #[track_caller]
-fn check_history(seed: u64) -> (usize, usize) {
+fn check_history(seed: u64) -> usize {
     let mut random = Random::new(seed);
     let (mut world, interval) = (world(&mut random), Duration::from_secs(1));
     let mut both = Both::new(interval);
@@ -334,12 +332,11 @@ fn check_history(seed: u64) -> (usize, usize) {
 #[test]
 fn random_histories_lead_to_the_same_with_and_without_a_memory() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
-    let mut unchanged = (0, 0);
+    let mut unchanged = 0;
     for seed in 0..seeds {
-        let (answers, groups) = check_history(seed);
-        unchanged = (unchanged.0 + answers, unchanged.1 + groups);
+        unchanged += check_history(seed);
     }
-    assert!(unchanged.0 > 1_000 && unchanged.1 > 200, "hardly anything was unchanged: {unchanged:?}");
+    assert!(unchanged > 1_000, "hardly anything was unchanged: {unchanged}");
 }
 
 /// Returns enough groups for several parts, each in its own domain and all with the same names.

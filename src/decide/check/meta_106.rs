@@ -37,12 +37,6 @@ pub(crate) fn judge_catch_up(
     is_open: impl Fn(&Finding) -> bool,
     findings: &mut Vec<Finding>,
 ) {
-    // The findings about an unchanged group are those of the last epoch.
-    if let Some(index) =
-        position(findings, &group.key, |old| old.check == CHECK.code && old.peer == Some(peer))
-    {
-        findings.remove(index);
-    }
     let is_gone = |other: &Finding| other.peer == Some(peer) && other.verdict == Verdict::Gone;
     let with = |verdict| Finding::new(&CHECK, group, Some(peer), verdict);
     let finding = match replicas {

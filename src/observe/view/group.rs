@@ -17,8 +17,8 @@ use super::mesh::MESH_MAX;
 use super::opinions::Opinions;
 use super::peer::PeerEvidence;
 use super::reply_index::ReplyIndex;
+use super::settled::is_settled;
 use super::sighting::Sighting;
-use super::unchanged::{is_calm, is_settled};
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
@@ -29,24 +29,19 @@ use crate::wire::{Meta, Reply, Row};
 /// For this long after two answers under the leader's name, a single one may be the wrong one.
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
 
-/// Makes the view of every group: those that answered, and those that are remembered. The `unchanged` ones
-/// remain as they are. Also returns the keys of the groups that continue under another key.
+/// Makes the view of every group: those that answered, and those that are remembered. Also returns the keys
+/// of the groups that continue under another key.
 pub(super) fn merge_all(
     gathered: &EpochData,
     mut links: BTreeMap<Name, GroupReplies<'_>>,
     history: &mut History,
     rules: &Rules,
     inconsistent: &mut Inconsistencies,
-    mut unchanged: Vec<GroupView>,
 ) -> (Vec<GroupView>, BTreeSet<Name>) {
-    let is_unchanged = |key: &Name| unchanged.binary_search_by(|view| view.key.cmp(key)).is_ok();
-    for (key, group) in history.groups().filter(|(key, _)| !is_unchanged(key)) {
+    for (key, group) in history.groups() {
         let replies = links.entry(key.clone()).or_default();
         // A group never changes its domain, because its key was made from it.
         replies.domain = group.domain.clone();
-    }
-    if links.is_empty() {
-        return (unchanged, BTreeSet::new());
     }
     let reply_index = ReplyIndex::new(gathered);
     let mut views = Vec::with_capacity(links.len());
@@ -63,7 +58,6 @@ pub(super) fn merge_all(
             let reported = inconsistent.reported;
             let (view, gone) = merge.group(&key, replies, &mut group, inconsistent);
             group.settled = inconsistent.reported == reported && is_settled(&view, &group, gathered);
-            group.calm = is_calm(&view, &group);
             for peer in gone {
                 history.forget_peer(&ServerKey { peer, domain: group.domain.clone() }, &key);
             }
@@ -71,15 +65,10 @@ pub(super) fn merge_all(
             view
         };
     for (key, replies) in heard {
-        for (reply, _) in &replies.members {
-            if reply.server.domain != replies.domain {
-                history.mixed_domains.extend([reply.server.domain.clone(), replies.domain.clone()]);
-            }
-        }
         let group = history.take(&key);
         views.push(merge_one(key, &replies, group, history));
     }
-    let successors = LazyCell::new(|| Successors::new(unchanged.iter().chain(&views)));
+    let successors = LazyCell::new(|| Successors::new(views.iter()));
     let mut silent = Vec::with_capacity(unheard.len());
     for (key, replies) in unheard {
         let group = history.take(&key);
@@ -94,14 +83,9 @@ pub(super) fn merge_all(
         }
     }
     drop(successors);
-    // The longer list takes in the shorter one, because either may hold thousands.
-    if views.len() > unchanged.len() {
-        std::mem::swap(&mut views, &mut unchanged);
-    }
-    unchanged.append(&mut views);
-    unchanged.append(&mut silent);
-    unchanged.sort_by(|a, b| a.key.cmp(&b.key));
-    (unchanged, superseded)
+    views.append(&mut silent);
+    views.sort_by(|a, b| a.key.cmp(&b.key));
+    (views, superseded)
 }
 
 /// The groups with a member that answers, by cluster.

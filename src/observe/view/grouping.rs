@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Inconsistencies;
 use super::history::{History, ServerHistory};
 use super::leader::{claims, complete};
-use super::unchanged::Unchanged;
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::wire::{JetStream, Meta, Reply};
@@ -61,18 +60,13 @@ impl<'a> Component<'a> {
     }
 }
 
-/// The replies by the key of their group, and the domains in which a server names a leader that does not
-/// answer there.
-type Linked<'a> = (BTreeMap<Name, GroupReplies<'a>>, BTreeSet<Name>);
-
 /// Sorts the replies of members into groups, by group key.
 pub(super) fn link<'a>(
     gathered: &'a EpochData,
-    unchanged: &Unchanged,
     history: &History,
     inconsistent: &mut Inconsistencies,
-) -> Linked<'a> {
-    let (mut components, strays) = components(gathered, unchanged, history, inconsistent);
+) -> BTreeMap<Name, GroupReplies<'a>> {
+    let mut components = components(gathered, history, inconsistent);
     // The order in which keys are assigned must not depend on the order of the replies.
     components.sort_by_cached_key(|component| {
         let overlap = component.remembered().map(|(_, hits)| hits);
@@ -100,7 +94,7 @@ pub(super) fn link<'a>(
         }
         join(&mut groups, key, component);
     }
-    (groups, strays)
+    groups
 }
 
 /// Whether unknown members without a list belong to the first group of their domain: they are in its cluster,
@@ -171,12 +165,11 @@ fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name
 
 fn components<'a>(
     gathered: &'a EpochData,
-    unchanged: &Unchanged,
     history: &History,
     inconsistent: &mut Inconsistencies,
-) -> (Vec<Component<'a>>, BTreeSet<Name>) {
+) -> Vec<Component<'a>> {
     let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), Sets::default());
-    for reply in gathered.replies.iter().filter(|reply| !unchanged.has(&reply.server.domain)) {
+    for reply in &gathered.replies {
         let JetStream::Member(meta) = &reply.jetstream else { continue };
         members.push((&**reply, meta));
         let domain = sets.domain(&reply.server.domain);
@@ -191,7 +184,7 @@ fn components<'a>(
         }
         nodes.push(Node { own, leader, lists_all: claims(reply, meta) && complete(meta) });
     }
-    let strays = join_across_domains(&members, &nodes, &mut sets, history, inconsistent);
+    join_across_domains(&members, &nodes, &mut sets, history, inconsistent);
     let mut components: Vec<Component<'a>> = Vec::new();
     // The component that belongs to each root.
     let mut places = vec![None; sets.parent.len()];
@@ -211,7 +204,7 @@ fn components<'a>(
             components[place].stands_alone |= node.lists_all;
         }
     }
-    (components, strays)
+    components
 }
 
 /// The nodes of a member and of the leader that it names.
@@ -235,22 +228,20 @@ pub(super) fn are_two(history: &History, peer: PeerId, one: &Name, other: &Name)
 
 /// Joins members to a leader in another domain. While a rolling restart introduces a domain, a member can
 /// answer under another domain than its leader. It belongs to the leader that lists it, unless a server in
-/// the leader's own domain has its place, even if that one is down now. Returns the domains of all members
-/// whose leader does not answer in their own domain.
+/// the leader's own domain has its place, even if that one is down now.
 fn join_across_domains(
     members: &[(&Reply, &Meta)],
     nodes: &[Node],
     sets: &mut Sets<'_>,
     history: &History,
     inconsistent: &mut Inconsistencies,
-) -> BTreeSet<Name> {
-    let mut domains = BTreeSet::new();
+) {
     let mut answered = vec![false; sets.parent.len()];
     nodes.iter().for_each(|node| answered[node.own] = true);
     let leads_here = |node: &Node| node.leader.is_none_or(|leader| answered[leader]);
     let mut strays = members.iter().zip(nodes).filter(|(_, node)| !leads_here(node)).peekable();
     if strays.peek().is_none() {
-        return domains;
+        return;
     }
     let mut leaders: BTreeMap<PeerId, Vec<(&Reply, &Meta, usize)>> = BTreeMap::new();
     for ((reply, meta), node) in members.iter().zip(nodes).filter(|((reply, meta), _)| claims(reply, meta)) {
@@ -258,7 +249,6 @@ fn join_across_domains(
     }
     for ((reply, meta), node) in strays {
         let server = &reply.server;
-        domains.insert(server.domain.clone());
         for (leader, list, leader_node) in meta.leader_id.iter().filter_map(|id| leaders.get(id)).flatten() {
             let lists_it = list.rows.iter().any(|row| row.peer == server.peer);
             let answers = |place: usize| answered.get(place) == Some(&true);
@@ -276,7 +266,6 @@ fn join_across_domains(
             }
         }
     }
-    domains
 }
 
 /// Disjoint sets of servers (union-find with path halving). Servers are stored by domain, because those of

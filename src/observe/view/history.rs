@@ -70,11 +70,6 @@ pub struct History {
     surveyed: Option<Stamp>,
     survey_wanted: bool,
     openings: VecDeque<(u64, Stamp)>,
-    /// The number and the end of the last epoch.
-    last: Option<(u64, Stamp)>,
-    /// The domains where a server belongs, or may belong, to a group of another domain: it names a leader
-    /// that did not answer in its own domain.
-    pub(super) mixed_domains: BTreeSet<Name>,
     /// The clusters to which servers have reported gateway connections.
     gateways: BTreeSet<Name>,
     moves: domains::DomainMoves,
@@ -95,8 +90,6 @@ pub(super) struct ServerHistory {
     missed: u32,
     /// How many consecutive epochs it has answered, including those before a restart.
     answered: u32,
-    /// Whether it gave exactly one answer to the last epoch.
-    pub(super) alone: bool,
     /// How long it takes to answer: the last delay, or a recent longer one.
     delay: Duration,
     stopped: bool,
@@ -155,11 +148,8 @@ pub(super) struct GroupHistory {
     pub(super) first_heard: Option<Stamp>,
     /// When a member last gave a sign of life; before that, when it was taken over from saved alerts.
     pub(super) last_heard: Option<Stamp>,
-    /// Whether the same answers would lead to the same view again, except for times: see
-    /// [`super::unchanged`].
+    /// See [`super::settled`].
     pub(super) settled: bool,
-    /// Whether it has no recent change to report, and no load that is tracked over time.
-    pub(super) calm: bool,
 }
 
 /// One peer of a group.
@@ -171,8 +161,6 @@ pub(super) struct PeerHistory {
     /// When it took part again after a silence or with JetStream off.
     pub(super) back_since: Option<Stamp>,
     pub(super) storage: StorageHistory,
-    /// The position of its reply among those of the last epoch.
-    pub(super) reply_place: usize,
     pub(super) trackers: Rare<Trackers>,
 }
 
@@ -307,18 +295,9 @@ impl History {
         self.last_informative.is_some_and(|last| gathered.opened.since(last) > rules.gap_max())
     }
 
-    /// Returns the end of the previous epoch, if we saw that epoch.
-    pub(super) fn last_closed(&self, gathered: &EpochData) -> Option<Stamp> {
-        self.last.filter(|(number, _)| number + 1 == gathered.number).map(|(_, closed)| closed)
-    }
-
     /// Returns what is remembered of the servers, ordered by key.
     pub(super) fn servers(&self) -> impl Iterator<Item = (&ServerKey, &ServerHistory)> {
         self.servers.iter().map(|(key, server)| (key, &**server))
-    }
-
-    pub(super) fn group_mut(&mut self, key: &Name) -> Option<&mut GroupHistory> {
-        self.groups.get_mut(key).map(|group| &mut **group)
     }
 
     /// Takes in who answered, before the groups are merged.
@@ -376,7 +355,6 @@ impl History {
     /// Forgets the servers and groups that are no longer relevant.
     pub(super) fn end(&mut self, gathered: &EpochData) {
         let now = gathered.closed;
-        self.last = Some((gathered.number, now));
         let of_a_group = |key: &ServerKey| {
             self.group_of.get(&key.domain).is_some_and(|group_of| group_of.contains_key(&key.peer))
         };

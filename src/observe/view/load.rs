@@ -105,11 +105,6 @@ impl RunHistory {
         Self { version: server.version.clone(), ..Self::default() }
     }
 
-    /// Takes in another answer from the same run.
-    pub(super) fn receive_unchanged(&mut self) {
-        self.heard = true;
-    }
-
     /// Takes in another answer from the server. `id` is the run that was last heard, at `last_heard`.
     pub(super) fn receive(&mut self, id: &Name, server: &Server, last_heard: Stamp, closed: Stamp) {
         self.heard = true;
@@ -166,11 +161,6 @@ pub(super) struct StorageHistory {
 }
 
 impl StorageHistory {
-    /// Whether it currently tracks nothing.
-    pub(super) fn is_idle(&self) -> bool {
-        self.samples.is_empty()
-    }
-
     /// Samples the stored amount and returns how much it has grown recently. Below half of the available
     /// space, nothing is tracked.
     pub(super) fn take(&mut self, usage: &Usage, now: Stamp) -> Option<Growth> {

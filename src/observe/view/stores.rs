@@ -85,18 +85,15 @@ struct Group {
 pub(crate) struct Stores(BTreeMap<Name, Group>);
 
 impl Stores {
-    /// Takes in a view. A group that may have lost its streams does not stay `unchanged`.
-    pub(crate) fn update(&mut self, view: &ClusterView, unchanged: &mut [bool]) {
+    /// Takes in a view.
+    pub(crate) fn update(&mut self, view: &ClusterView) {
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, _| view.group(key).is_some());
         }
-        for (group, unchanged) in view.groups.iter().zip(unchanged) {
+        for group in &view.groups {
             let known = self.0.entry(group.key.clone()).or_default();
-            *unchanged &= known.empty_since.is_none() && known.loss.is_none();
-            if !*unchanged {
-                known.follow_members(group);
-                known.follow_loss(group, view.epoch.closed);
-            }
+            known.follow_members(group);
+            known.follow_loss(group, view.epoch.closed);
         }
     }
 

@@ -22,21 +22,12 @@ impl ServerHistory {
             last_heard,
             missed: 0,
             answered: 1,
-            alone: false,
             delay,
             stopped: false,
             member,
             member_run: if member { server.id.clone() } else { Name::default() },
             runs: RunHistory::of(server),
         }
-    }
-
-    /// Takes in an answer that says the same as the last one.
-    fn receive_unchanged(&mut self, closed: Stamp, delay: Duration) {
-        (self.last_heard, self.missed, self.stopped) = (closed, 0, false);
-        self.runs.receive_unchanged();
-        self.delay = delay.max(self.delay * 3 / 4);
-        self.answered = self.answered.saturating_add(1);
     }
 
     /// Takes in an answer from the same run or from another one.
@@ -60,8 +51,8 @@ impl ServerHistory {
         } else {
             let (answered, run) = (self.answered, std::mem::take(&mut self.member_run));
             let runs = std::mem::take(&mut self.runs);
-            let (alone, first_heard) = (self.alone, self.first_heard);
-            *self = Self { answered, alone, first_heard, ..Self::of(server, closed, delay, member) };
+            let first_heard = self.first_heard;
+            *self = Self { answered, first_heard, ..Self::of(server, closed, delay, member) };
             if same_cluster {
                 self.runs = runs;
             }
@@ -77,23 +68,13 @@ impl History {
     /// Takes in the replies. The replies, the respondents and the known servers are all ordered by key, so
     /// one pass over the three is enough.
     pub(super) fn receive_all(&mut self, gathered: &EpochData) {
-        let last = self.last_closed(gathered);
         let mut known = self.servers.iter_mut().peekable();
         let mut replies = gathered.replies.iter();
         let mut strangers = Vec::new();
-        for Respondent { key, delay, answers, unchanged, .. } in &gathered.respondents {
+        for Respondent { key, delay, .. } in &gathered.respondents {
             while known.next_if(|(before, _)| *before < key).is_some() {}
             let mut known = known.next_if(|(known, _)| *known == key).map(|(_, server)| &mut **server);
             let Some(delay) = *delay else { continue };
-            let alone = *answers == 1;
-            if let Some(server) = known.as_deref_mut() {
-                if *unchanged && server.alone && Some(server.last_heard) == last {
-                    server.receive_unchanged(gathered.closed, delay);
-                    replies.next();
-                    continue;
-                }
-                server.alone = alone;
-            }
             let mut stranger: Option<ServerHistory> = None;
             while let Some(reply) =
                 replies.as_slice().first().filter(|reply| key.compare(&reply.server).is_eq())
@@ -102,10 +83,7 @@ impl History {
                 let (server, member) = (&reply.server, matches!(reply.jetstream, JetStream::Member(_)));
                 match known.as_deref_mut().or(stranger.as_mut()) {
                     Some(known) => known.receive(server, gathered.closed, delay, member),
-                    None => {
-                        let new = ServerHistory::of(server, gathered.closed, delay, member);
-                        stranger = Some(ServerHistory { alone, ..new });
-                    }
+                    None => stranger = Some(ServerHistory::of(server, gathered.closed, delay, member)),
                 }
             }
             strangers.extend(stranger.map(|server| (key.clone(), Box::new(server))));

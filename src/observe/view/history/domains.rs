@@ -151,8 +151,6 @@ impl DomainMoves {
             .respondents
             .sort_by_cached_key(|respondent| (respondent.key.clone(), respondent.delay.is_none()));
         gathered.respondents.dedup_by(|later, first| later.key == first.key);
-        // Nothing is taken from the last view, which may have filed them otherwise.
-        gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
     }
 }
 

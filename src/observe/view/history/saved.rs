@@ -314,7 +314,6 @@ impl SavedServer {
             first_heard: None,
             last_heard: self.heard_ms.map_or(at.confirmed, |age| at.ago(age)),
             missed: u32::from(self.heard_ms.is_some()),
-            alone: false,
             answered: if self.heard_ms.is_some() { 0 } else { ANSWERED_MIN },
             delay: Duration::from_millis(self.delay_ms.unwrap_or(0)).min(super::LATENESS_MAX),
             stopped: false,
