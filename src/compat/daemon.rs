@@ -1,1 +1,22 @@
 //! Released items of the daemon.
+
+use crate::base::stamp::Stamp;
+use crate::decide::impact::InventoryOptions;
+use crate::publish::replicated_state::ReplicatedState;
+use crate::watcher::daemon::{AnnexContents, Config, Daemon, Effect, Input, Options, Output, Wake};
+
+impl Daemon {
+    /// Creates a daemon that continues from `restored`. It grants no planned grace, keeps no inventory, and has
+    /// no file but the state file.
+    pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
+        let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
+        Self::start(Config { options, planned_grace: None, inventory }, restored, AnnexContents::new(), now)
+    }
+
+    /// Handles a wake and returns the effects to carry out, in this order.
+    pub fn handle(&mut self, wake: Wake, now: Stamp) -> Vec<Effect> {
+        // A daemon from `new` has no other outputs.
+        let effect = |output| if let Output::Effect(effect) = output { Some(effect) } else { None };
+        self.process(Input::Wake(wake), now).into_iter().filter_map(effect).collect()
+    }
+}

@@ -17,7 +17,6 @@ use tracing::Span;
 
 use crate::alert::{Reason, State};
 use crate::check::Severity;
-use crate::daemon::{Daemon, Effect, Level, Line, LinkNews, LossKind, Options, Wake};
 use crate::decide::impact::InventoryOptions;
 use crate::epoch::Plan;
 use crate::event::AlertEvent;
@@ -39,6 +38,9 @@ use crate::shell::service::{Request, Requests, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
 use crate::system::SystemId;
+use crate::watcher::daemon::{
+    Config, Daemon, Effect, Input, Level, Line, LinkNews, LossKind, Options, Output, Wake,
+};
 use annex_files::AnnexFiles;
 use epochs::{EpochReport, Epochs};
 use page::{Page, TURN_MAX};
@@ -128,9 +130,9 @@ pub(crate) async fn run_with(
     let peer_limit = client.server_info().max_payload;
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let mut daemon = Daemon::new(options, held.flatten(), clock.now());
-    daemon.set_planned_grace(extras.planned_grace);
-    daemon.set_inventory(extras.inventory);
+    let watcher = Config { options, planned_grace: extras.planned_grace, inventory: extras.inventory };
+    let (annex_files, annexes) = AnnexFiles::open(state_path.as_deref());
+    let daemon = Daemon::start(watcher, held.flatten(), annexes, clock.now());
     let connection = connection_of(alerts, &client, interval, &detour);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (plans, planned) = mpsc::channel(1);
@@ -141,7 +143,7 @@ pub(crate) async fn run_with(
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups: FollowUpTask::new(client.clone()).recorded_in(answers),
-        annex_files: AnnexFiles::open(state_path.as_deref(), &mut daemon),
+        annex_files,
         inventory,
         requests: Requests::new(clock),
         clients: Vec::new(),
@@ -171,9 +173,9 @@ pub(crate) async fn run_with(
 
 /// Ends the epochs, and waits for what is still being written.
 async fn stop(driver: Driver, task: tokio::task::JoinHandle<Epochs>) {
-    let Driver { daemon, plans, annex_files, .. } = driver;
+    let Driver { daemon, plans, .. } = driver;
     drop(plans);
-    tokio::join!(close(task), annex_files.close());
+    close(task).await;
     tracing::info!("stopped; incidents open: {}", daemon.pipeline().alert_table().active().count());
 }
 
@@ -270,14 +272,15 @@ struct Driver {
     /// The flags with which the `nats` CLI reaches the same servers.
     login: String,
     instance: String,
-    /// The wakes that the daemon handles next, in this order.
-    undone: VecDeque<Wake>,
+    /// The inputs that the daemon takes next, in this order.
+    undone: VecDeque<Input>,
     service_manager: ServiceManager,
 }
 
 /// What the loop received.
 enum Next {
     Wake(Wake),
+    Input(Input),
     Epoch(EpochReport),
     Publication(PublisherReport),
     Request(Request),
@@ -290,10 +293,10 @@ impl Driver {
         mut shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
     ) -> Result<(), Failure> {
         let mut leaving = false;
-        let mut wake = Some(Wake::Time);
+        let mut input = Some(Input::Wake(Wake::Time));
         loop {
-            if let Some(wake) = wake.take().or_else(|| self.undone.pop_front())
-                && self.handle(wake)
+            if let Some(input) = input.take().or_else(|| self.undone.pop_front())
+                && self.process(input)
             {
                 return Ok(());
             }
@@ -318,36 +321,38 @@ impl Driver {
                 wake = self.peers.next() => Next::Wake(wake),
                 answered = self.follow_ups.answered() => Next::Wake(Wake::Answered(Box::new(answered))),
                 surveyed = self.inventory.surveyed() => {
-                    self.daemon.surveyed(surveyed.ok_or_else(|| ended("takes the inventory"))?, self.clock.now());
-                    Next::Wake(Wake::Time)
+                    Next::Input(Input::AssetsRefreshed(surveyed.ok_or_else(|| ended("takes the inventory"))?))
                 }
+                Some(saved) = self.annex_files.saved() => Next::Input(saved),
                 request = self.requests.next() => Next::Request(request),
             };
             self.offer();
-            wake = match next {
-                Next::Wake(wake) => Some(wake),
+            input = match next {
+                Next::Wake(wake) => Some(Input::Wake(wake)),
+                Next::Input(input) => Some(input),
                 Next::Epoch(report) => {
                     self.take_epoch(report);
                     None
                 }
-                Next::Publication(report) => self.take_publication(report),
+                Next::Publication(report) => self.take_publication(report).map(Input::Wake),
                 Next::Request(request) => {
                     let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
                     let last = self.daemon.current(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.take(request, last, self.daemon.epochs(), alerts);
-                    waits.then_some(Wake::CheckWanted)
+                    waits.then_some(Input::Wake(Wake::CheckWanted))
                 }
             };
         }
     }
 
-    /// Passes a wake to the daemon and carries out the effects. Returns whether the daemon has stopped.
-    fn handle(&mut self, wake: Wake) -> bool {
-        let ended = if let Wake::EpochEnded(end) = &wake { Some(end.gathered.number) } else { None };
+    /// Passes an input to the daemon and carries out the outputs. Returns whether the daemon has stopped.
+    fn process(&mut self, input: Input) -> bool {
+        let ended =
+            if let Input::Wake(Wake::EpochEnded(end)) = &input { Some(end.gathered.number) } else { None };
         let role = self.daemon.role();
         let epoch = ended.map_or_else(Span::none, |number| tracing::debug_span!("epoch", number)).entered();
-        let effects = self.daemon.handle(wake, self.clock.now());
+        let outputs = self.daemon.process(input, self.clock.now());
         let election = match self.daemon.role() {
             same if same == role => Span::none(),
             role => tracing::debug_span!("election", ?role, instance = self.instance),
@@ -362,11 +367,16 @@ impl Driver {
         let news = ended.is_some() || self.daemon.role() != role;
         let (roster, client) = (&self.peers.roster, self.clients.first());
         self.page.show(&self.daemon, roster, news, &self.login, client, self.clock.now());
-        self.inventory.attend(&mut self.daemon, self.clock.now());
-        self.annex_files.save(&mut self.daemon);
         let mut over = false;
-        for effect in effects {
-            over |= self.carry_out(effect);
+        for output in outputs {
+            match output {
+                Output::Effect(effect) => over |= self.carry_out(effect),
+                Output::RefreshAssets(survey) => self.inventory.refresh(survey),
+                Output::ServeInventories(inventories) => self.inventory.serve(inventories),
+                Output::SaveAnnex(annex, content) => {
+                    self.undone.extend(self.annex_files.save(annex, content))
+                }
+            }
         }
         drop((election, epoch));
         over
@@ -381,17 +391,19 @@ impl Driver {
             }
             Effect::Save(state) => {
                 if self.writer.as_ref().is_some_and(|writer| !writer.save(state)) {
-                    self.undone.push_back(Wake::Saved(Err("the last state is not written yet".to_owned())));
+                    self.wake_next(Wake::Saved(Err("the last state is not written yet".to_owned())));
                 }
             }
             Effect::SendLatestToPeers(message) => self.peers.say(*message),
             Effect::SendToPeers(messages) => {
                 if !self.peers.tell(messages) {
-                    self.undone.push_back(Wake::SentToPeers(false));
+                    self.wake_next(Wake::SentToPeers(false));
                 }
             }
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
-            Effect::Deliver(order) => self.undone.extend(self.publisher.order(order).map(Wake::Delivery)),
+            Effect::Deliver(order) => {
+                self.undone.extend(self.publisher.order(order).map(Wake::Delivery).map(Input::Wake))
+            }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),
             Effect::Announce(event) => announce(&event),
             Effect::Log(line) => log(&line),
@@ -400,17 +412,21 @@ impl Driver {
         false
     }
 
+    fn wake_next(&mut self, wake: Wake) {
+        self.undone.push_back(Input::Wake(wake));
+    }
+
     fn take_epoch(&mut self, report: EpochReport) {
         match report {
-            EpochReport::Urgent => self.undone.push_back(Wake::Urgent),
+            EpochReport::Urgent => self.wake_next(Wake::Urgent),
             EpochReport::Connected(news) => {
                 let news = self.take_news(&news);
-                self.undone.push_back(Wake::Connected(news));
+                self.wake_next(Wake::Connected(news));
             }
             EpochReport::Ended { mut end, news, lost } => {
                 end.news = self.take_news(&news);
-                self.undone.push_back(Wake::Lost(self.lost(lost)));
-                self.undone.push_back(Wake::EpochEnded(end));
+                self.wake_next(Wake::Lost(self.lost(lost)));
+                self.wake_next(Wake::EpochEnded(end));
             }
         }
     }

@@ -1,8 +1,9 @@
-//! The decisions of a running watcher: [`Daemon::handle`] takes a wake-up and returns what to do next.
+//! The decisions of a running watcher: `Daemon::process` takes an input and returns what to do next. No other
+//! method changes the daemon; the status, the metrics and the history are read from it.
 //!
-//! It is a pure function of its state, the [`Wake`] and the time, and never waits. The shell
-//! (`shell::daemon`) carries out each [`Effect`] in a task of its own and reports the result with another
-//! wake. So no disk, connection or flood of messages can delay an epoch, the lease or the shutdown.
+//! It is a pure function of its state, the input and the time, and never waits. The shell (`shell::daemon`)
+//! carries out each output in a task of its own and reports the result with another input. So no disk,
+//! connection or flood of messages can delay an epoch, the lease or the shutdown.
 //! **Invariants:** an epoch that is due opens in the first call after its time. A decided event is in the
 //! outbox before the call returns. It is published only when the other watchers and the state file have it
 //! (or the line or the disk takes longer than a second).
@@ -21,24 +22,28 @@ mod supervision;
 
 use std::time::Duration;
 
-use crate::diagnosis::Replies;
-pub(crate) use crate::election::Annex;
-use crate::election::{PeerMessage, Role, WatcherIdentity};
-use crate::event::heartbeat::Status;
-use crate::event::{Heartbeat, Monitor, Outgoing};
-use crate::outbox::Outbox;
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis::Replies;
+use crate::decide::impact::InventoryOptions;
+use crate::observe::view::SavedRuns;
+use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::publish::event::heartbeat::Status;
+use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
-use crate::replicated_state::{ReplicatedState, StateVersion};
-use crate::stamp::Stamp;
-use crate::system::SystemId;
-use crate::view::SavedRuns;
-use crate::wire::AnnouncementKind;
+use crate::publish::outbox::Outbox;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
+use crate::publish::system::SystemId;
+pub(crate) use crate::watcher::election::Annex;
+use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
+pub(crate) use annex::AnnexContents;
+use annex::AnnexWrites;
 use coordinator::Coordinator;
 pub use dispatch::{Dispatcher, Mode};
 pub use effect::{
     AlertLink, DeliveryReport, Effect, EpochEnd, Level, Line, LinkNews, Order, Published, Stored, Wake,
 };
+pub(crate) use effect::{Input, Output};
 pub use losses::LossKind;
 use losses::Losses;
 use persistence::Persistence;
@@ -78,6 +83,15 @@ pub struct Options {
     pub peer_limit: usize,
 }
 
+/// All settings of a daemon. New ones go here, because the public [`Options`] cannot grow.
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    pub(crate) options: Options,
+    /// For how long an announced stop is only a warning.
+    pub(crate) planned_grace: Option<Duration>,
+    pub(crate) inventory: InventoryOptions,
+}
+
 /// What the daemon is waiting for.
 #[derive(Clone, Copy, Debug)]
 enum Phase {
@@ -96,6 +110,7 @@ pub struct Daemon {
     coordinator: Coordinator,
     dispatcher: Dispatcher,
     persistence: Persistence,
+    annex_writes: AnnexWrites,
     timeout: Duration,
     phase: Phase,
     /// When the last epoch opened.
@@ -123,15 +138,23 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Creates a daemon that continues from `restored`.
-    pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
+    /// Creates a daemon that continues from what its files hold.
+    pub(crate) fn start(
+        config: Config,
+        restored: Option<ReplicatedState>,
+        annexes: AnnexContents,
+        now: Stamp,
+    ) -> Self {
+        let Config { options, planned_grace, inventory } = config;
         let Options { settings, system, mode, shared, timeout, persistent, peer_limit } = options;
         let Monitor { name, instance, .. } = settings.monitor.clone();
         let me = WatcherIdentity::new(instance, name, now.wall_ns());
         let known = restored.clone().unwrap_or_default();
         let coordinator = Coordinator::new(me, settings.rules.interval, &settings.prefix, known, now);
         let dispatcher = Dispatcher::new(mode, shared, &settings.prefix);
-        let pipeline = Pipeline::new(settings);
+        let mut pipeline = Pipeline::new(settings);
+        pipeline.planned_grace = planned_grace;
+        pipeline.keeper().options = inventory;
         let mut daemon = Self {
             pipeline: match system {
                 Some(name) => pipeline.of_system(name),
@@ -140,6 +163,7 @@ impl Daemon {
             coordinator,
             dispatcher,
             persistence: Persistence::new(persistent),
+            annex_writes: AnnexWrites::default(),
             timeout,
             phase: Phase::Resting(now),
             opened: now,
@@ -160,12 +184,8 @@ impl Daemon {
         if let Some(state) = restored {
             daemon.restore(state, now);
         }
+        daemon.restore_annexes(annexes);
         daemon
-    }
-
-    #[cfg(feature = "shell")]
-    pub(crate) fn set_planned_grace(&mut self, grace: Option<Duration>) {
-        self.pipeline.planned_grace = grace;
     }
 
     /// Continues from the state of the last run.
@@ -234,16 +254,23 @@ impl Daemon {
         self.coordinator.to_be_saved()
     }
 
-    /// Handles a wake and returns the effects to carry out, in this order.
-    pub fn handle(&mut self, wake: Wake, now: Stamp) -> Vec<Effect> {
+    /// Takes an input and returns the outputs to carry out, in this order.
+    pub(crate) fn process(&mut self, input: Input, now: Stamp) -> Vec<Output> {
         let mut effects = Vec::new();
-        self.take(wake, now, &mut effects);
+        match input {
+            Input::Wake(wake) => self.take(wake, now, &mut effects),
+            Input::AssetsRefreshed(result) => self.take_refresh(result, now),
+            Input::AnnexSaved(annex, result) => self.annex_saved(annex, result),
+        }
         self.advance(now, &mut effects);
-        effects.extend(self.lines.drain(..).map(Effect::Log));
-        effects
+        let mut outputs = Vec::new();
+        self.advance_inventory(now, &mut outputs);
+        self.save_annexes(&mut outputs);
+        outputs.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)).map(Output::Effect));
+        outputs
     }
 
-    /// When to call [`Self::handle`] again if nothing else happens.
+    /// When to call the daemon again if nothing else happens.
     pub fn next_wake(&self, now: Stamp) -> Stamp {
         let phase = match self.phase {
             Phase::Gathering(opened, patience) => opened.plus(patience).plus(STUCK),
@@ -254,7 +281,7 @@ impl Daemon {
         let times = [self.persistence.next_due(), self.dispatcher.next_due(now)].into_iter().flatten();
         let earlier = |one: Stamp, other: Stamp| if other.has_reached(one) { one } else { other };
         let next = times.chain([phase]).filter(|time| !now.has_reached(*time)).fold(tick, earlier);
-        // `handle` has already dealt with everything that is due. What is still due waits for another event,
+        // The last call has already dealt with everything that is due. What is still due waits for another event,
         // not for time.
         if self.is_due(now) { now } else { next }
     }
@@ -342,9 +369,9 @@ impl Daemon {
         }
         self.coordinator.epoch_ended(answered);
         self.tick(now);
-        // The pipeline reuses whatever has not changed since the last epoch.
-        let last = self.last.take().map(|last| *last);
-        let mut step = self.pipeline.step_after(&gathered, last);
+        // Frees the last view before the next one is built.
+        self.last = None;
+        let mut step = self.pipeline.step(&gathered);
         self.log_status(&step.heartbeat, !step.events.is_empty());
         self.count_losses(&gathered);
         self.shown.take(&step.view);
@@ -495,7 +522,7 @@ impl Daemon {
         }
     }
 
-    /// Stops once the last events, the last state and the last message are out, or when the time is up.
+    /// Stops once the last events, the last files and the last message are out, or when the time is up.
     fn leave(&mut self, until: Stamp, now: Stamp, effects: &mut Vec<Effect>) {
         let late = now.plus(GOODBYE_MAX.saturating_sub(LAST_EVENTS_MAX)).has_reached(until);
         let settled = self.dispatcher.is_settled() && !self.dispatcher.outbox.has_held();
@@ -506,7 +533,8 @@ impl Daemon {
             effects.push(Effect::SendToPeers(vec![self.coordinator.farewell(now)]));
             return;
         }
-        let done = self.farewell && self.coordinator.is_quiet() && self.persistence.is_safe();
+        let saved = self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_annexes());
+        let done = self.farewell && self.coordinator.is_quiet() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();
             if waiting > 0 {

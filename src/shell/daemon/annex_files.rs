@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 
-use crate::daemon::{Annex, Daemon};
 use crate::shell::state_file::{Persistent, StateFile, StateLocation, StateWriter};
+use crate::watcher::daemon::{Annex, AnnexContents, Input};
 
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
@@ -24,42 +24,36 @@ impl Persistent for Content {
 /// The threads that write the files.
 pub(super) struct AnnexFiles {
     writers: BTreeMap<Annex, StateWriter<Content>>,
-    /// Each thread holds a receiver until it ends.
-    running: watch::Sender<()>,
+    results: mpsc::Receiver<Input>,
 }
 
 impl AnnexFiles {
-    /// Opens the files beside this state file, and gives their contents to the daemon.
-    pub(super) fn open(state: Option<&Path>, daemon: &mut Daemon) -> Self {
-        let running = watch::Sender::new(());
+    /// Opens the files beside this state file, and returns their contents, too.
+    pub(super) fn open(state: Option<&Path>) -> (Self, AnnexContents) {
+        // Each file has one write at a time, so the channel has room.
+        let (report, results) = mpsc::channel(Annex::ALL.len());
         let open = |annex: Annex| {
             let mut path = state?.as_os_str().to_owned();
             path.push(format!(".{}", annex.name()));
             let (file, held) = StateFile::open(&StateLocation::IfPossible(path.into())).ok()??;
-            if let Some(Content(content)) = held {
-                daemon.annexes().restore(annex, content);
-            }
-            let warn = move |why: String| tracing::warn!("cannot save the {}: {why}", annex.name());
-            let alive = running.subscribe();
-            let writer = file.into_writer(move |saved| {
-                let _until_the_thread_ends = &alive;
-                saved.unwrap_or_else(warn);
-            });
-            Some((annex, writer.map_err(|error| warn(error.to_string())).ok()?))
+            let report = report.clone();
+            let writer =
+                file.into_writer(move |saved| drop(report.try_send(Input::AnnexSaved(annex, saved))));
+            let writer = writer.inspect_err(|why| tracing::warn!("cannot save the {}: {why}", annex.name()));
+            Some(((annex, writer.ok()?), (annex, held.map(|Content(content)| content))))
         };
-        Self { writers: Annex::ALL.into_iter().filter_map(open).collect(), running }
+        let (writers, contents) = Annex::ALL.into_iter().filter_map(open).unzip();
+        (Self { writers, results }, contents)
     }
 
-    /// Starts to write what has changed. What a busy thread does not take waits for the next call.
-    pub(super) fn save(&self, daemon: &mut Daemon) {
-        let save =
-            |annex, content| self.writers.get(&annex).is_none_or(|writer| writer.save(Content(content)));
-        daemon.annexes().save_with(save);
+    /// Starts a write. If that is not possible, returns its result at once.
+    pub(super) fn save(&self, annex: Annex, content: Arc<RawValue>) -> Option<Input> {
+        let started = self.writers.get(&annex).is_some_and(|writer| writer.save(Content(content)));
+        (!started).then(|| Input::AnnexSaved(annex, Err("its thread has ended".to_owned())))
     }
 
-    /// Waits for the last writes, but not for a disk that hangs.
-    pub(super) async fn close(self) {
-        drop(self.writers);
-        tokio::time::timeout(super::CLOSE_MAX, self.running.closed()).await.ok();
+    /// Returns the result of the next write; `None` if there are no files.
+    pub(super) async fn saved(&mut self) -> Option<Input> {
+        self.results.recv().await
     }
 }

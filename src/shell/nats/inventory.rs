@@ -10,13 +10,11 @@ use super::census::{self, aside};
 use super::config::ConnectConfig;
 use super::connect::{Link, Retry, Roamer, connect};
 use crate::alert::AlertTable;
-use crate::daemon::Daemon;
 use crate::decide::impact::{self, AssetReports};
 use crate::observe::census::{Census, Detail};
 use crate::observe::inventory::{Inventories, Survey, Surveyed, is_too_large};
 use crate::pipeline::Step;
 use crate::shell::clock::Clock;
-use crate::stamp::Stamp;
 
 /// Carries out surveys. It connects only when there is something to ask.
 struct Surveyor {
@@ -116,15 +114,14 @@ impl InventoryTasks {
         Self { orders, results, current, _tasks: tasks }
     }
 
-    /// Offers the daemon's inventories to commands, and starts a survey if one is due.
-    pub(crate) fn attend(&self, daemon: &mut Daemon, now: Stamp) {
-        if let Some(inventories) = daemon.exchange_inventories(now) {
-            self.current.send_replace(inventories);
-        }
-        if let Some(survey) = daemon.take_survey(now) {
-            // There is one at a time. If the task has ended, `surveyed` says so.
-            self.orders.try_send(survey).ok();
-        }
+    /// Offers these inventories to commands.
+    pub(crate) fn serve(&self, inventories: Inventories) {
+        self.current.send_replace(inventories);
+    }
+
+    /// Starts a refresh. There is one at a time. If the task has ended, [`Self::surveyed`] says so.
+    pub(crate) fn refresh(&self, survey: Survey) {
+        self.orders.try_send(survey).ok();
     }
 
     /// Returns the result of the next survey. Dropping the future loses nothing.

@@ -1,14 +1,39 @@
-//! Typed access to the documents that are saved and shared beside the state.
+//! The documents that are saved and shared beside the state: typed access, and when their files are written.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
-use super::{Annex, Daemon, Line};
-use crate::election::{ANNEX_BYTES_MAX, Annexes};
+use super::{Annex, Daemon, Line, Output};
+use crate::watcher::election::ANNEX_BYTES_MAX;
+
+/// The annexes that have a file, and what each holds at the start.
+pub(crate) type AnnexContents = BTreeMap<Annex, Option<Arc<RawValue>>>;
+
+/// The annexes that have a file, and how far each is written.
+pub(super) type AnnexWrites = BTreeMap<Annex, Write>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    Idle,
+    Running,
+}
 
 impl Daemon {
+    pub(super) fn restore_annexes(&mut self, contents: AnnexContents) {
+        for (annex, content) in contents {
+            self.annex_writes.insert(annex, Write::Idle);
+            if let Some(content) = content {
+                self.coordinator.annexes().restore(annex, content);
+            }
+        }
+    }
+
     /// Has a document saved and, if this watcher is active, sent to the others.
-    pub(crate) fn keep_annex(&mut self, annex: Annex, document: &impl Serialize) {
+    pub(super) fn keep_annex(&mut self, annex: Annex, document: &impl Serialize) {
         let why = match serde_json::value::to_raw_value(document) {
             Ok(content) if content.get().len() <= ANNEX_BYTES_MAX => {
                 return self.coordinator.keep_annex(annex, content.into());
@@ -20,8 +45,8 @@ impl Daemon {
     }
 
     /// Returns, once, a document that came from its file or from the active watcher.
-    pub(crate) fn take_annex<T: DeserializeOwned>(&mut self, annex: Annex) -> Option<T> {
-        let content = self.annexes().take_unread(annex)?;
+    pub(super) fn take_annex<T: DeserializeOwned>(&mut self, annex: Annex) -> Option<T> {
+        let content = self.coordinator.annexes().take_unread(annex)?;
         let read = serde_json::from_str(content.get());
         if let Err(error) = &read {
             self.lines.push(Line::warn(format!("cannot read the saved or shared {}: {error}", annex.name())));
@@ -29,7 +54,25 @@ impl Daemon {
         read.ok()
     }
 
-    pub(crate) fn annexes(&mut self) -> &mut Annexes {
-        self.coordinator.annexes()
+    pub(super) fn save_annexes(&mut self, outputs: &mut Vec<Output>) {
+        for (annex, write) in self.annex_writes.iter_mut().filter(|(_, write)| **write == Write::Idle) {
+            if let Some(content) = self.coordinator.annexes().take_unsaved(*annex) {
+                *write = Write::Running;
+                outputs.push(Output::SaveAnnex(*annex, content));
+            }
+        }
+    }
+
+    pub(super) fn annex_saved(&mut self, annex: Annex, result: Result<(), String>) {
+        self.annex_writes.insert(annex, Write::Idle);
+        if let Err(why) = result {
+            self.lines.push(Line::warn(format!("cannot save the {}: {why}", annex.name())));
+        }
+    }
+
+    /// Whether no write is running or due.
+    pub(super) fn has_saved_annexes(&mut self) -> bool {
+        let annexes = self.coordinator.annexes();
+        self.annex_writes.iter().all(|(annex, write)| *write == Write::Idle && !annexes.is_unsaved(*annex))
     }
 }

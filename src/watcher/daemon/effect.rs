@@ -1,17 +1,43 @@
-//! What can wake the daemon, and the effects that it asks for.
+//! The inputs and outputs of the daemon.
+
+use std::sync::Arc;
+
+use serde_json::value::RawValue;
 
 use super::losses::LossKind;
 pub use crate::base::log::{Level, Line};
-use crate::diagnosis::Replies;
-use crate::election::PeerMessage;
-use crate::epoch::{EpochData, Plan};
-use crate::event::{AlertEvent, Heartbeat};
-use crate::outbox::Dispatched;
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis::Replies;
+use crate::observe::epoch::{EpochData, Plan};
+use crate::observe::inventory::{Inventories, Survey, Surveyed};
 use crate::pipeline::FollowUp;
-use crate::replicated_state::ReplicatedState;
-use crate::stamp::Stamp;
+use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::publish::outbox::Dispatched;
+use crate::publish::replicated_state::ReplicatedState;
+use crate::watcher::election::{Annex, PeerMessage};
 
-/// Everything that can wake the daemon.
+/// Everything that can change the daemon. New inputs go here, because the public [`Wake`] cannot grow.
+#[derive(Debug)]
+pub(crate) enum Input {
+    Wake(Wake),
+    AssetsRefreshed(Surveyed),
+    /// The file of an annex was written, or the reason why not.
+    AnnexSaved(Annex, Result<(), String>),
+}
+
+/// Everything that the daemon asks for. New outputs go here, because the public [`Effect`] cannot grow.
+#[derive(Debug)]
+pub(crate) enum Output {
+    Effect(Effect),
+    /// List the assets of a group. There is no other refresh until [`Input::AssetsRefreshed`].
+    RefreshAssets(Survey),
+    /// From now on, give these to commands that ask.
+    ServeInventories(Inventories),
+    /// Replace the file of an annex. It is not written again until [`Input::AnnexSaved`].
+    SaveAnnex(Annex, Arc<RawValue>),
+}
+
+/// Something that wakes the daemon.
 #[derive(Clone, Debug)]
 pub enum Wake {
     /// Time has passed.

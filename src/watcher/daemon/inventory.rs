@@ -1,17 +1,19 @@
-//! The inventory of a watcher: the active one orders surveys, and all keep a copy.
+//! The inventory of a watcher: the active one refreshes it, and all keep a copy.
 
-use super::{Annex, Daemon, EPOCHS_APART_MIN, Line};
-use crate::decide::impact::InventoryOptions;
+use super::{Annex, Daemon, EPOCHS_APART_MIN, Line, Output};
+use crate::base::stamp::Stamp;
 use crate::observe::inventory::{Inventories, Survey, Surveyed};
-use crate::stamp::Stamp;
 
 impl Daemon {
-    pub(crate) fn set_inventory(&mut self, options: InventoryOptions) {
-        self.pipeline.keeper().options = options;
+    pub(super) fn advance_inventory(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
+        if self.pipeline.keeper().options.every.is_some() {
+            outputs.extend(self.exchange_inventories(now).map(Output::ServeInventories));
+            outputs.extend(self.due_refresh(now).map(Output::RefreshAssets));
+        }
     }
 
     /// Adopts a copy that has arrived, or has our own saved and shared. Returns the inventories if they are new.
-    pub(crate) fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
+    fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
         if let Some(arrived) = self.take_annex(Annex::Inventory) {
             self.pipeline.keeper().adopt(arrived, now);
             return Some(self.pipeline.keeper().inventories().clone());
@@ -24,13 +26,12 @@ impl Daemon {
         Some(changed)
     }
 
-    /// Returns the survey to start now. There is no other until [`Self::surveyed`] has its result.
-    pub(crate) fn take_survey(&mut self, now: Stamp) -> Option<Survey> {
+    fn due_refresh(&mut self, now: Stamp) -> Option<Survey> {
         self.current(now).filter(|_| self.is_active(now))?;
         self.pipeline.keeper().due(&self.last.as_ref()?.view, now)
     }
 
-    pub(crate) fn surveyed(&mut self, surveyed: Surveyed, now: Stamp) {
+    pub(super) fn take_refresh(&mut self, surveyed: Surveyed, now: Stamp) {
         let failure = surveyed.failures.first().map(|why| format!("the inventory is incomplete: {why}"));
         let Surveyed { group, inventory, .. } = &surveyed;
         let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();

@@ -104,10 +104,13 @@ impl Annexes {
         self.unread.remove(&annex)
     }
 
-    /// Passes each content that is not saved yet to `save`, which returns whether it took it.
-    #[cfg(feature = "shell")]
-    pub(crate) fn save_with(&mut self, mut save: impl FnMut(Annex, Arc<RawValue>) -> bool) {
-        self.unsaved.retain(|annex, content| !save(*annex, content.clone()));
+    /// Returns, once, a content that its file lacks.
+    pub(crate) fn take_unsaved(&mut self, annex: Annex) -> Option<Arc<RawValue>> {
+        self.unsaved.remove(&annex)
+    }
+
+    pub(crate) fn is_unsaved(&self, annex: Annex) -> bool {
+        self.unsaved.contains_key(&annex)
     }
 
     /// Whether the active watcher has an annex that never arrived here.

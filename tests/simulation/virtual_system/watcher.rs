@@ -154,7 +154,7 @@ impl Watcher {
         if patience > TIMEOUT + OVERSLEPT {
             gathered.counts.dropped += 1;
         }
-        let mut step = self.pipeline.step_after(&gathered, self.last.take());
+        let mut step = self.pipeline.step(&gathered);
         let mut events = std::mem::take(&mut step.events);
         events.extend(self.follow_up(timeline, &step));
         self.last = Some(step);

@@ -8,14 +8,13 @@ use crate::decide::impact::{AssetReport, Harm};
 use crate::event::Monitor;
 use crate::name::PeerId;
 use crate::observe::census::fixture::World;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Pipeline, Settings};
 use crate::rules::Rules;
 
 /// A pipeline whose surveys are answered at once.
 struct Watcher {
     world: World,
     pipeline: Pipeline,
-    last: Option<Step>,
     surveys: usize,
     /// A server that answers epochs, but no survey.
     refusing: Option<u8>,
@@ -42,7 +41,7 @@ impl Watcher {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
-        Self { world, pipeline: Pipeline::new(settings), last: None, surveys: 0, refusing: None }
+        Self { world, pipeline: Pipeline::new(settings), surveys: 0, refusing: None }
     }
 
     /// Returns a watcher that saw s3 well, and its events since s3 died.
@@ -59,7 +58,7 @@ impl Watcher {
         let mut events = Vec::new();
         for _ in 0..seconds {
             let gathered = self.world.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
-            let (step, now) = (self.pipeline.step_after(&gathered, self.last.take()), self.world.now);
+            let (step, now) = (self.pipeline.step(&gathered), self.world.now);
             events.extend(step.events.iter().map(|event| json!(event.document())));
             if let Some(survey) = self.pipeline.keeper().due(&step.view, now) {
                 let world = World { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
@@ -67,7 +66,6 @@ impl Watcher {
                 self.pipeline.keeper().surveyed(survey.finish(&census, &census), now);
                 self.surveys += 1;
             }
-            self.last = Some(step);
         }
         events
     }
