@@ -1,5 +1,13 @@
 //! Released items of the shell.
 
+#[cfg(feature = "cli")]
+pub(crate) mod cli;
+pub(crate) mod daemon;
+pub(crate) mod doctor;
+pub(crate) mod forward;
+#[cfg(feature = "cli")]
+pub(crate) mod replay;
+
 use crate::shell::collect::{Capture, Collector, NatsTransport};
 use crate::shell::config::{ConnectConfig, ConnectFlags, Env};
 use crate::shell::connect::LinkEvent;

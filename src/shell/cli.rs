@@ -1,8 +1,8 @@
-//! The command line: its flags and its help.
+//! The released flags, the help, and how a command line is parsed. The commands are in [`super::commands`].
 
 mod delivery;
 mod forward;
-mod help;
+pub(crate) mod help;
 mod limits;
 mod listen;
 pub(super) mod values;
@@ -13,38 +13,23 @@ pub use forward::ForwardFlags;
 pub use limits::LimitFlags;
 pub use listen::{LineFormat, ListenFlags, StateWord};
 
+pub use crate::compat::shell::cli::{Cli, Command, command, parse};
+
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{Args, FromArgMatches, ValueEnum};
 
-use crate::rules::Basis;
-use crate::shell::config::ConnectFlags;
+use crate::base::rules::Basis;
+use crate::present::status::access;
+use crate::publish::system::SystemId;
 use crate::shell::http::HttpOptions;
-use crate::status::access;
-use crate::system::SystemId;
 
 /// The version of this program, with the commit that it was built from, if that is known:
 /// `0.1.0 (0123456789)`.
 pub const VERSION: &str = env!("METAWATCH_VERSION");
-
-/// Watches the JetStream meta group of a NATS system and reports, over NATS, which peer is offline.
-#[derive(Debug, Parser)]
-#[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
-#[command(disable_help_subcommand = true, max_term_width = 110)]
-pub struct Cli {
-    /// What to do.
-    #[command(subcommand)]
-    pub command: Option<Command>,
-    /// How to reach the servers.
-    #[command(flatten)]
-    pub connect: ConnectFlags,
-    /// How much to log.
-    #[command(flatten)]
-    pub output: OutputFlags,
-}
 
 /// How much is logged, and in which colours.
 #[derive(Clone, Debug, Args)]
@@ -83,83 +68,6 @@ pub enum ColorWhen {
     Always,
     /// Never.
     Never,
-}
-
-/// The commands.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Start a cluster on this machine, break it, and show what metawatch reports
-    #[cfg(unix)]
-    #[command(after_help = help::DEMO)]
-    Demo {
-        /// Keep the cluster running until Ctrl-C, so that you can try things on it
-        #[arg(long)]
-        keep: bool,
-    },
-    /// Watch until stopped, and publish alerts on NATS
-    #[command(after_help = help::RUN)]
-    Run(Box<RunFlags>),
-    /// Check everything that `run` needs (permissions, servers, subscribers) and show what is missing
-    #[command(after_help = help::DOCTOR)]
-    Doctor(Box<DoctorFlags>),
-    /// Check once and exit with the verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
-    #[command(after_help = help::CHECK)]
-    Check(CheckFlags),
-    /// Show all meta groups: leaders, peers, and what the servers report about them
-    #[command(after_help = help::VIEW)]
-    View(ViewFlags),
-    /// Replay a recording, and print the alerts that `run` would have published
-    #[command(after_help = help::REPLAY)]
-    Replay(ReplayFlags),
-    /// Print the alert events that a running metawatch publishes, one line each
-    #[command(after_help = help::LISTEN)]
-    Listen(ListenFlags),
-    /// Send alerts to Alertmanager and to webhooks, to page people
-    #[command(after_help = help::FORWARD)]
-    Forward(Box<ForwardFlags>),
-    /// Print the JSON Schema of the alert event
-    #[command(after_help = help::SCHEMA)]
-    Schema,
-    /// Print the completion script for a shell
-    #[command(after_help = help::COMPLETIONS)]
-    Completions {
-        /// The shell
-        shell: clap_complete::Shell,
-    },
-    /// Print the manual page
-    #[command(after_help = help::MAN)]
-    Man,
-    /// Install the manual page and the shell completions
-    #[command(after_help = help::INSTALL_DOCS)]
-    InstallDocs {
-        /// Install into share/ in this folder [default: /usr/local for root, else ~/.local]
-        #[arg(long, value_name = "FOLDER")]
-        prefix: Option<PathBuf>,
-    },
-}
-
-impl Command {
-    fn rules(&mut self) -> Option<&mut RuleFlags> {
-        match self {
-            Self::Run(flags) => Some(&mut flags.rules),
-            Self::Check(flags) => Some(&mut flags.rules),
-            Self::View(flags) => Some(&mut flags.rules),
-            Self::Replay(flags) => Some(&mut flags.rules),
-            Self::Demo { .. }
-            | Self::Doctor(_)
-            | Self::Listen(_)
-            | Self::Forward(_)
-            | Self::Schema
-            | Self::Completions { .. }
-            | Self::Man
-            | Self::InstallDocs { .. } => None,
-        }
-    }
-
-    /// Whether a failure of the command means that the verdict is UNKNOWN.
-    pub fn is_check(&self) -> bool {
-        matches!(self, Self::Check(_))
-    }
 }
 
 /// Which evidence may call a peer offline.
@@ -222,7 +130,7 @@ pub struct LifeFlags {
     pub remind: Duration,
     /// First part of the subjects of alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_name = "SUBJECT", default_value = crate::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     pub prefix: String,
 }
 
@@ -404,31 +312,25 @@ pub struct ReplayFlags {
 }
 
 /// The commands that connect to no server. Their help does not show the connection flags.
-const OFFLINE: &[&str] = if cfg!(unix) {
-    &["demo", "replay", "schema", "completions", "man", "install-docs"]
-} else {
-    &["replay", "schema", "completions", "man", "install-docs"]
-};
+const OFFLINE: [&str; 7] = ["demo", "replay", "schema", "completions", "man", "install-docs", "example"];
+
+/// The commands whose exit code is a verdict, so that a failure is [`UNKNOWN`].
+const JUDGING: [&str; 2] = ["check", "ok-to-stop"];
 
 /// The exit code of a check without a verdict.
 pub(super) const UNKNOWN: u8 = 3;
 
-/// Returns the command line of [`Cli`]. The program adds further flags and commands to it.
-pub fn command() -> clap::Command {
-    with_connection(Cli::command(), [])
-}
-
-/// Offers the connection flags to all commands. `offline` are further commands that do not show them.
-pub(super) fn with_connection(
-    mut command: clap::Command,
-    offline: impl IntoIterator<Item = &'static str>,
-) -> clap::Command {
+/// Offers the connection flags to all commands.
+pub(crate) fn with_connection(mut command: clap::Command) -> clap::Command {
     let is_connection = |arg: &clap::Arg| arg.get_help_heading() == Some("Connection");
     let connection: Vec<clap::Arg> =
         command.get_arguments().filter(|arg| is_connection(arg)).cloned().collect();
     command = command
         .mut_args(|arg| if is_connection(&arg) { arg.global(true).hide_short_help(true) } else { arg });
-    for name in OFFLINE.iter().copied().chain(offline) {
+    for name in OFFLINE {
+        if command.find_subcommand(name).is_none() {
+            continue;
+        }
         let hidden: Vec<clap::Arg> = connection
             .iter()
             .filter(|arg| name != "replay" || arg.get_id() != "connection_name")
@@ -448,39 +350,33 @@ pub struct Refused {
     pub code: u8,
 }
 
-/// Parses a command line.
-pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, Refused> {
-    let words: Vec<OsString> = words.into_iter().collect();
-    let command = command();
-    parse_with(&command, &words).map(|(cli, _)| cli).map_err(|error| refuse(error, &command, &words))
-}
-
-/// Parses a command line that may have more than [`Cli`] holds. The rest is in the matches.
-pub(super) fn parse_with(
+/// Parses `words` as `command` describes them. `rules` finds the thresholds in the result, which depend on
+/// each other.
+pub(crate) fn read<T: FromArgMatches>(
     command: &clap::Command,
     words: &[OsString],
-) -> Result<(Cli, ArgMatches), clap::Error> {
-    let matches = variables::parse(command, words)?;
-    // A command that is no variant of `Command` becomes `None`.
-    let mut cli = Cli::from_arg_matches(&matches)?;
-    let Some((rules, (_, flags))) = cli.command.as_mut().and_then(Command::rules).zip(matches.subcommand())
-    else {
-        return Ok((cli, matches));
-    };
+    rules: impl FnOnce(&mut T) -> Option<&mut RuleFlags>,
+) -> Result<T, Refused> {
+    let refuse = |error| refuse(error, command, words);
+    let matches = variables::parse(command, words).map_err(refuse)?;
+    let mut line = T::from_arg_matches(&matches).map_err(refuse)?;
+    let Some((rules, (_, flags))) = rules(&mut line).zip(matches.subcommand()) else { return Ok(line) };
     let is_given = |id| flags.value_source(id) > Some(clap::parser::ValueSource::DefaultValue);
     if is_given("lost_contact") && !is_given("lost_contact_silent") {
         rules.lost_contact_silent = rules.lost_contact;
     }
     match rules.limits.conflict() {
-        Some(conflict) => Err(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)),
-        None => Ok((cli, matches)),
+        Some(conflict) => {
+            Err(refuse(command.clone().error(clap::error::ErrorKind::ValueValidation, conflict)))
+        }
+        None => Ok(line),
     }
 }
 
-/// Adds the exit code to an error: 0 for help, 3 for `check`, because it has no verdict, otherwise 1.
-pub(super) fn refuse(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
+/// Adds the exit code to an error: 0 for help, 3 where a verdict is expected, otherwise 1.
+fn refuse(mut error: clap::Error, command: &clap::Command, words: &[OsString]) -> Refused {
     hide_stray_value(&mut error, words);
-    let wrong = if called(command, words) == Some("check") { UNKNOWN } else { 1 };
+    let wrong = if called(command, words).is_some_and(|name| JUDGING.contains(&name)) { UNKNOWN } else { 1 };
     Refused { code: if error.use_stderr() { wrong } else { 0 }, error: Box::new(error) }
 }
 
@@ -498,6 +394,6 @@ fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
 }
 
 /// Returns the command that a line which cannot be parsed was meant for.
-pub(super) fn called<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
+fn called<'a>(command: &clap::Command, words: &'a [OsString]) -> Option<&'a str> {
     words.iter().skip(1).filter_map(|word| word.to_str()).find(|word| command.find_subcommand(word).is_some())
 }

@@ -1,15 +1,15 @@
 //! The commands, one file each: they turn flags into settings of the core, and write the results.
 //!
-//! The types in [`cli`] are public, so a new field or variant there would break programs. A new flag is a row
-//! of `FLAGS`, and a new command a row of `COMMANDS`. Help, manual page and completions follow from them.
+//! A command is a variant of `Action`. Its arguments are one private struct in its file, which flattens the
+//! released flags of [`cli`] beside newer ones. Help, manual page and completions follow from them.
 
-mod check;
+pub(crate) mod check;
 #[cfg(unix)]
 mod demo;
 mod docs;
-mod doctor;
+pub(crate) mod doctor;
 mod example;
-mod forward;
+pub(crate) mod forward;
 mod history;
 mod impact;
 mod listen;
@@ -18,92 +18,170 @@ mod ok_to_stop;
 mod place;
 mod planned;
 mod record;
-mod replay;
-mod run;
+pub(crate) mod replay;
+pub(crate) mod run;
 mod runtime;
 mod settings;
-mod view;
+pub(crate) mod view;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, CommandFactory};
+use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::event::AlertEvent;
-use crate::report::json;
-use crate::shell::cli::{self, Cli, Command};
-use crate::shell::config::Env;
+pub use crate::compat::shell::cli::run;
+use crate::present::report::json;
+use crate::publish::event::AlertEvent;
+use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
-use crate::shell::report::{self, Out};
-use place::{Added, Flags, Place};
+use crate::shell::nats::config::{ConnectFlags, Env};
+use crate::shell::terminal::report::{self, Out};
+use place::Place;
 
-/// The flags that are no fields of [`Cli`], with the commands that take them.
-const FLAGS: &[(&[&str], Flags)] = &[
-    (&["run", "doctor"], impact::InventoryFlags::augment_args),
-    (&["run", "doctor", "replay"], planned::PlannedFlags::augment_args),
-    (&["forward"], forward::ReceiverFlags::augment_args),
-    (&["run", "doctor"], record::RecordFlags::augment_args),
-    (&["check"], check::DeadlineFlags::augment_args),
-    (&["check", "view"], look::AssetFlags::augment_args),
-];
+#[derive(Debug, Parser)]
+#[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
+#[command(long_about = None, disable_help_subcommand = true, max_term_width = 110)]
+pub(crate) struct CommandLine {
+    #[command(subcommand)]
+    pub(crate) action: Option<Action>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectFlags,
+    #[command(flatten)]
+    pub(crate) output: OutputFlags,
+}
 
-/// The commands that are no variants of [`Command`].
-const COMMANDS: &[Added] = &[impact::COMMAND, ok_to_stop::COMMAND, history::COMMAND, example::COMMAND];
+#[derive(Debug, Subcommand)]
+pub(crate) enum Action {
+    /// Start a cluster on this machine, break it, and show what metawatch reports
+    #[cfg(unix)]
+    #[command(display_order = 1, after_help = help::DEMO)]
+    Demo {
+        /// Keep the cluster running until Ctrl-C, so that you can try things on it
+        #[arg(long)]
+        keep: bool,
+    },
+    /// Watch until stopped, and publish alerts on NATS
+    #[command(display_order = 2, after_help = help::RUN)]
+    Run(Box<run::RunArgs>),
+    /// Check everything that `run` needs (permissions, servers, subscribers) and show what is missing
+    #[command(display_order = 3, after_help = help::DOCTOR)]
+    Doctor(Box<doctor::DoctorArgs>),
+    /// Check once and exit with the verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
+    #[command(display_order = 4, after_help = help::CHECK)]
+    Check(check::CheckArgs),
+    /// Show all meta groups: leaders, peers, and what the servers report about them
+    #[command(display_order = 5, after_help = help::VIEW)]
+    View(view::ViewArgs),
+    /// Replay a recording, and print the alerts that `run` would have published
+    #[command(display_order = 9, after_help = help::REPLAY)]
+    Replay(replay::ReplayArgs),
+    /// Print the alert events that a running metawatch publishes, one line each
+    #[command(display_order = 10, after_help = help::LISTEN)]
+    Listen(ListenFlags),
+    /// Send alerts to Alertmanager and to webhooks, to page people
+    #[command(display_order = 11, after_help = help::FORWARD)]
+    Forward(Box<forward::ForwardArgs>),
+    /// List the streams and consumers that offline servers hurt
+    #[command(display_order = 7, after_help = impact::HELP)]
+    Impact(impact::ImpactArgs),
+    /// Tell whether servers can stop without costing a quorum
+    #[command(display_order = 8, after_help = ok_to_stop::HELP)]
+    OkToStop(ok_to_stop::StopArgs),
+    /// List open and closed incidents with their time, duration, cause and impact
+    #[command(display_order = 6, after_help = history::HELP)]
+    History(history::HistoryArgs),
+    /// List the files for deploying metawatch, or print one
+    #[command(display_order = 12, after_help = example::HELP)]
+    Example(example::ExampleArgs),
+    /// Print the JSON Schema of the alert event
+    #[command(display_order = 13, after_help = help::SCHEMA)]
+    Schema,
+    /// Print the completion script for a shell
+    #[command(display_order = 14, after_help = help::COMPLETIONS)]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print the manual page
+    #[command(display_order = 15, after_help = help::MAN)]
+    Man,
+    /// Install the manual page and the shell completions
+    #[command(display_order = 16, after_help = help::INSTALL_DOCS)]
+    InstallDocs {
+        /// Install into share/ in this folder [default: /usr/local for root, else ~/.local]
+        #[arg(long, value_name = "FOLDER")]
+        prefix: Option<PathBuf>,
+    },
+}
+
+impl CommandLine {
+    pub(crate) fn read(words: &[OsString]) -> Result<Self, Refused> {
+        cli::read(&command_line(), words, |line: &mut Self| line.action.as_mut()?.rules())
+    }
+}
+
+impl Action {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few commands judge")]
+    fn rules(&mut self) -> Option<&mut RuleFlags> {
+        match self {
+            Self::Run(args) => Some(&mut args.flags.rules),
+            Self::Check(args) => Some(&mut args.flags.rules),
+            Self::View(args) => Some(&mut args.flags.rules),
+            Self::Replay(args) => Some(&mut args.flags.rules),
+            _ => None,
+        }
+    }
+
+    fn failure_code(&self) -> u8 {
+        if matches!(self, Self::Check(_) | Self::OkToStop(_)) { cli::UNKNOWN } else { 1 }
+    }
+
+    fn run(self, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+        match self {
+            #[cfg(unix)]
+            Self::Demo { keep } => demo::run(keep, out).map(|()| 0),
+            Self::Run(args) => run::run(&args, place).map(|()| 0),
+            Self::Doctor(args) => doctor::examine(&args.flags, place, out),
+            Self::Check(args) => check::run(&args, place, out),
+            Self::View(args) => view::run(&args, place, out).map(|()| 0),
+            Self::Replay(args) => replay::run(&args, place, out).map(|()| 0),
+            Self::Listen(flags) => listen::run(&place.config()?, &flags, place.quiet, out),
+            Self::Forward(args) => forward::run(*args, place, out),
+            Self::Impact(args) => impact::run(&args, place, out),
+            Self::OkToStop(args) => ok_to_stop::run(args, place, out),
+            Self::History(args) => history::run(args, place, out),
+            Self::Example(args) => example::run(args, out),
+            Self::Schema => out.write(&json::document(&AlertEvent::schema(), true)?).map(|()| 0),
+            Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
+            Self::Man => out.write(&docs::manual()?).map(|()| 0),
+            Self::InstallDocs { prefix } => docs::install(prefix, place.env, out).map(|()| 0),
+        }
+    }
+}
 
 /// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command.
 #[doc(hidden)]
 pub fn main(words: &[OsString], env: &Env) -> u8 {
-    let command = command_line();
-    match cli::parse_with(&command, words) {
-        Ok((cli, matches)) => {
-            report::trace(&cli.output, env);
-            execute(cli, matches.subcommand(), env)
+    match CommandLine::read(words) {
+        Ok(line) => {
+            report::trace(&line.output, env);
+            execute(line, env)
         }
-        Err(error) => {
-            let is_wrong = error.use_stderr();
-            let added = cli::called(&command, words).and_then(added).filter(|_| is_wrong);
-            let refused = cli::refuse(error, &command, words);
-            report::refused(&refused.error, env);
-            added.map_or(refused.code, |added| added.failure)
+        Err(Refused { error, code }) => {
+            report::refused(&error, env);
+            code
         }
     }
 }
 
 /// Runs the command that was given, and returns the exit code.
-pub fn run(cli: Cli, env: &Env) -> u8 {
-    execute(cli, None, env)
-}
-
-/// Returns the whole command line, for parsing, completions and documentation.
-fn command_line() -> clap::Command {
-    let mut command = Cli::command().mut_subcommands(|sub| {
-        // The comment on a struct of flags would replace the description of the command.
-        let (name, about) = (sub.get_name().to_owned(), sub.get_about().cloned().unwrap_or_default());
-        let own = FLAGS.iter().filter(|(commands, _)| commands.contains(&name.as_str()));
-        own.fold(sub, |sub, (_, flags)| flags(sub)).about(about).long_about(None)
-    });
-    for added in COMMANDS {
-        let neighbour = command.find_subcommand(if added.connects { "replay" } else { "schema" });
-        let order = neighbour.map_or(0, clap::Command::get_display_order);
-        command = command.subcommand((added.flags)(clap::Command::new(added.name)).display_order(order));
-    }
-    cli::with_connection(command, COMMANDS.iter().filter(|added| !added.connects).map(|added| added.name))
-}
-
-fn added(name: &str) -> Option<&'static Added> {
-    COMMANDS.iter().find(|added| added.name == name)
-}
-
-fn execute(cli: Cli, called: Option<(&str, &ArgMatches)>, env: &Env) -> u8 {
-    let Cli { command, connect, output } = cli;
-    let (name, matches) = called.unzip();
-    let place = Place { connect: &connect, env, quiet: output.quiet, matches };
+pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env: &Env) -> u8 {
+    let place = Place { connect: &connect, env, quiet: output.quiet };
     let mut out = Out::stdout(output.color, env);
-    let (failure_code, done) = match (command, name.and_then(added)) {
-        (Some(command), _) => {
-            (if command.is_check() { cli::UNKNOWN } else { 1 }, dispatch(command, &place, &mut out))
-        }
-        (None, Some(added)) => (added.failure, (added.run)(&place, &mut out)),
-        (None, None) => (1, out.write(&command_line().render_help().to_string()).map(|()| 0)),
+    let failure_code = action.as_ref().map_or(1, Action::failure_code);
+    let done = match action {
+        Some(action) => action.run(&place, &mut out),
+        None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
@@ -111,20 +189,7 @@ fn execute(cli: Cli, called: Option<(&str, &ArgMatches)>, env: &Env) -> u8 {
     })
 }
 
-fn dispatch(command: Command, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    match command {
-        #[cfg(unix)]
-        Command::Demo { keep } => demo::run(keep, out).map(|()| 0),
-        Command::Run(flags) => run::run(&flags, place).map(|()| 0),
-        Command::Doctor(flags) => doctor::examine(&flags, place, out),
-        Command::Forward(flags) => forward::run(*flags, place, out),
-        Command::Check(flags) => check::run(&flags, place, out),
-        Command::View(flags) => view::run(&flags, place, out).map(|()| 0),
-        Command::Replay(flags) => replay::run(&flags, place, out).map(|()| 0),
-        Command::Listen(flags) => listen::run(&place.config()?, &flags, place.quiet, out),
-        Command::Schema => out.write(&json::document(&AlertEvent::schema(), true)?).map(|()| 0),
-        Command::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
-        Command::Man => out.write(&docs::manual()?).map(|()| 0),
-        Command::InstallDocs { prefix } => docs::install(prefix, place.env, out).map(|()| 0),
-    }
+/// Returns the whole command line, for parsing, completions and documentation.
+fn command_line() -> clap::Command {
+    cli::with_connection(CommandLine::command())
 }

@@ -17,6 +17,7 @@ use tracing::Span;
 
 use crate::alert::{Reason, State};
 use crate::check::Severity;
+pub use crate::compat::shell::daemon::run;
 use crate::decide::impact::InventoryOptions;
 use crate::epoch::Plan;
 use crate::event::AlertEvent;
@@ -73,42 +74,43 @@ pub struct RunOptions {
     pub notify: Option<NotifyOptions>,
 }
 
-/// The options of one run that are no fields of the public [`RunOptions`].
-#[derive(Default)]
-pub(crate) struct RunExtras {
+/// The configuration of a watcher. New settings go here, because the public [`RunOptions`] cannot grow.
+pub(crate) struct RunConfig {
+    pub(crate) options: RunOptions,
     /// How the recording is kept from filling the disk.
     pub(crate) rotation: Rotation,
     pub(crate) inventory: InventoryOptions,
     pub(crate) planned_grace: Option<Duration>,
 }
 
+impl RunConfig {
+    pub(crate) fn new(options: RunOptions) -> Self {
+        Self {
+            options,
+            rotation: Rotation::default(),
+            inventory: InventoryOptions::default(),
+            planned_grace: None,
+        }
+    }
+}
+
 /// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
 /// a file), or when a task that it needs ends early.
 ///
 /// Without a connection it waits for one, without a time limit.
-pub async fn run(
+pub(crate) async fn watch(
     config: &ConnectConfig,
-    options: RunOptions,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), Failure> {
-    run_with(config, options, RunExtras::default(), shutdown).await
-}
-
-/// Does the same as [`run`], with further options.
-pub(crate) async fn run_with(
-    config: &ConnectConfig,
-    options: RunOptions,
-    extras: RunExtras,
+    run: RunConfig,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let RunOptions { settings, system, state, alerts, mode, record, page, notify } = options;
+    let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let page = Page::start(page)?;
     let interval = settings.rules.interval;
     let config = &config.watching_every(interval);
-    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, extras.rotation)).transpose()?;
+    let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
@@ -130,7 +132,7 @@ pub(crate) async fn run_with(
     let peer_limit = client.server_info().max_payload;
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
-    let watcher = Config { options, planned_grace: extras.planned_grace, inventory: extras.inventory };
+    let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
     let (annex_files, annexes) = AnnexFiles::open(state_path.as_deref());
     let daemon = Daemon::start(watcher, held.flatten(), annexes, clock.now());
     let connection = connection_of(alerts, &client, interval, &detour);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 
+pub use crate::compat::shell::doctor::examine;
 use crate::diagnosis::{HEALTH_ENABLED, Question};
 use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::doctor::rights::{self, Right, Trial, Tried};
@@ -34,22 +35,11 @@ const USER_INFO_TRIES: usize = 20;
 /// How long to listen for other watchers, at least and at most.
 const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(10)];
 
-/// Checks everything that `metawatch run` would use with these options. Reports each finding as soon as it is
-/// known.
-///
-/// Fails if the watching connection cannot be made. Everything else is a finding.
-pub async fn examine(
-    config: &ConnectConfig,
-    options: &RunOptions,
-    tell: &mut dyn FnMut(Item),
-) -> Result<(), Failure> {
-    examine_users(config, options, tell).await.map(drop)
-}
-
 /// What the servers reported about the user of each connection.
 pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
 
-/// Does the same as [`examine`], and returns the permissions that the users have.
+/// Reports each finding as soon as it is known, and returns the permissions that the users have. Fails only if
+/// the watching connection cannot be made.
 pub(crate) async fn examine_users(
     config: &ConnectConfig,
     options: &RunOptions,

@@ -1,4 +1,4 @@
-//! Receives alerts and heartbeats and posts them as [`crate::forward`] decides, each post in a task of its
+//! Receives alerts and heartbeats and posts them as [`crate::tools::forward`] decides, each post in a task of its
 //! own.
 
 mod feed;
@@ -15,16 +15,17 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::forward::answer::{Answer, Meaning};
-use crate::forward::{Forward, ForwardRules, ReceiverKind};
+use crate::base::stamp::Stamp;
+pub use crate::compat::shell::forward::{forward, test_receivers};
 use crate::shell::clock::Clock;
-use crate::shell::config::{ConnectConfig, Env, Secret};
-use crate::shell::connect::{Retry, connect_subscriber};
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
-use crate::shell::listen::overdue;
-use crate::shell::state_file::StateLocation;
-use crate::stamp::Stamp;
+use crate::shell::files::state_file::StateLocation;
+use crate::shell::nats::config::{ConnectConfig, Env, Secret};
+use crate::shell::nats::connect::{Retry, connect_subscriber};
+use crate::shell::nats::listen::overdue;
+use crate::tools::forward::answer::{Answer, Meaning};
+use crate::tools::forward::{Forward, ForwardRules, ReceiverKind};
 use feed::Feed;
 use receiver::{Outcome, Receiver};
 use saver::Saver;
@@ -56,9 +57,10 @@ pub struct ForwardOptions {
     pub state: Option<StateLocation>,
 }
 
-/// Further receivers, and templates.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ForwardExtras {
+/// The configuration of a forwarder.
+#[derive(Clone, Debug)]
+pub(crate) struct ForwardConfig {
+    pub(crate) options: ForwardOptions,
     /// Addresses of incoming webhooks of Slack, or pointers to them.
     pub(crate) slack: Vec<Secret>,
     /// Routing keys of PagerDuty, or pointers to them.
@@ -68,38 +70,29 @@ pub(crate) struct ForwardExtras {
     pub(crate) templates: Vec<PathBuf>,
 }
 
-/// Forwards until `shutdown` is ready. Waits for a connection without a time limit.
-///
-/// # Errors
-///
-/// Fails if there is no receiver or an invalid one, if the named state file cannot be used, or if the user
-/// may not subscribe to alerts.
-pub async fn forward(
-    config: &ConnectConfig,
-    options: ForwardOptions,
-    env: &Env,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), Failure> {
-    forward_with(config, options, &ForwardExtras::default(), env, shutdown).await
+impl ForwardConfig {
+    pub(crate) fn new(options: ForwardOptions) -> Self {
+        Self { options, slack: Vec::new(), pagerduty: Vec::new(), pagerduty_url: None, templates: Vec::new() }
+    }
 }
 
-pub(crate) async fn forward_with(
-    config: &ConnectConfig,
-    options: ForwardOptions,
-    extras: &ForwardExtras,
+/// Forwards until `shutdown` is ready. Waits for a connection without a time limit.
+pub(crate) async fn run(
+    connection: &ConnectConfig,
+    config: &ForwardConfig,
     env: &Env,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
-    let receivers = receivers(&options, extras, env)?;
+    let (options, receivers) = (&config.options, receivers(config, env)?);
     let clock = Clock::new();
     let usual = || {
         saver::inherit(&names(&receivers), |names| {
-            StateLocation::usual_of_forward(env, config, &options.prefix, names)
+            StateLocation::usual_of_forward(env, connection, &options.prefix, names)
         })
     };
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
-    let mut forward = forwarder(&receivers, &options, clock.now());
+    let mut forward = forwarder(&receivers, options, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
     }
@@ -112,7 +105,7 @@ pub(crate) async fn forward_with(
             driver.leave().await;
             return Ok(());
         }
-        link = connect_subscriber(config, Retry::Forever, &options.prefix) => link?,
+        link = connect_subscriber(connection, Retry::Forever, &options.prefix) => link?,
         never = driver.forever() => match never {},
     };
     let (alerts_on, _) = feed::subjects(&options.prefix);
@@ -135,28 +128,14 @@ pub(crate) async fn forward_with(
     Ok(())
 }
 
-/// Posts a test alert to every receiver. Returns the name of each, with its answer.
-///
-/// # Errors
-///
-/// Fails if there is no receiver or an invalid one.
-pub async fn test_receivers(options: &ForwardOptions, env: &Env) -> Result<Vec<(String, Answer)>, Failure> {
-    Ok(test_with(options, &ForwardExtras::default(), env)
-        .await?
-        .into_iter()
-        .map(|(name, answer, _)| (name, answer))
-        .collect())
-}
-
-/// The same, with what each receiver that does not accept the test says about it.
-pub(crate) async fn test_with(
-    options: &ForwardOptions,
-    extras: &ForwardExtras,
+/// Posts a test alert to every receiver. Returns the name of each, its answer, and what it says if it refuses.
+pub(crate) async fn test(
+    config: &ForwardConfig,
     env: &Env,
 ) -> Result<Vec<(String, Answer, String)>, Failure> {
-    let receivers = receivers(options, extras, env)?;
+    let receivers = receivers(config, env)?;
     let now = Clock::new().now();
-    let mut forward = forwarder(&receivers, options, now);
+    let mut forward = forwarder(&receivers, &config.options, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {

@@ -2,31 +2,36 @@
 
 use std::time::Duration;
 
-use super::look::{Depth, assets, observe};
+use super::look::{AssetFlags, Depth, assets, observe};
 use super::place::Place;
-use crate::event::Extended;
 use crate::present::assets::Assets;
-use crate::report::exposition::{Exposition, Format};
-use crate::report::style::folded;
-use crate::report::{CheckReport, Status, json, nagios, prometheus, selection, text};
+use crate::present::report::exposition::{Exposition, Format};
+use crate::present::report::style::folded;
+use crate::present::report::{CheckReport, Status, json, nagios, prometheus, selection, text};
+use crate::publish::event::Extended;
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::shell::report::{self, Out};
+use crate::shell::terminal::report::{self, Out};
 
-#[derive(clap::Args, Default)]
-pub(super) struct DeadlineFlags {
+#[derive(Debug, clap::Args)]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    pub(crate) flags: CheckFlags,
     /// End after this time with the best verdict so far; 9s stays within the 10 s that Nagios allows
     #[arg(long, env = "METAWATCH_DEADLINE", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::interval, conflicts_with = "from")]
-    deadline: Option<Duration>,
+    pub(crate) deadline: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) assets: AssetFlags,
 }
 
-pub(super) fn run(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn run(args: &CheckArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let flags = &args.flags;
     let usual =
         if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
     let format = flags.format.unwrap_or(usual);
-    let (report, assets, failure) = match check_report(flags, format, place) {
+    let (report, assets, failure) = match check_report(args, format, place) {
         Ok((report, assets)) => (report, assets, None),
         Err(failure) => (CheckReport::failed(&failure.to_string()), Assets::default(), Some(failure)),
     };
@@ -75,12 +80,12 @@ pub(super) fn run(flags: &CheckFlags, place: &Place<'_>, out: &mut Out) -> Resul
 
 /// Looks at the system, and returns a report with as much as this format shows.
 fn check_report(
-    flags: &CheckFlags,
+    args: &CheckArgs,
     format: CheckFormat,
     place: &Place<'_>,
 ) -> Result<(CheckReport, Assets), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
-    let (clock, deadline) = (Clock::new(), place.flags::<DeadlineFlags>()?.deadline);
+    let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
     let mut observation = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut observation.step, &flags.selection.groups)?;
@@ -89,7 +94,7 @@ fn check_report(
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
     let is_wanted = flags.from.is_none() && (report.status != Status::Ok || format == CheckFormat::Text);
     let left = deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
-    let assets = if is_wanted { assets(&observation, place, left)? } else { Assets::default() };
+    let assets = if is_wanted { assets(&observation, &args.assets, place, left)? } else { Assets::default() };
     assets.add_to_report(&mut report);
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);

@@ -1,19 +1,27 @@
 //! `metawatch doctor`: prints the findings.
 
 use super::place::Place;
-use super::run::run_options;
+use super::run::{WatcherFlags, run_options};
 use super::runtime::block_on;
-use crate::doctor::remedy::Remedy;
-use crate::doctor::text::{self, Users};
-use crate::doctor::{Connection, DoctorReport, Item, Outcome, rights};
-use crate::report::json;
+use crate::present::report::json;
 use crate::shell::cli::{DoctorFlags, DoctorFormat};
-use crate::shell::config::ConnectConfig;
 use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
-use crate::shell::publish::Mode;
-use crate::shell::report::Out;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::publish::Mode;
+use crate::shell::terminal::report::Out;
 use crate::shell::{connect, doctor};
+use crate::tools::doctor::remedy::Remedy;
+use crate::tools::doctor::text::{self, Users};
+use crate::tools::doctor::{Connection, DoctorReport, Item, Outcome, rights};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    pub(crate) flags: DoctorFlags,
+    #[command(flatten)]
+    pub(crate) watcher: WatcherFlags,
+}
 
 /// Prints each finding as soon as it is known; as JSON, all of them at the end.
 pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {

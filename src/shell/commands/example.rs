@@ -2,20 +2,17 @@
 
 use clap::Args;
 
-use super::place::{Added, Place};
-use crate::name::printable;
+use crate::base::name::printable;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::report::Out;
+use crate::shell::terminal::report::Out;
 
-pub(super) const COMMAND: Added =
-    Added { name: "example", flags: ExampleFlags::augment_args, connects: false, failure: 1, run };
+pub(super) const HELP: &str = "\
+Examples:
+  metawatch example
+  metawatch example metawatch.service > metawatch.service";
 
-/// List the files for deploying metawatch, or print one
-#[derive(Args, Default)]
-#[command(
-    after_help = "Examples:\n  metawatch example\n  metawatch example metawatch.service > metawatch.service"
-)]
-struct ExampleFlags {
+#[derive(Debug, Args)]
+pub(crate) struct ExampleArgs {
     /// The file to print, with or without its folder
     name: Option<String>,
 }
@@ -66,8 +63,8 @@ const EXAMPLES: &[Example] = examples! {
     }
 };
 
-fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    match place.flags::<ExampleFlags>()?.name {
+pub(super) fn run(args: ExampleArgs, out: &mut Out) -> Result<u8, Failure> {
+    match args.name {
         Some(name) => out.write(find(&name)?.text)?,
         None => out.write(&list())?,
     }

@@ -4,15 +4,23 @@ use std::path::PathBuf;
 
 use super::place::Place;
 use super::runtime::{block_on, stop_signal};
-use crate::forward::answer::Meaning;
 use crate::shell::cli::ForwardFlags;
-use crate::shell::config::{Env, Secret};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::forward::{self, ForwardExtras};
-use crate::shell::report::{self, Out};
+use crate::shell::forward::{self, ForwardConfig};
+use crate::shell::nats::config::{Env, Secret};
+use crate::shell::terminal::report::{self, Out};
+use crate::tools::forward::answer::Meaning;
 
-#[derive(clap::Args, Default)]
-pub(super) struct ReceiverFlags {
+#[derive(Debug, clap::Args)]
+pub(crate) struct ForwardArgs {
+    #[command(flatten)]
+    pub(crate) flags: ForwardFlags,
+    #[command(flatten)]
+    pub(crate) receivers: ReceiverFlags,
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct ReceiverFlags {
     /// Send to this incoming webhook of Slack; env://NAME and file://PATH keep it secret; may be repeated
     #[arg(long, env = "METAWATCH_SLACK", hide_env_values = true, value_name = "URL")]
     slack: Vec<Secret>,
@@ -28,30 +36,30 @@ pub(super) struct ReceiverFlags {
 }
 
 /// Posts alerts to receivers until SIGINT or SIGTERM.
-pub(super) fn run(flags: ForwardFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template } = place.flags()?;
-    let extras = ForwardExtras {
+pub(super) fn run(
+    ForwardArgs { flags, receivers }: ForwardArgs,
+    place: &Place<'_>,
+    out: &mut Out,
+) -> Result<u8, Failure> {
+    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template } = receivers;
+    let is_test = flags.test;
+    let config = ForwardConfig {
+        options: flags.into_options(),
         slack: ForwardFlags::addresses(&slack),
         pagerduty: ForwardFlags::addresses(&pagerduty),
         pagerduty_url: pagerduty_url.filter(|url| !url.expose().is_empty()),
         templates: webhook_template,
     };
-    if flags.test {
-        return test_receivers(flags, &extras, place.env, out);
+    if is_test {
+        return test_receivers(&config, place.env, out);
     }
-    block_on(forward::forward_with(&place.config()?, flags.into_options(), &extras, place.env, stop_signal()))
-        .map(|()| 0)
+    block_on(forward::run(&place.config()?, &config, place.env, stop_signal())).map(|()| 0)
 }
 
 /// Posts a test alert to every receiver, and prints whether they accept it. Returns the exit code.
-fn test_receivers(
-    flags: ForwardFlags,
-    extras: &ForwardExtras,
-    env: &Env,
-    out: &mut Out,
-) -> Result<u8, Failure> {
+fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8, Failure> {
     let mut code = 0;
-    for (name, answer, says) in block_on(forward::test_with(&flags.into_options(), extras, env))? {
+    for (name, answer, says) in block_on(forward::test(config, env))? {
         if answer.meaning() == Meaning::Taken {
             out.write(&format!("{name} accepts alerts\n"))?;
             continue;

@@ -5,46 +5,41 @@ use std::time::Duration;
 use async_nats::RequestErrorKind;
 use clap::Args;
 
-use super::place::{Added, Place};
+use super::place::Place;
 use super::runtime::block_on;
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::base::stamp::{Stamp, human_duration};
+use crate::present::report::json;
 use crate::publish::history::{Description, Excerpt, NoMoment, Query, Record, since_ns};
-use crate::report::json;
 use crate::shell::cli::{LineFormat, values};
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{LinkEvent, Operation, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::report::{self, Out};
-use crate::shell::service::history::request;
-use crate::stamp::{Stamp, human_duration};
-
-pub(super) const COMMAND: Added =
-    Added { name: "history", flags: HistoryFlags::augment_args, connects: true, failure: 1, run };
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{LinkEvent, Operation, Retry, connect};
+use crate::shell::nats::service::history::request;
+use crate::shell::terminal::report::{self, Out};
 
 /// Any one watcher gets a request, and that one may hang or keep no history.
 const ATTEMPTS: u32 = 5;
 
-const EXAMPLES: &str = "\
+pub(super) const HELP: &str = "\
 Examples:
   metawatch history --context system
   metawatch history --context system --since 24h --format json
 
 A running watcher answers. Watchers keep up to 1,000 incidents for 30 days.";
 
-/// List open and closed incidents with their time, duration, cause and impact
-#[derive(Args, Default)]
-#[command(after_help = EXAMPLES)]
-struct HistoryFlags {
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
     /// Leave out what ended before this: a duration such as 24h, or an RFC 3339 time
     #[arg(long, env = "METAWATCH_SINCE", hide_env_values = true, value_name = "WHEN", value_parser = since)]
     since: Option<String>,
     /// Output format: text or json
     #[arg(long, env = "METAWATCH_HISTORY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value = "text", hide_possible_values = true)]
-    format: Option<LineFormat>,
+    format: LineFormat,
     /// First part of the subjects of the watchers
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,
 }
 
@@ -52,17 +47,19 @@ fn since(text: &str) -> Result<String, NoMoment> {
     since_ns(text, Stamp::new(0, 0)).map(|_| text.to_owned())
 }
 
-fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let HistoryFlags { since, format, prefix } = place.flags()?;
+pub(super) fn run(args: HistoryArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let HistoryArgs { since, format, prefix } = args;
     let excerpt = block_on(ask(&place.config()?, &prefix, &Query { since, events: false }))?;
     if excerpt.left_out > 0 {
         let count = excerpt.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
     }
     let text = match format {
-        Some(LineFormat::Json) => json::document(&excerpt, out.is_terminal())?,
-        _ if excerpt.incidents.is_empty() && excerpt.left_out == 0 => "no incident is recorded\n".to_owned(),
-        _ => excerpt.incidents.iter().map(paragraph).collect(),
+        LineFormat::Json => json::document(&excerpt, out.is_terminal())?,
+        LineFormat::Text if excerpt.incidents.is_empty() && excerpt.left_out == 0 => {
+            "no incident is recorded\n".to_owned()
+        }
+        LineFormat::Text => excerpt.incidents.iter().map(paragraph).collect(),
     };
     out.write(&text).map(|()| 0)
 }

@@ -1,29 +1,23 @@
-//! `metawatch impact`, and the flags of `run` about the inventory.
-
-use std::time::Duration;
+//! `metawatch impact`.
 
 use clap::{Args, ValueEnum};
 
-use super::place::{Added, Place};
+use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor};
-use crate::alert::AlertRules;
-use crate::decide::impact::InventoryOptions;
+use crate::base::rules::Rules;
+use crate::decide::alert::AlertRules;
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::pipeline::Settings;
-use crate::report::{json, selection};
-use crate::rules::Rules;
+use crate::present::report::{json, selection};
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, Observation, ObserveUntil};
-use crate::shell::report::{self, Out};
+use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::ImpactList;
 
-pub(super) const COMMAND: Added =
-    Added { name: "impact", flags: ImpactFlags::augment_args, connects: true, failure: 1, run };
-
-const HELP: &str = "\
+pub(super) const HELP: &str = "\
 Examples:
   metawatch impact
   metawatch impact --format json | jq -r '.unavailable[].stream'
@@ -31,7 +25,7 @@ Examples:
 What only offline servers hold is known only to a running watcher, which this
 command asks. Without one it says \"at least\".";
 
-#[derive(Clone, Copy, Default, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub(super) enum Format {
     /// For people
     #[default]
@@ -40,10 +34,8 @@ pub(super) enum Format {
     Json,
 }
 
-/// List the streams and consumers that offline servers hurt
-#[derive(Args, Default)]
-#[command(after_help = HELP)]
-struct ImpactFlags {
+#[derive(Debug, Args)]
+pub(crate) struct ImpactArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -52,12 +44,12 @@ struct ImpactFlags {
     group: Vec<String>,
     /// First part of the subjects of the watchers
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,
 }
 
-fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let (flags, config) = (place.flags::<ImpactFlags>()?, place.config()?);
+pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let config = place.config()?;
     let (monitor, prefix) = (monitor(config.name.clone(), instance()), flags.prefix.clone());
     let settings = Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix };
     let mut progress = |message: &str| {
@@ -67,7 +59,8 @@ fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let Observation { mut step, alerts, .. } = one_shot::observe(&config, settings, how).await?;
+        let (Observation { mut step, alerts, .. }, _) =
+            one_shot::observe_within(&config, settings, how, None).await?;
         selection::only_groups(&mut step, &flags.group)?;
         if is_too_large(&step.view) {
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
@@ -85,28 +78,4 @@ fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
         Format::Json => json::document(&list, out.is_terminal())?,
     })?;
     Ok(0)
-}
-
-#[derive(Args, Default)]
-pub(super) struct InventoryFlags {
-    /// Longest time between two inventories of streams and consumers, or off [default: 5m]
-    #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
-    inventory: Option<InventoryOptions>,
-    /// Count hurt streams and consumers, but leave their names out of alerts and views
-    #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
-    no_asset_names: bool,
-}
-
-impl InventoryFlags {
-    pub(super) fn options(&self) -> InventoryOptions {
-        InventoryOptions { names: !self.no_asset_names, ..self.inventory.unwrap_or_default() }
-    }
-}
-
-fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
-    let every =
-        (text != "off").then(|| values::between(text, Duration::from_secs(1), Duration::from_secs(86_400)));
-    Ok(InventoryOptions { every: every.transpose()?, ..InventoryOptions::default() })
 }

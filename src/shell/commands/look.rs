@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
-use crate::event::PREFIX;
 use crate::pipeline::Settings;
 use crate::present::assets::Assets;
-use crate::report::settled::SETTLED;
+use crate::present::report::settled::SETTLED;
+use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::inventory;
@@ -19,8 +19,8 @@ use crate::shell::{offline, report};
 /// How long the streams and consumers may take. The verdict does not depend on them.
 const ASSETS_WITHIN: Duration = Duration::from_secs(4);
 
-#[derive(clap::Args, Default)]
-pub(super) struct AssetFlags {
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct AssetFlags {
     /// Do not ask which streams and consumers are hurt, or still catch up
     #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
@@ -33,19 +33,20 @@ pub(super) struct AssetFlags {
 
 impl AssetFlags {
     /// Returns the prefix under which to ask a watcher; `None` if the assets are not wanted.
-    pub(super) fn wanted(self) -> Option<String> {
-        (!self.no_impact).then(|| self.prefix.unwrap_or_else(|| PREFIX.to_owned()))
+    pub(super) fn wanted(&self) -> Option<String> {
+        (!self.no_impact).then(|| self.prefix.clone().unwrap_or_else(|| PREFIX.to_owned()))
     }
 }
 
 /// Asks what is hurt and what still catches up, in the time that is `left`.
 pub(super) fn assets(
     seen: &Observation,
+    flags: &AssetFlags,
     place: &Place<'_>,
     left: Option<Duration>,
 ) -> Result<Assets, Failure> {
     let limit = left.map_or(ASSETS_WITHIN, |left| left.min(ASSETS_WITHIN));
-    let Some(prefix) = place.flags::<AssetFlags>()?.wanted().filter(|_| !limit.is_zero()) else {
+    let Some(prefix) = flags.wanted().filter(|_| !limit.is_zero()) else {
         return Ok(Assets::default());
     };
     let config = place.config()?;

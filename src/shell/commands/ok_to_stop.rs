@@ -5,20 +5,17 @@ use std::time::Duration;
 use clap::Args;
 
 use super::impact::Format;
-use super::place::{Added, Place};
+use super::place::Place;
 use super::runtime::block_on;
 use crate::decide::stop_gate::{Ruling, Stop};
-use crate::report::json;
-use crate::shell::cli::{UNKNOWN, values};
+use crate::present::report::json;
+use crate::shell::cli::values;
 use crate::shell::failure::Failure;
 use crate::shell::nats::stop_gate;
-use crate::shell::report::{self, Out};
+use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::StopReport;
 
-pub(super) const COMMAND: Added =
-    Added { name: "ok-to-stop", flags: StopFlags::augment_args, connects: true, failure: UNKNOWN, run };
-
-const HELP: &str = "\
+pub(super) const HELP: &str = "\
 Examples:
   metawatch ok-to-stop s2
   metawatch ok-to-stop s2 --wait 10m && systemctl restart nats-server
@@ -33,10 +30,8 @@ Exit codes:
 It needs no watcher and changes nothing. It is no lock: two callers can each
 be told that their own server may stop.";
 
-/// Tell whether servers can stop without costing a quorum
-#[derive(Args, Default)]
-#[command(after_help = HELP)]
-struct StopFlags {
+#[derive(Debug, Args)]
+pub(crate) struct StopArgs {
     /// Names of the servers that would stop together
     #[arg(value_name = "SERVER", required = true)]
     names: Vec<String>,
@@ -58,8 +53,8 @@ fn wait(text: &str) -> Result<Duration, String> {
     values::between(text, Duration::ZERO, Duration::from_secs(7 * 86_400))
 }
 
-fn run(place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopFlags { names, strict, wait, group, format } = place.flags()?;
+pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let StopArgs { names, strict, wait, group, format } = args;
     let stop = Stop { servers: names, group, strict };
     let mut said = String::new();
     let progress = |ruling: &Ruling| {

@@ -8,7 +8,7 @@ use crate::shell::record::Rotation;
 /// Each of the two files has to hold an epoch.
 const BYTES_MIN: f64 = 20_000.0;
 
-#[derive(clap::Args, Default)]
+#[derive(Debug, Default, clap::Args)]
 pub(super) struct RecordFlags {
     /// The most disk space for --record, such as 500MB: at half of it, FILE replaces FILE.1
     #[arg(long, value_name = "SIZE", value_parser = size, requires = "record")]

@@ -1,17 +1,29 @@
 //! `metawatch replay`.
 
 use super::place::Place;
-use super::planned;
+use super::planned::PlannedFlags;
 use super::settings::{life, monitor, rules};
-use crate::event::Outgoing;
 use crate::pipeline::Settings;
-use crate::report::lines;
+use crate::present::report::lines;
+use crate::publish::event::Outgoing;
 use crate::shell::cli::{LineFormat, ReplayFlags};
 use crate::shell::failure::Failure;
-use crate::shell::replay::{self, ReplaySink};
-use crate::shell::report::{self, Out};
+use crate::shell::files::replay::{ReplayConfig, ReplaySink};
+use crate::shell::terminal::report::{self, Out};
 
-pub(super) fn run(flags: &ReplayFlags, place: &Place<'_>, out: &mut Out) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+pub(crate) struct ReplayArgs {
+    #[command(flatten)]
+    pub(crate) flags: ReplayFlags,
+    #[command(flatten)]
+    pub(crate) planned: PlannedFlags,
+}
+
+pub(super) fn run(
+    ReplayArgs { flags, planned }: &ReplayArgs,
+    place: &Place<'_>,
+    out: &mut Out,
+) -> Result<(), Failure> {
     let settings = Settings {
         rules: rules(&flags.rules),
         life: life(&flags.life),
@@ -19,8 +31,8 @@ pub(super) fn run(flags: &ReplayFlags, place: &Place<'_>, out: &mut Out) -> Resu
         prefix: flags.life.prefix.clone(),
     };
     let mut printer = Printer { out, format: flags.format };
-    let done =
-        replay::replay_with(&flags.file, settings, flags.interval, planned::grace(place)?, &mut printer)?;
+    let config = ReplayConfig { settings, interval: flags.interval, planned_grace: planned.grace() };
+    let done = config.replay(&flags.file, &mut printer)?;
     out.flush()?;
     if !place.quiet && !out.is_closed() {
         let count =

@@ -1,30 +1,69 @@
 //! `metawatch run`.
 
-use super::impact::InventoryFlags;
+use std::time::Duration;
+
+use clap::Args;
+
 use super::place::Place;
-use super::planned;
+use super::planned::PlannedFlags;
 use super::record::RecordFlags;
 use super::runtime::{block_on, stop_signal};
 use super::settings::{instance, life, monitor, rules};
+use crate::base::rules::Rules;
+use crate::decide::impact::InventoryOptions;
 use crate::pipeline::Settings;
-use crate::rules::Rules;
-use crate::shell::cli::RunFlags;
-use crate::shell::config::ConnectConfig;
-use crate::shell::daemon::{self, RunExtras, RunOptions};
+use crate::shell::cli::{RunFlags, values};
+use crate::shell::daemon::{self, RunConfig, RunOptions};
 use crate::shell::failure::Failure;
+use crate::shell::files::state_file::StateLocation;
+use crate::shell::nats::config::ConnectConfig;
 use crate::shell::service_manager::NotifyOptions;
-use crate::shell::state_file::StateLocation;
+
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) flags: RunFlags,
+    #[command(flatten)]
+    pub(crate) watcher: WatcherFlags,
+}
+
+/// The flags of `run` that the released [`RunFlags`] cannot hold. `doctor` takes them, too.
+#[derive(Debug, Default, Args)]
+pub(crate) struct WatcherFlags {
+    /// Longest time between two inventories of streams and consumers, or off [default: 5m]
+    #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
+    inventory: Option<InventoryOptions>,
+    /// Count hurt streams and consumers, but leave their names out of alerts and views
+    #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", hide_env_values = true, help_heading = "Alerts")]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    no_asset_names: bool,
+    #[command(flatten)]
+    planned: PlannedFlags,
+    #[command(flatten)]
+    record: RecordFlags,
+}
+
+fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
+    let every =
+        (text != "off").then(|| values::between(text, Duration::from_secs(1), Duration::from_secs(86_400)));
+    Ok(InventoryOptions { every: every.transpose()?, ..InventoryOptions::default() })
+}
 
 /// Watches until SIGINT or SIGTERM.
-pub(super) fn run(flags: &RunFlags, place: &Place<'_>) -> Result<(), Failure> {
+pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, place: &Place<'_>) -> Result<(), Failure> {
     let (config, options) = run_options(flags, place)?;
     block_on(async {
-        let extras = RunExtras {
-            rotation: place.flags::<RecordFlags>()?.rotation(flags.record.is_some()),
-            inventory: place.flags::<InventoryFlags>()?.options(),
-            planned_grace: planned::grace(place)?,
+        let run = RunConfig {
+            options,
+            rotation: watcher.record.rotation(flags.record.is_some()),
+            inventory: InventoryOptions {
+                names: !watcher.no_asset_names,
+                ..watcher.inventory.unwrap_or_default()
+            },
+            planned_grace: watcher.planned.grace(),
         };
-        daemon::run_with(&config, options, extras, stop_signal()).await
+        daemon::watch(&config, run, stop_signal()).await
     })
 }
 

@@ -4,33 +4,45 @@ use super::look::{AssetFlags, Depth, assets, observe};
 use super::place::Place;
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings};
-use crate::event::Extended;
 use crate::pipeline::Settings;
 use crate::present::assets::Assets;
-use crate::report::selection::{self, ChosenGroups};
-use crate::report::table::{self, Shown};
-use crate::report::{json, lines};
-use crate::screen::Line;
+use crate::present::report::selection::{self, ChosenGroups};
+use crate::present::report::table::{self, Shown};
+use crate::present::report::{json, lines};
+use crate::present::screen::Line;
+use crate::present::status::SystemStatus;
+use crate::publish::event::Extended;
 use crate::shell::cli::{ViewFlags, ViewFormat};
-use crate::shell::config::ConnectConfig;
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
 use crate::shell::one_shot::Observation;
-use crate::shell::report::Out;
-use crate::shell::watch::{self, Observer};
-use crate::status::SystemStatus;
+use crate::shell::terminal::report::Out;
+use crate::shell::terminal::watch::{self, Observer};
 
-pub(super) fn run(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+pub(crate) struct ViewArgs {
+    #[command(flatten)]
+    pub(crate) flags: ViewFlags,
+    #[command(flatten)]
+    pub(crate) assets: AssetFlags,
+}
+
+pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(), Failure> {
+    let flags = &args.flags;
     if flags.watch {
         let config = place.config()?;
         let mut settings = one_shot_settings(&flags.rules, monitor(config.name.clone(), instance()));
         settings.rules.interval = flags.interval;
-        return watch(&config, settings, place.flags()?, flags, out);
+        return watch(&config, settings, &args.assets, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
     let mut seen = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut seen.step, &flags.selection.groups)?;
-    let assets =
-        if flags.from.is_none() && !flags.once { assets(&seen, place, None)? } else { Assets::default() };
+    let assets = if flags.from.is_none() && !flags.once {
+        assets(&seen, &args.assets, place, None)?
+    } else {
+        Assets::default()
+    };
     let Observation { step, alerts, .. } = seen;
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {
@@ -49,7 +61,7 @@ pub(super) fn run(flags: &ViewFlags, place: &Place<'_>, out: &mut Out) -> Result
 fn watch(
     config: &ConnectConfig,
     settings: Settings,
-    assets: AssetFlags,
+    assets: &AssetFlags,
     flags: &ViewFlags,
     out: &mut Out,
 ) -> Result<(), Failure> {

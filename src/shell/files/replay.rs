@@ -5,30 +5,29 @@ use std::time::Duration;
 
 use super::reader::{Purpose, Reader};
 pub use super::reader::{ReplaySink, Replayed};
+pub use crate::compat::shell::replay::replay;
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
 
-/// Replays the recording or the bare replies in `path`. `interval` takes precedence over the recorded one.
-pub fn replay(
-    path: &Path,
-    settings: Settings,
-    interval: Option<Duration>,
-    sink: &mut dyn ReplaySink,
-) -> Result<Replayed, Failure> {
-    replay_with(path, settings, interval, None, sink)
+/// The configuration of a replay.
+pub(crate) struct ReplayConfig {
+    pub(crate) settings: Settings,
+    /// Takes precedence over the recorded interval.
+    pub(crate) interval: Option<Duration>,
+    pub(crate) planned_grace: Option<Duration>,
 }
 
-/// Does the same as [`replay`] with `--planned-grace`.
-pub(crate) fn replay_with(
-    path: &Path,
-    settings: Settings,
-    interval: Option<Duration>,
-    planned_grace: Option<Duration>,
-    sink: &mut dyn ReplaySink,
-) -> Result<Replayed, Failure> {
-    let mut reader = Reader::new(path, Purpose::Events, settings, interval, sink);
-    reader.planned_grace = planned_grace;
-    Ok(reader.read()?.counts)
+impl ReplayConfig {
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self { settings, interval: None, planned_grace: None }
+    }
+
+    /// Replays the recording or the bare replies in `path`.
+    pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
+        let mut reader = Reader::new(path, Purpose::Events, self.settings, self.interval, sink);
+        reader.planned_grace = self.planned_grace;
+        Ok(reader.read()?.counts)
+    }
 }
 
 // Names of release ae79cf5.

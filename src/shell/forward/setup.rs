@@ -5,9 +5,9 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::ForwardConfig;
 use super::format::Format;
 use super::receiver::{Header, Receiver, trust};
-use super::{ForwardExtras, ForwardOptions};
 use crate::forward::template::{BYTES_MAX, Template};
 use crate::shell::config::{Env, Secret, pointed_to, reason};
 use crate::shell::failure::{Failure, FailureKind};
@@ -16,21 +16,18 @@ const PAGERDUTY: &str = "https://events.pagerduty.com";
 const ROUTING_KEY_LENGTH: usize = 32;
 
 /// Returns all receivers, Alertmanagers first.
-pub(super) fn receivers(
-    options: &ForwardOptions,
-    extras: &ForwardExtras,
-    env: &Env,
-) -> Result<Vec<Receiver>, Failure> {
+pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<Receiver>, Failure> {
+    let options = &config.options;
     let bad = |message: &str, hint: &str| Err(Failure::new(FailureKind::Config, message, hint));
     let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
         given.iter().map(|text| Header::parse(flag, text, env)).collect()
     };
-    let (templates, webhooks) = (extras.templates.len(), options.webhooks.len());
+    let (templates, webhooks) = (config.templates.len(), options.webhooks.len());
     if templates > webhooks || (2..webhooks).contains(&templates) {
         let hint = "give one template for all webhooks, or one for each in the same order; `none` stands for no template";
         return bad(&format!("{templates} --webhook-template for {webhooks} --webhook"), hint);
     }
-    if extras.pagerduty_url.is_some() && extras.pagerduty.is_empty() {
+    if config.pagerduty_url.is_some() && config.pagerduty.is_empty() {
         return bad("--pagerduty-url is given without a key", "add --pagerduty KEY");
     }
     let mut given = Vec::new();
@@ -41,7 +38,7 @@ pub(super) fn receivers(
             headers("--alertmanager-header", &options.alertmanager_headers)?,
         ));
     }
-    let mut paths = extras.templates.iter().cycle();
+    let mut paths = config.templates.iter().cycle();
     for address in &options.webhooks {
         let headers = headers("--webhook-header", &options.webhook_headers)?;
         let is_json = headers.iter().all(Header::allows_json);
@@ -52,9 +49,9 @@ pub(super) fn receivers(
             headers,
         ));
     }
-    given.extend(extras.slack.iter().map(|address| (Format::Slack, address, Vec::new())));
-    let pagerduty = extras.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
-    for key in &extras.pagerduty {
+    given.extend(config.slack.iter().map(|address| (Format::Slack, address, Vec::new())));
+    let pagerduty = config.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
+    for key in &config.pagerduty {
         given.push((Format::PagerDuty(routing_key(key, env)?), &pagerduty, Vec::new()));
     }
     if given.is_empty() {

@@ -1,0 +1,18 @@
+//! The released way to replay a file.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::pipeline::Settings;
+use crate::shell::failure::Failure;
+use crate::shell::replay::{ReplayConfig, ReplaySink, Replayed};
+
+/// Replays the recording or the bare replies in `path`. `interval` takes precedence over the recorded one.
+pub fn replay(
+    path: &Path,
+    settings: Settings,
+    interval: Option<Duration>,
+    sink: &mut dyn ReplaySink,
+) -> Result<Replayed, Failure> {
+    ReplayConfig { interval, ..ReplayConfig::new(settings) }.replay(path, sink)
+}
