@@ -1,13 +1,14 @@
 //! The whole data path in one function: it takes what an epoch gathered and returns the events to publish.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, State, SubjectInfo, Transition,
 };
 use crate::cadence::Cadence;
-use crate::check::{self, CauseKind, Check, Finding, KnownAlerts, Verdict};
+use crate::check::{self, CauseKind, Check, Finding, Judgements, KnownAlerts, Verdict};
 use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
@@ -49,6 +50,10 @@ pub struct Pipeline {
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
+    /// The judgements of the last epoch, for the answers that arrive after it.
+    judgements: Arc<Judgements>,
+    /// Whether the followers were not asked, as in the answers of a monitoring port.
+    pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     impact_updates: Updates,
@@ -63,7 +68,17 @@ pub struct Pipeline {
     leaders_asked_at: Option<Stamp>,
 }
 
-/// The result of one epoch.
+/// The result of one epoch. Every output is made from it.
+#[derive(Clone, Debug)]
+pub(crate) struct Outcome {
+    pub(crate) step: Step,
+    /// What the checks know beyond the findings of the step.
+    pub(crate) judgements: Arc<Judgements>,
+    /// What the epoch means for streams and consumers.
+    pub(crate) assets: AssetReports,
+}
+
+/// The public part of the result of one epoch.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The merged view.
@@ -106,6 +121,8 @@ impl Pipeline {
             system: KnownSystem::default(),
             cadence: Cadence::default(),
             keeper: InventoryKeeper::default(),
+            judgements: Arc::default(),
+            asks_only_leaders: false,
             planned_grace: None,
             impact_updates: Updates::default(),
             learned: false,
@@ -267,41 +284,84 @@ impl Pipeline {
     /// Runs the data path: replies → view → findings → alerts → events. Its reference time is the end of the
     /// epoch.
     pub fn step(&mut self, gathered: &EpochData) -> Step {
+        self.run_epoch(gathered).step
+    }
+
+    /// Does the same as [`Self::step`], and returns the whole result.
+    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> Outcome {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
         let view = view::merge(gathered, &mut self.history, rules);
-        let mut findings = self.evaluate(&view);
+        let (findings, judgements) = self.judge(&view);
+        self.judgements = Arc::new(judgements);
         self.keeper.follow(&view, &findings, &self.alert_table);
-        self.keeper.judge(&view, &self.settings.rules, &self.alert_table, &mut findings);
-        if let Some(grace) = self.planned_grace {
-            self.alert_table.grant_grace(grace, &view, &mut findings);
-        }
         let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
         if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
-            transitions.extend(self.alert_table.end_grace(grace, &findings, now));
+            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.judgements, now));
         }
         let events = self.events(&view, &findings, &transitions, now);
         let heartbeat = self.heartbeat(&view, &findings);
         let Settings { rules, .. } = &self.settings;
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
-        Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 }
+        let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
+        Outcome { step, judgements: Arc::clone(&self.judgements), assets: self.assets().clone() }
     }
 
     /// See [`check::conclude_early`].
-    pub(crate) fn conclude_early(&self, step: &mut Step, least: Duration) {
-        let context = check::Context::new(&step.view, &self.settings.rules, &self.history);
-        check::conclude_early(&step.view, &mut step.findings, least, &context);
+    pub(crate) fn conclude(&self, outcome: &mut Outcome, least: Duration) {
+        let Outcome { step: Step { view, findings, .. }, judgements, .. } = outcome;
+        self.with_context(view, |context| {
+            for finding in findings {
+                let group = view.group(&finding.group);
+                if let Some(early) =
+                    group.and_then(|group| check::conclude_early(finding, group, least, context))
+                {
+                    *finding = early.finding.clone();
+                    Arc::make_mut(judgements).insert(early);
+                }
+            }
+        });
     }
 
-    /// Runs the checks. They need to know which alerts are open, and which causes were announced.
-    fn evaluate(&self, view: &ClusterView) -> Vec<Finding> {
+    /// Does the same as [`Self::conclude`] for a step alone.
+    pub(crate) fn conclude_early(&self, step: &mut Step, least: Duration) {
+        let mut outcome =
+            Outcome { step: step.clone(), judgements: Arc::default(), assets: AssetReports::new() };
+        self.conclude(&mut outcome, least);
+        *step = outcome.step;
+    }
+
+    /// Runs the checks on every group, and grants the grace of planned stops.
+    fn judge(&self, view: &ClusterView) -> (Vec<Finding>, Judgements) {
+        let (mut findings, mut judgements) = (Vec::new(), Judgements::default());
+        self.with_context(view, |context| {
+            for group in &view.groups {
+                let mut judged = context.judge(group);
+                if let Some(grace) = self.planned_grace {
+                    self.alert_table.grant_grace(grace, group, context.now, &mut judged);
+                }
+                for judgement in judged {
+                    if judgement.verdict.is_bad() || context.is_open(&judgement) {
+                        judgements.insert(judgement.clone());
+                    }
+                    findings.push(judgement.finding);
+                }
+            }
+        });
+        (findings, judgements)
+    }
+
+    /// Lends the input of the checks. They need to know which alerts are open, and which causes were announced.
+    fn with_context(&self, view: &ClusterView, work: impl FnOnce(&check::Context<'_>)) {
         let alerts = &self.alert_table;
         let announced = |finding: &Finding| alerts.announced_cause(&Identity::of(finding));
         let open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
         let known = KnownAlerts { announced: &announced, open: &open };
-        let context = check::Context::new(view, &self.settings.rules, &self.history);
-        check::evaluate_in(view, context, known)
+        let (rules, inventories) = (&self.settings.rules, self.keeper.inventories());
+        let mut context = check::Context::new(view, rules, known, &self.history, inventories);
+        context.asks_only_leaders = self.asks_only_leaders;
+        work(&context);
     }
 
     /// Applies the findings to the alerts and returns what has changed. A standby leaves its alerts as they
@@ -322,7 +382,8 @@ impl Pipeline {
         let held = AlertRules { resolve_after: u32::MAX, ..*life };
         let life = if self.holds_recoveries { &held } else { life };
         let mut transitions =
-            self.alert_table.step(findings, now, life, shown, |identity| about(view, identity));
+            self.alert_table
+                .apply(findings, &self.judgements, now, life, shown, |identity| about(view, identity));
         self.impact_updates.add(
             self.keeper.reports(),
             findings,
@@ -348,15 +409,9 @@ impl Pipeline {
         let impacts =
             groups.map(|group| (group.key.clone(), self.alert_table.impact(group, findings))).collect();
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
-        let judged = check::Context::new(view, &self.settings.rules, &self.history);
         let event = |transition: &Transition| {
-            let mut outgoing =
-                event::alert_event(transition, &context)?.with_assets(transition, self.assets());
-            let rule = transition.finding.and_then(|at| check::rule_of(findings.get(at)?, view, &judged));
-            if let Some(rule) = rule {
-                outgoing.update_details(|details| details.rule = Some(rule.to_owned()));
-            }
-            Some(outgoing)
+            let judgement = transition.finding.and_then(|at| Some(self.judgements.of(findings.get(at)?)));
+            event::build(transition, judgement.as_deref(), self.assets(), &context)
         };
         transitions.iter().filter_map(event).collect()
     }

@@ -1,10 +1,12 @@
 //! Released items of the data path.
 
+pub(crate) mod judgement;
+
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::alert::{AlertTable, Identity};
-use crate::check::{self, CauseKind, Finding, KnownAlerts};
+use crate::check::{CauseKind, Finding};
 use crate::diagnosis::{Question, Replies};
 use crate::epoch::{Epoch, EpochData, EpochInput};
 use crate::event::heartbeat::ActiveIncident;
@@ -25,17 +27,6 @@ pub fn merge_after(
     let view = view::merge(gathered, history, rules);
     let unchanged = vec![false; view.groups.len()];
     (view, unchanged)
-}
-
-/// Does the same as [`check::evaluate`].
-pub fn evaluate_after(
-    view: &ClusterView,
-    rules: &Rules,
-    known: KnownAlerts<'_>,
-    _last: Vec<Finding>,
-    _unchanged: &[bool],
-) -> Vec<Finding> {
-    check::evaluate(view, rules, known)
 }
 
 impl Pipeline {

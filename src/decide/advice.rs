@@ -5,9 +5,9 @@
 //! the cost, and only while enough members answer to agree on the removal.
 
 mod condition;
-mod grey;
 mod group;
 mod peer;
+mod situation;
 mod store;
 
 use schemars::JsonSchema;
@@ -15,10 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::printable;
 
-pub(crate) use grey::for_grey_failure;
 pub use group::{GroupCase, for_disagreement, for_group};
 pub use peer::{PeerCase, for_peer};
-pub(crate) use store::{for_full_memory, for_lost_streams, for_stuck_election};
+pub(crate) use situation::{Circumstances, for_judgement};
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -16,7 +16,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::check::{self, CauseKind, Finding, Grounds, Impact, Severity, Verdict};
+use crate::check::{self, CauseKind, Finding, Grounds, Impact, Judgements, Severity, Verdict};
 use crate::diagnosis::Diagnosis;
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
@@ -161,8 +161,8 @@ pub struct Alert {
     shown: Stamp,
     last_event_at: Stamp,
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// The last restart or removal in words.
-    last_change: Option<String>,
+    /// The last restart or removal ([`check::Judgement::occurrence`]).
+    last_change: Option<u64>,
 }
 
 impl Alert {
@@ -283,9 +283,10 @@ impl AlertTable {
 
     /// Applies the findings of one epoch and returns the transitions. `about` describes the subject of a
     /// finding.
-    pub fn step(
+    pub(crate) fn apply(
         &mut self,
         findings: &[Finding],
+        judgements: &Judgements,
         now: Stamp,
         rules: &AlertRules,
         shown: EpochCoverage<'_>,
@@ -309,7 +310,7 @@ impl AlertTable {
             alert.shown = now;
             alert.size = about(&identity).size.or(alert.size);
             let before = (!has_room).then(|| alert.clone());
-            let reason = alert.take(finding, now, rules).or_else(|| alert.remind(now, rules));
+            let reason = alert.take(&judgements.of(finding), now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
                 // The next epoch publishes it.

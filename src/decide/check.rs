@@ -1,12 +1,13 @@
 //! The checks: what a view means for each peer and each group.
 //!
-//! Each check has one file, one row in [`CHECKS`] and one scenario. It looks at one group at a time. Every
+//! Each check has one file, one entry in [`CHECKS`] and one scenario. It looks at one group at a time. Every
 //! finding has one of five verdicts; only [`Verdict::Clear`] and [`Verdict::Gone`] are evidence that a
 //! problem is over.
 
 mod announced;
 pub mod cause;
 mod finding;
+mod judgement;
 mod level;
 mod meta_001;
 mod meta_002;
@@ -27,6 +28,7 @@ mod server_002;
 mod server_008;
 mod server_017;
 mod server_019;
+mod situation;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Name, PeerId};
+use crate::observe::inventory::Inventories;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
 use crate::view::{Answer, ClusterView, GroupView, History, PeerView};
@@ -44,9 +47,9 @@ pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
 pub use finding::{Finding, Measure, Problem, Unit};
+pub(crate) use judgement::{Judgement, Judgements, PlannedStop};
 pub(crate) use meta_006::conclude_early;
-pub(crate) use meta_106::{Replicas, judge_catch_up};
-pub(crate) use server_019::is_about_memory;
+pub(crate) use situation::Situation;
 
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]
@@ -82,27 +85,32 @@ pub enum Subject {
     Condition,
 }
 
-/// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
-pub const CHECKS: &[Check] = &[
-    meta_001::CHECK,
-    meta_002::CHECK,
-    meta_006::CHECK,
-    meta_101::CHECK,
-    meta_003::CHECK,
-    meta_004::CHECK,
-    meta_005::CHECK,
-    meta_007::CHECK,
-    meta_008::CHECK,
-    meta_102::CHECK,
-    meta_103::CHECK,
-    meta_104::CHECK,
-    meta_105::CHECK,
-    meta_106::CHECK,
-    server_002::CHECK,
-    server_008::CHECK,
-    server_017::CHECK,
-    server_019::CHECK,
-];
+/// The function that judges one group. It adds to the judgements of the checks before it.
+type Judge = fn(&Check, &GroupView, &Context<'_>, &mut Vec<Judgement>);
+
+/// Lists the modules of the checks. The public [`Check`] has no room for a [`Judge`].
+macro_rules! checks {
+    ($($module:ident),* $(,)?) => {
+        /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
+        pub const CHECKS: &[Check] = &[$($module::CHECK),*];
+        const JUDGES: &[Judge] = &[$($module::run),*];
+    };
+}
+
+checks! {
+    meta_001, meta_002, meta_006, meta_101,
+    meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
+    server_002, server_008, server_017, server_019,
+}
+
+/// The released [`Check::run`] of every check.
+fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+    let mut judged = findings.drain(..).map(Judgement::from).collect();
+    for (_, judge) in CHECKS.iter().zip(JUDGES).filter(|(known, _)| known.code == check.code) {
+        judge(check, group, context, &mut judged);
+    }
+    findings.extend(judged.into_iter().map(|judged| judged.finding));
+}
 
 /// Returns the checks that run under these rules.
 pub fn chosen(rules: &Rules) -> Vec<&'static Check> {
@@ -249,22 +257,45 @@ pub struct Context<'a> {
     pub opened: Stamp,
     /// When the epoch ended. Checks use this as the current time.
     pub now: Stamp,
-    /// Whether there is an open alert about the subject of a finding.
-    pub(crate) open: &'a dyn Fn(&Finding) -> bool,
-    /// What is remembered beyond the view, whose public types cannot get new fields.
-    pub(crate) history: &'a History,
+    known: KnownAlerts<'a>,
+    /// What is remembered of earlier epochs.
+    history: &'a History,
+    /// The streams and consumers of each group.
+    inventories: &'a Inventories,
+    /// Whether the followers were not asked, so that their silence is no reason for anything.
+    pub(crate) asks_only_leaders: bool,
+    chosen: Vec<(&'static Check, Judge)>,
 }
 
 impl<'a> Context<'a> {
-    /// Returns the context of a view, without any open alert.
-    pub(crate) fn new(view: &ClusterView, rules: &'a Rules, history: &'a History) -> Self {
-        Self { rules, opened: view.epoch.opened, now: view.epoch.closed, open: &|_| false, history }
+    pub(crate) fn new(
+        view: &ClusterView,
+        rules: &'a Rules,
+        known: KnownAlerts<'a>,
+        history: &'a History,
+        inventories: &'a Inventories,
+    ) -> Self {
+        let (opened, now) = (view.epoch.opened, view.epoch.closed);
+        let all = CHECKS.iter().zip(JUDGES.iter().copied());
+        let chosen = all.filter(|(check, _)| check.is_chosen(rules)).collect();
+        Self { rules, opened, now, known, history, inventories, asks_only_leaders: false, chosen }
+    }
+
+    /// Runs the chosen checks on a group. If this watcher knows less about a cause than was announced before,
+    /// the announced cause is kept.
+    pub(crate) fn judge(&self, group: &GroupView) -> Vec<Judgement> {
+        let mut found = Vec::with_capacity(group.peers.len() * 4 + self.chosen.len());
+        for (check, judge) in &self.chosen {
+            judge(check, group, self, &mut found);
+        }
+        keep_announced(&mut found, group, self);
+        found
     }
 
     /// Whether the alert about this finding is open. If so, a value must fall well below its limit to end the
     /// alert, and the alert stays as it is while there are no data.
-    fn is_open(&self, finding: &Finding) -> bool {
-        (self.open)(finding)
+    pub(crate) fn is_open(&self, finding: &Finding) -> bool {
+        (self.known.open)(finding)
     }
 }
 
@@ -275,38 +306,6 @@ pub struct KnownAlerts<'a> {
     pub announced: Announced<'a>,
     /// Whether there is an open alert about the subject of a finding.
     pub open: &'a dyn Fn(&Finding) -> bool,
-}
-
-/// Runs every chosen check on every group. If this watcher knows less about a cause than was announced
-/// before, the announced cause is kept.
-pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Vec<Finding> {
-    evaluate_in(view, Context::new(view, rules, &History::default()), known)
-}
-
-/// Does the same as [`evaluate`], with what is remembered beyond the view.
-pub(crate) fn evaluate_in(view: &ClusterView, context: Context<'_>, known: KnownAlerts<'_>) -> Vec<Finding> {
-    let context = Context { open: known.open, ..context };
-    let chosen = chosen(context.rules);
-    let (mut findings, mut found) = (Vec::new(), Vec::new());
-    for group in &view.groups {
-        for check in &chosen {
-            (check.run)(check, group, &context, &mut found);
-        }
-        keep_announced(&mut found, group, &context, known.announced);
-        findings.append(&mut found);
-    }
-    findings
-}
-
-/// Returns the name of the rule that gave a finding, if its check names its rules.
-pub(crate) fn rule_of(finding: &Finding, view: &ClusterView, context: &Context<'_>) -> Option<&'static str> {
-    if let Some(check) = [meta_103::CHECK, meta_104::CHECK].iter().find(|check| check.code == finding.check) {
-        return finding.verdict.is_bad().then_some(check.event);
-    }
-    // Only an open alert can keep a healthy peer from being clear.
-    let context = &Context { open: &|_| finding.verdict != Verdict::Clear, ..*context };
-    let group = view.group(&finding.group).filter(|_| finding.check == meta_001::CHECK.code)?;
-    Some(meta_001::rule(group, group.peer(finding.peer?)?, context))
 }
 
 /// Returns the findings about one group. They must be ordered by group key, as [`evaluate`] returns them.
@@ -412,8 +411,11 @@ impl Impact {
 /// count as lost for a reason that the list does not show yet. So the numbers never contradict the findings
 /// that they are shown with.
 pub fn impact(group: &GroupView, findings: &[Finding]) -> Impact {
-    let of_peers =
-        of_group(findings, &group.key).iter().filter(|finding| finding.check == meta_001::CHECK.code);
+    impact_of(group, of_group(findings, &group.key).iter())
+}
+
+fn impact_of<'a>(group: &GroupView, own: impl Iterator<Item = &'a Finding>) -> Impact {
+    let of_peers = own.filter(|finding| finding.check == meta_001::CHECK.code);
     let lost: BTreeMap<PeerId, Verdict> = of_peers
         .filter_map(|finding| Some((finding.peer?, finding)))
         .filter(|(id, finding)| finding.verdict.is_bad() && is_lost(finding, group.peer(*id)))
@@ -449,7 +451,7 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
     }
 }
 
-pub use crate::compat::pipeline::evaluate_after;
+pub use crate::compat::pipeline::judgement::{evaluate, evaluate_after};
 
 // Names of release ae79cf5.
 #[doc(hidden)]

@@ -7,29 +7,28 @@ mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::catch_up::CatchUp;
+use super::catch_up::{between, counted};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
 
 use crate::advice::Advice;
 use crate::alert::{Alert, AlertTable, Identity};
 use crate::check::{self, Finding, Verdict};
-use crate::name::{Name, PeerId, printable, shortened, thousands};
+use crate::name::{Name, PeerId, printable, shortened};
 use crate::observe::census::{AccountNames, AssetKey, quorum};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
-use crate::stamp::{Stamp, human_duration, millis};
+use crate::stamp::{Stamp, millis};
 use crate::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// How many assets an event names.
 const WORST_MAX: usize = 5;
 /// How many streams an advice names, and with how many bytes each.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
-/// A catch-up without progress for this long is stalled.
-const STALLED_AFTER: Duration = Duration::from_secs(180);
 
 /// What the offline peers of a meta group mean for its streams and consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -74,23 +73,6 @@ pub(crate) struct HurtAsset {
     pub(crate) replicas: u64,
     /// How many of them are online.
     pub(crate) online: u64,
-}
-
-/// How far the stream replicas of a peer are behind the others.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CatchUp {
-    /// The name of the peer.
-    pub(crate) peer: String,
-    /// `caught_up`, `catching_up`, `stalled`, or `unknown` if it has not listed its streams since it returned.
-    pub(crate) state: String,
-    /// How many of its streams are behind.
-    pub(crate) streams: u64,
-    /// How many messages they lack.
-    pub(crate) messages: u64,
-    /// How much it has made up of the largest backlog that was measured.
-    pub(crate) percent: u64,
-    /// For how long none of those streams has moved, in milliseconds.
-    pub(crate) stalled_ms: u64,
 }
 
 /// The reports of the groups about which something is known, by group key.
@@ -210,7 +192,8 @@ impl AssetReport {
         }
     }
 
-    fn losses(&self, peer: PeerId) -> String {
+    /// Returns what a removal of this peer would cost.
+    pub(crate) fn losses(&self, peer: PeerId) -> String {
         let known = self.inventory.holders.get(&peer).is_some_and(|holder| !holder.outdated);
         let stranded = |placement: &&Placement| {
             placement.members.contains(&peer)
@@ -245,15 +228,6 @@ fn hurt<'a>(
         let harm = if left < quorum(size) { Harm::Unavailable } else { Harm::NoMargin };
         (left < size && left <= quorum(size)).then_some((placement, harm, left))
     })
-}
-
-/// Returns the time between two readings of wall clocks; zero if they disagree about the order.
-fn between(earlier_ns: i64, later_ns: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(later_ns.saturating_sub(earlier_ns)).unwrap_or(0))
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
 }
 
 /// Returns `2 streams and 1 consumer`; `None` if there are none.
@@ -303,51 +277,5 @@ impl fmt::Display for HurtAsset {
         let account = self.account_name.as_ref().unwrap_or(&self.account);
         write!(f, "{}/{}", printable(account), printable(&self.stream))?;
         self.consumer.iter().try_for_each(|consumer| write!(f, "/{}", printable(consumer)))
-    }
-}
-
-impl CatchUp {
-    /// Returns the state of a peer that has nothing to catch up.
-    pub(crate) fn done(peer: String) -> Self {
-        Self { peer, state: "caught_up".to_owned(), percent: 100, ..Self::default() }
-    }
-
-    /// Returns the state of an answering peer; `None` if it has nothing to catch up.
-    fn pending(peer: &PeerView, inventory: &Inventory) -> Option<Self> {
-        let Some(holder) = inventory.measured(peer) else {
-            let shared =
-                |Placement { members, .. }: &Placement| members.len() > 1 && members.contains(&peer.id);
-            let unknown = || Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
-            return inventory.placements.iter().any(shared).then(unknown);
-        };
-        let backlog = holder.backlog.as_ref()?;
-        // Time since the last measurement is no evidence of a stall.
-        let stalled = between(backlog.moved_ns, holder.listed_ns);
-        let made_up = backlog.peak.saturating_sub(backlog.messages);
-        Some(Self {
-            peer: peer.label(),
-            state: if stalled >= STALLED_AFTER { "stalled" } else { "catching_up" }.to_owned(),
-            streams: backlog.streams,
-            messages: backlog.messages,
-            percent: (made_up.saturating_mul(100) / backlog.peak.max(1)).min(99),
-            stalled_ms: millis(stalled),
-        })
-    }
-
-    /// Returns the state as a sentence.
-    pub(crate) fn words(&self) -> String {
-        let peer = printable(&self.peer);
-        let behind =
-            format!("{}, {} behind", counted(self.streams, "stream"), counted(self.messages, "message"));
-        match self.state.as_str() {
-            "caught_up" => format!("{peer} has caught up"),
-            "catching_up" if self.percent == 0 => format!("{peer} is catching up: {behind}"),
-            "catching_up" => format!("{peer} is catching up: {behind} ({} % done)", self.percent),
-            "stalled" => {
-                let stalled = human_duration(Duration::from_millis(self.stalled_ms));
-                format!("{peer} has made no progress in catching up for {stalled}: {behind}")
-            }
-            _ => format!("{peer} may still be catching up"),
-        }
     }
 }

@@ -3,6 +3,7 @@
 pub mod advice;
 pub mod alert;
 pub mod cadence;
+mod catch_up;
 pub mod check;
 pub mod diagnosis;
 pub(crate) mod impact;

@@ -5,6 +5,7 @@
 mod assets;
 mod build;
 mod details;
+mod explain;
 pub mod heartbeat;
 pub mod incidents;
 mod schema;
@@ -23,13 +24,18 @@ use crate::check::{Cause, Grounds, Measure, Severity};
 use crate::diagnosis::Diagnosis;
 use crate::name::{printable, subject_token};
 
-pub use build::{EventContext, Explained, alert_event, event_group, explain};
+pub use crate::compat::pipeline::judgement::{alert_event, explain};
+pub(crate) use build::build;
+pub use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion};
 pub(crate) use details::{Details, Extended};
+pub use explain::Explained;
+pub(crate) use explain::explain_judgement;
 pub use heartbeat::Heartbeat;
 pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
+pub(crate) use summary::{group_headline, peers_online_briefly};
 pub use truncate::{Fit, fit_to, header_bytes};
 
 /// The beginning of the type of every alert event. The word of the check follows.

@@ -1,5 +1,7 @@
 //! Advice on a peer that is or may be offline.
 
+use std::ops::Deref;
+
 use super::condition::for_condition;
 use super::{Advice, list, raft, restart, run, say, shell_quoted, single_quoted};
 use crate::check::CauseKind;
@@ -28,7 +30,22 @@ pub struct PeerCase<'a> {
     pub diagnosis: &'a [Diagnosis],
 }
 
-impl PeerCase<'_> {
+/// A [`PeerCase`] with what only the inventory knows.
+pub(super) struct Case<'a> {
+    pub(super) peer: &'a PeerCase<'a>,
+    /// What a removal would cost.
+    pub(super) losses: Option<&'a str>,
+}
+
+impl<'a> Deref for Case<'a> {
+    type Target = PeerCase<'a>;
+
+    fn deref(&self) -> &PeerCase<'a> {
+        self.peer
+    }
+}
+
+impl Case<'_> {
     fn shown(&self) -> String {
         self.name.map_or_else(|| format!("peer {}", printable(self.id)), |name| printable(name).into_owned())
     }
@@ -100,7 +117,7 @@ impl PeerCase<'_> {
             ));
         }
         let id = shell_quoted(self.id);
-        match self.through {
+        let mut advice = match self.through {
             None => run(
                 format!("{condition}, remove its peer (one at a time); {cost}"),
                 format!("nats server cluster peer-remove {id}"),
@@ -122,13 +139,19 @@ impl PeerCase<'_> {
                     ),
                 )
             }
-        }
+        };
+        advice.action.extend(self.losses.map(|losses| format!("; {losses}")));
+        advice
     }
 }
 
 /// Returns the advice for a peer that is or may be offline. If a server said why, only that reason counts.
-#[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
 pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
+    advise(cause, &Case { peer: case, losses: None })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
+pub(super) fn advise(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
     let shown = case.shown();
     if let Some(advice) = by_diagnosis(case) {
         return advice;
@@ -175,7 +198,7 @@ pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
     }
 }
 
-fn for_ghost(case: &PeerCase<'_>) -> Vec<Advice> {
+fn for_ghost(case: &Case<'_>) -> Vec<Advice> {
     let back = match case.name {
         Some(_) => say(format!("if {} should still exist, start its server with that name", case.shown())),
         None => case.start(),
@@ -185,7 +208,7 @@ fn for_ghost(case: &PeerCase<'_>) -> Vec<Advice> {
 
 /// Returns the advice for a peer whose server may still be running.
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other cause says nothing about what to do")]
-fn while_it_may_run(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
+fn while_it_may_run(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
     let shown = case.shown();
     match cause {
         CauseKind::JetstreamDisabled => for_disabled(case),
@@ -240,7 +263,7 @@ fn while_it_may_run(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
 }
 
 /// Returns the advice that follows from a server's own answer.
-fn by_diagnosis(case: &PeerCase<'_>) -> Option<Vec<Advice>> {
+fn by_diagnosis(case: &Case<'_>) -> Option<Vec<Advice>> {
     let shown = case.shown();
     let kind = case.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
@@ -267,7 +290,7 @@ fn by_diagnosis(case: &PeerCase<'_>) -> Option<Vec<Advice>> {
 }
 
 /// Returns the advice for a server whose JetStream is off and that has not said why yet.
-fn for_disabled(case: &PeerCase<'_>) -> Vec<Advice> {
+fn for_disabled(case: &Case<'_>) -> Vec<Advice> {
     if case.removed {
         return vec![case.restart_after_removal()];
     }

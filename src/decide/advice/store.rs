@@ -1,4 +1,4 @@
-//! Advice on stores that are empty, broken or full. The cause alone does not tell these cases from others.
+//! Advice on stores that are empty, broken or full.
 
 use super::{Advice, GroupCase, raft, run, say};
 use crate::check::CauseKind;
@@ -7,7 +7,7 @@ use crate::name::join_some;
 use crate::view::{GroupView, Stored};
 
 /// Returns the advice for servers that came back without their streams.
-pub(crate) fn for_lost_streams() -> Vec<Advice> {
+pub(super) fn for_lost_streams() -> Vec<Advice> {
     vec![
         say("check that `store_dir` of each server is on the persistent volume that it had before"),
         say(
@@ -22,7 +22,7 @@ pub(crate) fn for_lost_streams() -> Vec<Advice> {
 }
 
 /// Returns the advice for a member whose memory storage is nearly full.
-pub(crate) fn for_full_memory(name: &str) -> Vec<Advice> {
+pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
         say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age)"),
@@ -34,7 +34,7 @@ pub(crate) fn for_full_memory(name: &str) -> Vec<Advice> {
 
 /// Returns the advice for a group that has worked before and elects no leader although a quorum answers; `None`
 /// for any other.
-pub(crate) fn for_stuck_election(
+pub(super) fn for_stuck_election(
     cause: CauseKind,
     group: &GroupView,
     case: &GroupCase<'_>,

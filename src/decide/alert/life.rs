@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sha2::{Digest, Sha256};
 
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
-use crate::check::{CauseKind, Finding, Grounds, Severity, Verdict, Witness};
+use crate::check::{CauseKind, Finding, Grounds, Judgement, Severity, Verdict, Witness};
 use crate::name::{PeerId, base62};
 use crate::stamp::Stamp;
 
@@ -66,7 +66,7 @@ impl Alert {
     }
 
     /// Applies the finding of an epoch. Returns the reason if the change is to be published.
-    pub(super) fn take(&mut self, finding: &Finding, now: Stamp, rules: &AlertRules) -> Option<Reason> {
+    pub(super) fn take(&mut self, finding: &Judgement, now: Stamp, rules: &AlertRules) -> Option<Reason> {
         self.verdict = finding.verdict;
         if matches!((finding.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
         {
@@ -135,7 +135,7 @@ impl Alert {
         Some(Reason::Suspected)
     }
 
-    fn fire(&mut self, finding: &Finding, now: Stamp) -> Option<Reason> {
+    fn fire(&mut self, finding: &Judgement, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(finding);
         let news = self.news(finding, again);
         if !self.is_open() {
@@ -172,13 +172,10 @@ impl Alert {
         }
     }
 
-    /// Whether a restart or a removal has followed the last one. Both have the same cause, so only the words
-    /// show it. After a takeover, the first words are only remembered.
-    fn has_happened_again(&mut self, finding: &Finding) -> bool {
-        let cause = finding.cause();
-        let is_change = matches!(cause, Some(CauseKind::Restarted | CauseKind::SizeDecreased));
-        let Some(words) = finding.problem.words.as_ref().filter(|_| is_change) else { return false };
-        self.last_change.replace(words.clone()).is_some_and(|before| before != *words)
+    /// Whether a restart or a removal has followed the last one. After a takeover, the first is only remembered.
+    fn has_happened_again(&mut self, finding: &Judgement) -> bool {
+        let Some(occurrence) = finding.occurrence else { return false };
+        self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
     }
 
     /// A resolved alert that returns reopens the same incident.

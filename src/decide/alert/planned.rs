@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use super::{Alert, AlertTable, Identity, Reason, State, Transition};
 use crate::base::code;
-use crate::check::{self, Finding, Grounds, Problem, Severity, Verdict, Witness};
-use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, ClusterView, GroupView, PeerView, Route};
+use crate::base::stamp::{Stamp, human_duration};
+use crate::decide::check::{
+    self, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Verdict, Witness,
+};
+use crate::observe::view::{Answer, GroupView, PeerView, Route};
 
 /// A server's last answer can arrive this long after its announcement.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -23,31 +25,42 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Lowers the findings about planned stops to warnings. Where a stop gets no grace, its words say why.
-    pub(crate) fn grant_grace(&self, grace: Duration, view: &ClusterView, findings: &mut [Finding]) {
-        for index in 0..findings.len() {
-            let Some(stop) = self.stop(&findings[index], view) else { continue };
-            let (severity, words) = match self.objection(&stop, grace, view, findings) {
-                Some(objection) => (Severity::Critical, objection),
-                None => (Severity::Warning, format!("planned for up to {}", human_duration(grace))),
-            };
-            let words = format!("{} is offline (stopped), {words}", stop.peer.label());
-            let finding = &mut findings[index];
-            finding.severity = severity;
-            finding.problem = Problem { words: Some(words), ..finding.problem.take() }.into();
+    /// Finds the planned stops among the judgements about a group, and lowers those in their grace to warnings.
+    pub(crate) fn grant_grace(
+        &self,
+        grace: Duration,
+        group: &GroupView,
+        now: Stamp,
+        judged: &mut [Judgement],
+    ) {
+        for index in 0..judged.len() {
+            let Some(stop) = self.stop(&judged[index], group) else { continue };
+            let state = self.state_of(&stop, grace, now, judged);
+            let judgement = &mut judged[index];
+            let words = headline(state, &stop);
+            judgement.stop = Some(state);
+            judgement.severity =
+                if matches!(state, PlannedStop::InGrace(_)) { Severity::Warning } else { Severity::Critical };
+            judgement.problem.change(|problem| problem.words = Some(words));
         }
     }
 
     /// Makes planned stops critical whose grace has ended in an epoch that could not confirm the fault, such
     /// as one without a leader or a connection.
-    pub(crate) fn end_grace(&mut self, grace: Duration, findings: &[Finding], now: Stamp) -> Vec<Transition> {
+    pub(crate) fn end_grace(
+        &mut self,
+        grace: Duration,
+        findings: &[Finding],
+        judgements: &Judgements,
+        now: Stamp,
+    ) -> Vec<Transition> {
         let planned = self.alerts.values_mut().filter(|alert| alert.is_planned_stop());
         let end = |alert: &mut Alert| {
             let is_own = |finding: &Finding| Identity::of(finding) == alert.identity;
             let index = check::position(findings, &alert.identity.group, is_own);
-            let has_ended = match index.map(|index| &findings[index]) {
+            let has_ended = match index.map(|index| judgements.of(&findings[index])) {
                 Some(found) if found.verdict.is_well() => false,
-                Some(found) if found.problem.words.is_some() => found.severity == Severity::Critical,
+                Some(found) if found.stop.is_some() => found.severity == Severity::Critical,
                 Some(_) | None => now.since(alert.since) >= grace,
             };
             has_ended.then(|| {
@@ -59,11 +72,10 @@ impl AlertTable {
     }
 
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
-    fn stop<'a>(&'a self, finding: &Finding, view: &'a ClusterView) -> Option<Stop<'a>> {
+    fn stop<'a>(&'a self, finding: &Finding, group: &'a GroupView) -> Option<Stop<'a>> {
         if finding.verdict.is_well() || finding.check != code::META_001 {
             return None;
         }
-        let group = view.group(&finding.group)?;
         let peer = group.peer(finding.peer?)?;
         let open = self.get(&Identity::of(finding)).filter(|alert| alert.is_open());
         let since = open.map(|alert| alert.since).or(finding.problem.since)?;
@@ -77,37 +89,36 @@ impl AlertTable {
         (begins || planned.is_some()).then_some(stop)
     }
 
-    /// Returns why a stop is critical all the same.
-    fn objection(
-        &self,
-        stop: &Stop<'_>,
-        grace: Duration,
-        view: &ClusterView,
-        findings: &[Finding],
-    ) -> Option<String> {
-        let of_group = check::of_group(findings, &stop.group.key);
-        let mut faults = of_group.iter().filter(|finding| finding.verdict == Verdict::Fault);
+    fn state_of(&self, stop: &Stop<'_>, grace: Duration, now: Stamp, judged: &[Judgement]) -> PlannedStop {
+        let mut faults = judged.iter().filter(|finding| finding.verdict == Verdict::Fault);
         // The last server of a roll may answer again before the leader's list says so.
-        let is_second = |other: &&Finding| {
+        let is_second = |other: &&Judgement| {
             other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
-                && !self.stop(other, view).is_some_and(|other| other.is_back())
+                && !self.stop(other, stop.group).is_some_and(|other| other.is_back())
         };
         let second = faults.clone().find(is_second).and_then(|other| other.peer);
         let needs_all = stop.group.size.zip(stop.group.quorum).is_some_and(|(size, quorum)| size <= quorum);
-        let is_overdue = view.epoch.closed.since(stop.since) >= grace;
+        let is_overdue = now.since(stop.since) >= grace;
         match () {
-            () if stop.has_crashed() => Some("and it failed after its restart".to_owned()),
-            () if is_overdue && (stop.is_fault || !stop.is_back()) => {
-                Some(format!("not back within {}", human_duration(grace)))
-            }
-            () if stop.is_back() => None,
-            () if needs_all || faults.any(|fault| fault.check == code::META_006) => {
-                Some("and the quorum is lost".to_owned())
-            }
-            () => second.map(|id| format!("and so is {}", stop.group.label_of(id))),
+            () if stop.has_crashed() => PlannedStop::FailedAfterRestart,
+            () if is_overdue && (stop.is_fault || !stop.is_back()) => PlannedStop::Overdue(grace),
+            () if stop.is_back() => PlannedStop::InGrace(grace),
+            () if needs_all || faults.any(|fault| fault.check == code::META_006) => PlannedStop::QuorumLost,
+            () => second.map_or(PlannedStop::InGrace(grace), PlannedStop::NotAlone),
         }
     }
+}
+
+fn headline(state: PlannedStop, stop: &Stop<'_>) -> String {
+    let rest = match state {
+        PlannedStop::InGrace(grace) => format!("planned for up to {}", human_duration(grace)),
+        PlannedStop::Overdue(grace) => format!("not back within {}", human_duration(grace)),
+        PlannedStop::FailedAfterRestart => "and it failed after its restart".to_owned(),
+        PlannedStop::QuorumLost => "and the quorum is lost".to_owned(),
+        PlannedStop::NotAlone(other) => format!("and so is {}", stop.group.label_of(other)),
+    };
+    format!("{} is offline (stopped), {rest}", stop.peer.label())
 }
 
 struct Stop<'a> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::returning::has_returned;
-use super::{CauseKind, Context, Finding};
+use super::{CauseKind, Context, Finding, Judgement, Situation};
 use crate::stamp::Stamp;
 use crate::view::{GroupView, PeerView};
 
@@ -16,26 +16,21 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 
 /// Keeps the announced cause if this watcher knows less: it has never heard the peer, it has been blind since
 /// the peer's last answer, or the peer is coming back and no longer shows what had happened.
-pub(super) fn keep_announced(
-    findings: &mut [Finding],
-    group: &GroupView,
-    context: &Context<'_>,
-    announced: Announced<'_>,
-) {
+pub(super) fn keep_announced(findings: &mut [Judgement], group: &GroupView, context: &Context<'_>) {
     for finding in findings {
         let Some(kind) = finding.cause() else { continue };
-        let known = announced(finding).filter(|known| *known != kind);
+        let known = (context.known.announced)(finding).filter(|known| *known != kind);
         let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| {
             (says_little(kind) && knows_less(peer, kind, context.now))
                 || is_starting(group, peer, kind, context)
         });
-        let (Some(known), Some(_)) = (known, peer) else { continue };
-        let mut problem = finding.problem.take();
-        if let Some(cause) = &mut problem.cause {
-            (cause.kind, problem.words) = (known, None);
-            cause.because.insert(0, "this is the cause that was reported first".to_owned());
-        }
-        finding.problem = problem.into();
+        let (Some(known), Some(peer)) = (known, peer) else { continue };
+        let mut because = vec!["this is the cause that was reported first".to_owned()];
+        finding.problem.change(|problem| {
+            problem.words = None;
+            because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
+        });
+        finding.explain(Situation::of_reported(known, peer), because);
     }
 }
 

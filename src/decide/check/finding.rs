@@ -96,12 +96,6 @@ impl Finding {
         }
     }
 
-    /// Sets when the first evidence was seen.
-    pub(super) fn since(mut self, since: Option<Stamp>) -> Self {
-        self.problem = Problem { since, ..self.problem.take() }.into();
-        self
-    }
-
     /// Returns the most likely cause of the problem, without its reasons.
     pub fn cause(&self) -> Option<CauseKind> {
         self.problem.cause.as_ref().map(|cause| cause.kind)

@@ -1,43 +1,45 @@
 //! Shared code of the checks, mainly for those that compare a number with a limit.
 
-use super::{Cause, CauseKind, Check, Context, Finding, Grounds, Measure, Problem, Severity, Verdict};
+use super::{CauseKind, Check, Context, Grounds, Judgement, Measure, Problem, Severity, Situation, Verdict};
 use crate::name::PeerId;
 use crate::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
 use crate::view::{GroupView, PeerView};
 
 /// Turns a finding into a fault with its text, on the grounds that the servers report it themselves.
-pub(super) fn fault(finding: Finding, kind: CauseKind, words: String, because: Vec<String>) -> Finding {
-    let problem = Problem {
-        grounds: Some(Grounds::Reported),
-        cause: Some(Cause { kind, because }),
-        words: Some(words),
-        ..Problem::default()
-    };
-    Finding { verdict: Verdict::Fault, problem: problem.into(), ..finding }
+pub(super) fn fault(
+    mut finding: Judgement,
+    situation: impl Into<Situation>,
+    words: String,
+    because: Vec<String>,
+) -> Judgement {
+    finding.problem =
+        Problem { grounds: Some(Grounds::Reported), words: Some(words), ..Problem::default() }.into();
+    finding.explain(situation.into(), because);
+    finding.with(Verdict::Fault)
 }
 
 /// Compares a number with its limits. An open alert about it ends only when the number is well below the
 /// limit. `explain` returns the text of a fault and its reasons.
 pub(super) fn compare(
-    finding: Finding,
+    mut finding: Judgement,
     measure: Measure,
     context: &Context<'_>,
     kind: CauseKind,
     explain: impl FnOnce() -> (String, Vec<String>),
-) -> Finding {
+) -> Judgement {
     let Measure { value, limit, critical, .. } = measure;
-    let finding = Finding { measure: Some(measure), ..finding };
+    finding.measure = Some(measure);
     let near = value < limit && value.saturating_mul(100) >= limit.saturating_mul(RELEASE_PERCENT);
     if value < limit && !(near && context.is_open(&finding)) {
-        return Finding { verdict: Verdict::Clear, ..finding };
+        return finding.with(Verdict::Clear);
     }
-    let severity = match critical {
+    finding.severity = match critical {
         Some(critical) if value >= critical => Severity::Critical,
         Some(_) => Severity::Warning,
         None => finding.severity,
     };
     let (words, because) = explain();
-    fault(Finding { severity, ..finding }, kind, words, because)
+    fault(finding, kind, words, because)
 }
 
 /// Returns the finding for a case without data. An open alert stays as it is, except that an alert about a
@@ -47,11 +49,11 @@ pub(super) fn without_data(
     group: &GroupView,
     peer: Option<PeerId>,
     context: &Context<'_>,
-) -> Option<Finding> {
+) -> Option<Judgement> {
     let gone = |peer: &PeerView| peer.symptoms.absent_epochs >= STANDING_EPOCHS_MIN;
     let verdict =
         if peer.and_then(|id| group.peer(id)).is_some_and(gone) { Verdict::Gone } else { Verdict::Unknown };
-    let finding = Finding::new(check, group, peer, verdict);
+    let finding = Judgement::new(check, group, peer, verdict);
     context.is_open(&finding).then_some(finding)
 }
 
@@ -60,11 +62,11 @@ pub(super) fn each_member(
     check: &Check,
     group: &GroupView,
     context: &Context<'_>,
-    findings: &mut Vec<Finding>,
-    judge: impl Fn(Finding, &PeerView) -> Option<Finding>,
+    findings: &mut Vec<Judgement>,
+    judge: impl Fn(Judgement, &PeerView) -> Option<Judgement>,
 ) {
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
-        let found = judge(Finding::new(check, group, Some(peer.id), Verdict::Unknown), peer);
+        let found = judge(Judgement::new(check, group, Some(peer.id), Verdict::Unknown), peer);
         findings.extend(found.or_else(|| without_data(check, group, Some(peer.id), context)));
     }
 }

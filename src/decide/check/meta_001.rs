@@ -14,9 +14,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::{Check, Context, Finding, Problem, Severity, Subject};
+use super::{Check, Context, Judgement, Problem, Severity, Subject};
 use crate::base::code;
-use crate::view::{GroupView, PeerView};
+use crate::view::GroupView;
 use facts::Case;
 
 pub(super) const CHECK: Check = Check {
@@ -28,30 +28,28 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} is healthy",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let majority = group.has_majority();
     // A server that is in no list is not a peer, whatever it answers.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let case = Case::new(group, peer, majority, context);
         let rule = table::first_match(case.facts);
         let (verdict, grounds) = rule.verdict(context.rules.basis);
-        let mut finding = Finding::new(check, group, Some(peer.id), verdict);
+        let mut finding = Judgement::new(check, group, Some(peer.id), verdict);
+        finding.rule = Some(rule.name);
         if verdict.is_bad() {
-            let (witnesses, (cause, words)) = (case.facts.witnesses(rule.needs), causes::most_likely(&case));
+            let witnesses = case.facts.witnesses(rule.needs);
+            let (situation, because, words) = causes::most_likely(&case);
             let announced = peer.symptoms.announced.map(|(at, _)| at);
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
             let since = Some(since.unwrap_or(context.opened));
-            finding.problem = Problem { grounds, witnesses, cause: Some(cause), since, words }.into();
+            finding.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
+            finding.explain(situation, because);
         }
         findings.push(finding);
     }
-}
-
-/// Returns the name of the row that gives the verdict on a peer.
-pub(super) fn rule(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> &'static str {
-    table::first_match(Case::new(group, peer, group.has_majority(), context).facts).name
 }

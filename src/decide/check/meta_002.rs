@@ -3,9 +3,7 @@
 //! This is normal for some seconds around an election, and for one poll when a frozen leader thaws
 //! (measured). If it lasts longer, there is a partition, or the group has split.
 
-use super::{
-    Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
-};
+use super::{Check, Context, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict, Witness};
 use crate::base::code;
 use crate::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
 use crate::view::GroupView;
@@ -19,14 +17,14 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "the members of {} agree on the leader",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let lasting = group.disagreement.filter(|streak| {
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
-    let mut finding = Finding::new(check, group, None, Verdict::Unknown);
+    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
     // If only a minority answers, it may be one side of the disagreement. That does not end an open alert.
     let is_one_side = group.quorum_gone() && context.is_open(&finding);
     let agreed = group.authority.is_some() && group.disagreement.is_none() && !is_one_side;
@@ -43,11 +41,11 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         let problem = Problem {
             grounds: Some(Grounds::Observed),
             witnesses: vec![Witness::Disagreement],
-            cause: Some(Cause { kind: CauseKind::Unknown, because: named.collect() }),
             since: Some(streak.since),
-            words: None,
+            ..Problem::default()
         };
         finding.problem = problem.into();
+        finding.explain(Situation::LeaderDisputed, named.collect());
     }
     findings.push(finding);
 }

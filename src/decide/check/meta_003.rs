@@ -6,7 +6,7 @@
 //! flapping.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
 use crate::name::join_some;
 use crate::rules::LEADER_CHANGE_SETTLES;
 use crate::stamp::human_duration;
@@ -21,11 +21,11 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} has a stable leader",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let finding = Finding::new(check, group, None, Verdict::Unknown);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    let finding = Judgement::new(check, group, None, Verdict::Unknown);
     let counts =
         |change: &&LeaderChange| !change.announced && context.now.since(change.at) >= LEADER_CHANGE_SETTLES;
     let changes: Vec<&LeaderChange> = group.leader_changes.iter().filter(counts).collect();

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::level::{compare, each_member};
-use super::{CauseKind, Check, Context, Finding, Measure, Problem, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Measure, Problem, Severity, Subject, Unit, Verdict};
 use crate::rules::CHANGE_SHOWN;
 use crate::stamp::{Stamp, human_duration, millis};
 use crate::view::{GroupView, PeerView};
@@ -24,10 +24,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} writes its meta snapshots fast enough",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let limits = &context.rules.limits;
     each_member(check, group, context, findings, |finding, peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
@@ -63,7 +63,7 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
 }
 
 /// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.
-fn over(finding: Finding, words: String) -> Finding {
-    let problem = Problem { words: Some(words), ..Problem::default() };
-    Finding { verdict: Verdict::Clear, problem: problem.into(), ..finding }
+fn over(mut finding: Judgement, words: String) -> Judgement {
+    finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
+    finding.with(Verdict::Clear)
 }

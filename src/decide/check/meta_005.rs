@@ -6,7 +6,7 @@
 //! not, the result is unknown.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
 use crate::name::thousands;
 use crate::view::{GroupView, PeerView};
 
@@ -19,10 +19,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is within its limit of streams and consumers",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let assets = |peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         Some((usage.streams.get()?, usage.consumers.get()?))
@@ -37,7 +37,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         findings.extend(without_data(check, group, None, context));
         return;
     }
-    let finding = Finding::new(check, group, None, Verdict::Unknown);
+    let finding = Judgement::new(check, group, None, Verdict::Unknown);
     let measure = Measure { value, limit, critical: None, unit: Unit::Assets };
     findings.push(compare(finding, measure, context, CauseKind::StateGrowth, || {
         let words = format!(

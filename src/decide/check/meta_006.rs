@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use super::returning::is_behind_a_catch_up;
 use super::{
-    Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
+    CauseKind, Check, Context, Finding, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict,
+    Witness,
 };
 use crate::base::code;
 use crate::name::{Name, join_some};
@@ -18,7 +19,7 @@ use crate::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
 use crate::stamp::human_duration;
-use crate::view::{Answer, ClusterView, GroupView, PeerView, Route, Streak};
+use crate::view::{Answer, GroupView, PeerView, Route, Streak};
 use crate::wire::Row;
 
 pub(super) const CHECK: Check = Check {
@@ -30,10 +31,13 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} has its quorum",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+/// A situation with its reasons.
+type Cause = (Situation, Vec<String>);
+
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     // A leader that only we cannot hear or read still leads. A newly elected one may have no list yet.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
@@ -54,11 +58,11 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     // Of two contradicting lists, neither outweighs a quorum that follows the leader.
     let short = short.filter(|_| !(group.led && context.history.has_two_leader_answers(group)));
     // These are the numbers that are shown with every alert. They include the findings of META_001.
-    let online = super::impact(group, findings).online;
+    let online = super::impact_of(group, findings.iter().map(|judged| &judged.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // A leader whose list cannot be counted still leads if a quorum follows it.
     let can_work = group.led && (enough || group.online.is_none());
-    let finding = Finding::new(check, group, None, Verdict::Unknown);
+    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&finding));
     let verdict = match leaderless.or(short) {
         Some(_) => Verdict::Fault,
@@ -66,33 +70,37 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         None if can_work => Verdict::Clear,
         None => Verdict::Unknown,
     };
-    let mut problem = Problem::default();
+    let (mut problem, mut cause) = (Problem::default(), None);
     if let (Verdict::Suspect, Some(streak)) = (verdict, hidden) {
         problem.witnesses.push(Witness::Leaderless);
         problem.since = Some(streak.since);
-        problem.cause = Some(hidden_leader(group, streak, context));
+        cause = Some(hidden_leader(group, streak, context));
     }
     if let Some(streak) = leaderless {
         problem.witnesses.push(Witness::Leaderless);
-        problem.cause = Some(without_a_leader(group, streak));
+        cause = Some(without_a_leader(group, streak));
     }
-    problem.cause = problem.cause.map(|cause| as_seen_from_our_server(cause, group, context));
+    cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if short.is_some() {
         problem.witnesses.push(Witness::Short);
-        problem.cause = problem.cause.or_else(|| too_few_online(group));
+        cause = cause.or_else(|| too_few_online(group));
     }
     if verdict == Verdict::Fault {
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = [leaderless, short].into_iter().flatten().map(|streak| streak.since).min();
     }
-    findings.push(Finding { problem: problem.into(), verdict, ..finding });
+    finding.problem = problem.into();
+    if let Some((situation, because)) = cause {
+        finding.explain(situation, because);
+    }
+    findings.push(finding.with(verdict));
 }
 
 /// A server that has had no route since its start cannot tell whether the others have a leader.
 fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Context<'_>) -> Cause {
     if let Some(own) = context.history.started_alone(group) {
-        cause.kind = CauseKind::PartlyCutOff;
-        cause.because.insert(0, format!("{} has no routes", own.label()));
+        cause.0 = Situation::GroupOutOfSight;
+        cause.1.insert(0, format!("{} has no routes", own.label()));
     }
     cause
 }
@@ -100,28 +108,22 @@ fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Contex
 /// Gives a check that cannot outwait an election its best verdict: without a leader for `least`, and with too
 /// few members for one, the quorum is lost. Otherwise no check with a short deadline would ever say so.
 pub(crate) fn conclude_early(
-    view: &ClusterView,
-    findings: &mut [Finding],
+    finding: &Finding,
+    group: &GroupView,
     least: Duration,
     context: &Context<'_>,
-) {
-    let is_open = |finding: &&mut Finding| finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
-    for finding in findings.iter_mut().filter(is_open) {
-        let group = view.group(&finding.group).filter(|group| group.quorum_gone() && !group.followed);
-        let Some((group, streak)) = group.and_then(|group| Some((group, group.leaderless?))) else {
-            continue;
-        };
-        if streak.duration() >= least {
-            let problem = Problem {
-                grounds: Some(Grounds::Observed),
-                witnesses: vec![Witness::Leaderless],
-                cause: Some(as_seen_from_our_server(without_a_leader(group, streak), group, context)),
-                since: Some(streak.since),
-                words: None,
-            };
-            (finding.verdict, finding.problem) = (Verdict::Fault, problem.into());
-        }
+) -> Option<Judgement> {
+    let is_open = finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
+    let streak = group.leaderless.filter(|streak| streak.duration() >= least && is_open)?;
+    if !group.quorum_gone() || group.followed {
+        return None;
     }
+    let mut judgement = Judgement::new(&CHECK, group, None, Verdict::Fault);
+    let (grounds, witnesses) = (Some(Grounds::Observed), vec![Witness::Leaderless]);
+    judgement.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
+    let (situation, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
+    judgement.explain(situation, because);
+    Some(judgement.since(Some(streak.since)))
 }
 
 /// Whether the quorum depends on silent peers that the leader has not heard lately either, or has no route to.
@@ -147,13 +149,13 @@ fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Ca
     let is_loaded = leader.is_some_and(|leader| context.history.is_flooding(group, leader));
     let named =
         join_some(group.named_leaders.values().flatten().map(Name::to_string).collect::<BTreeSet<_>>());
-    Cause {
-        kind: if is_loaded { CauseKind::PendingHigh } else { CauseKind::HiddenFromUs },
-        because: vec![
+    (
+        if is_loaded { Situation::LeaderOverloaded } else { CauseKind::HiddenFromUs.into() },
+        vec![
             format!("{named} is the leader for the other members ({} answering)", group.answering),
             format!("it has not answered metawatch for {}", human_duration(streak.duration())),
         ],
-    }
+    )
 }
 
 /// Explains why the group has no leader.
@@ -187,7 +189,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> Cause {
         }
         (false, _) => CauseKind::ElectionUnderWay,
     };
-    Cause { kind, because }
+    (kind.into(), because)
 }
 
 /// Names the members that answer with JetStream off. They are missing although their servers run.
@@ -206,12 +208,12 @@ fn too_few_online(group: &GroupView) -> Option<Cause> {
         let version = version.map_or_else(String::new, |version| format!(" of nats-server {version}"));
         let because =
             format!("{} is the only member, and a leader{version} cannot decide anything alone", leader.name);
-        return Some(Cause { kind: CauseKind::LeaderAlone, because: vec![because] });
+        return Some((CauseKind::LeaderAlone.into(), vec![because]));
     }
     let mut because = vec![format!("the leader's list has {online} online, the quorum is {quorum}")];
     because.extend(switched_off(group));
     let Some(held) = &group.unagreed_removal else {
-        return Some(Cause { kind: CauseKind::TooFewMembers, because });
+        return Some((CauseKind::TooFewMembers.into(), because));
     };
     let mut lacks: Vec<String> = held.lacks.iter().map(|id| group.label_of(*id)).collect();
     lacks.sort();
@@ -219,5 +221,5 @@ fn too_few_online(group: &GroupView) -> Option<Cause> {
         "its list no longer has {}: too few members could agree on the removal, so it had no effect",
         join_some(lacks)
     ));
-    Some(Cause { kind: CauseKind::RemovalNotAgreed, because })
+    Some((CauseKind::RemovalNotAgreed.into(), because))
 }

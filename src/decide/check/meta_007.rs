@@ -5,7 +5,7 @@
 //! ([`crate::view::UnagreedRemoval`] is a list that is shorter without such an agreement.)
 
 use super::level::{fault, without_data};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
 use crate::name::join_some;
 use crate::view::{GroupView, Removed};
 
@@ -18,11 +18,11 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} has a stable size",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let finding = Finding::new(check, group, None, Verdict::Clear);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    let finding = Judgement::new(check, group, None, Verdict::Clear);
     if let Some(held) = &group.unagreed_removal {
         let lacks = join_some(held.lacks.iter().map(|id| group.label_of(*id)));
         let words = format!("the leader of meta group {} no longer lists {lacks}", group.key);
@@ -45,6 +45,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         Removed::Reported => format!("{name} reports that it was removed while it was running"),
         Removed::Down => format!("{name} was removed while it was down"),
     });
-    let finding = fault(finding, CauseKind::SizeDecreased, words, removed.collect());
+    let mut finding = fault(finding, CauseKind::SizeDecreased, words, removed.collect());
+    finding.occurrence = Some(group.size.unwrap_or_default());
     findings.push(finding.since(Some(shrunk.at)));
 }

@@ -5,9 +5,8 @@
 //! so it must be long in two consecutive epochs. Beyond 10,000 requests the server drops the whole queue.
 
 use super::level::{compare, fault, without_data};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
 use crate::name::thousands;
-use crate::rare::Rare;
 use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::human_duration;
 use crate::view::GroupView;
@@ -21,17 +20,17 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} keeps up with its API requests",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
         findings.extend(
             too_busy_to_answer(check, group, context).or_else(|| without_data(check, group, None, context)),
         );
         return;
     };
-    let finding = Finding::new(check, group, None, Verdict::Unknown);
+    let finding = Judgement::new(check, group, None, Verdict::Unknown);
     let limit = context.rules.limits.pending.saturating_add(1);
     let measure = Measure { value: pending, limit, critical: None, unit: Unit::Requests };
     let mut finding = compare(finding, measure, context, CauseKind::PendingHigh, || {
@@ -51,7 +50,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     let standing = group.pending_over.is_some_and(|over| over.epochs >= STANDING_EPOCHS_MIN);
     if finding.verdict == Verdict::Fault && !standing && !context.is_open(&finding) {
         // A single epoch above the limit may be just a burst.
-        (finding.verdict, finding.problem) = (Verdict::Unknown, Rare::default());
+        finding = Judgement::new(check, group, None, Verdict::Unknown);
+        finding.measure = Some(measure);
     }
     if finding.verdict == Verdict::Fault {
         finding = finding.since(group.pending_over.map(|over| over.since));
@@ -61,7 +61,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
 
 /// The longer the queue, the less likely the leader reports it. So a leader that runs, shows load, and leaves
 /// our own requests waiting for longer than a pause counts too.
-fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<Finding> {
+fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<Judgement> {
     let leader = group.peer(group.silent_leader?)?;
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
     let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();
@@ -79,6 +79,6 @@ fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -
     );
     let because =
         vec![format!("it has not answered for {}", human_duration(silence.duration())), load.to_owned()];
-    let finding = Finding::new(check, group, None, Verdict::Fault);
+    let finding = Judgement::new(check, group, None, Verdict::Fault);
     Some(fault(finding, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

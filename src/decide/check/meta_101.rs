@@ -6,9 +6,7 @@
 //! be lost, or the gateway or leaf connection to it, or our own path to it. If servers of the group's own
 //! cluster answer, no such connection is between them and the group. Then this is a fault, and critical.
 
-use super::{
-    Cause, CauseKind, Check, Context, Finding, Grounds, Problem, Severity, Subject, Verdict, Witness,
-};
+use super::{CauseKind, Check, Context, Grounds, Judgement, Problem, Severity, Subject, Verdict, Witness};
 use crate::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::stamp::human_duration;
 use crate::view::GroupView;
@@ -22,10 +20,10 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Membership,
     well: "{} answers",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let lasting = group
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
@@ -35,7 +33,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
     };
-    let mut finding = Finding::new(check, group, None, verdict);
+    let mut finding = Judgement::new(check, group, None, verdict);
     if let Some(streak) = lasting {
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers of its cluster" } else { "other servers" };
@@ -46,11 +44,11 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         let problem = Problem {
             grounds: (verdict == Verdict::Fault).then_some(Grounds::Observed),
             witnesses: vec![Witness::Unheard],
-            cause: Some(Cause { kind: CauseKind::GroupUnheard, because }),
             since: Some(streak.since),
             ..Problem::default()
         };
         finding.problem = problem.into();
+        finding.explain(CauseKind::GroupUnheard.into(), because);
     }
     findings.push(finding);
 }

@@ -2,7 +2,7 @@
 //! take over either. This check is in no published catalogue; the code is our own.
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
 use crate::name::thousands;
 use crate::stamp::human_duration;
 use crate::view::{GroupView, PeerView};
@@ -16,19 +16,19 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} is current",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     each_member(check, group, context, findings, |finding, peer: &PeerView| {
         peer.load.as_ref()?;
         let Some((streak, first, last)) = peer.symptoms.behind else {
             let current = peer.leader || peer.row.as_ref()?.current;
-            return current.then_some(Finding { verdict: Verdict::Clear, ..finding });
+            return current.then_some(finding.with(Verdict::Clear));
         };
         if streak.duration() < context.rules.limits.behind {
             // Being behind for some seconds is normal.
-            return (!context.is_open(&finding)).then_some(Finding { verdict: Verdict::Clear, ..finding });
+            return (!context.is_open(&finding)).then_some(finding.with(Verdict::Clear));
         }
         let (name, duration) = (peer.label(), human_duration(streak.duration()));
         let words =

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
 use crate::base::code;
 use crate::name::join_some;
 use crate::stamp::human_duration;
@@ -20,23 +20,23 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} runs without restarts",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let Some(restarts) = context.history.restarts(group) else { return };
     if let Some(found) = restarts.running_loop(context.now) {
-        findings.push(explain(Finding::new(check, group, None, Verdict::Fault), group, restarts, found));
+        findings.push(explain(Judgement::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
         // A watcher that only knows the alert must see a calm window for itself.
         let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
         let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
         let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
-        findings.push(if is_over { Finding { verdict: Verdict::Clear, ..open } } else { open });
+        findings.push(if is_over { open.with(Verdict::Clear) } else { open });
     }
 }
 
-fn explain(finding: Finding, group: &GroupView, restarts: &Restarts, found: Loop) -> Finding {
+fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found: Loop) -> Judgement {
     let recent = restarts.recent();
     let names: BTreeSet<String> = recent.iter().map(|crash| group.label_of(crash.peer)).collect();
     let is = if names.len() == 1 { "is" } else { "are" };
@@ -54,7 +54,9 @@ fn explain(finding: Finding, group: &GroupView, restarts: &Restarts, found: Loop
     if recent.iter().any(|crash| crash.cost_margin) {
         costs.push("the group could not have lost another member meanwhile".to_owned());
     }
-    let severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
+    finding.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
     costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
-    fault(Finding { severity, ..finding }, CauseKind::Restarted, words, costs).since(Some(found.since))
+    finding.rule = Some(CHECK.event);
+    finding.occurrence = Some(count.into());
+    fault(finding, Situation::CrashLoop, words, costs).since(Some(found.since))
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
 use crate::base::code;
 use crate::name::{PeerId, join_some};
 use crate::view::{Answer, GroupView, PeerView};
@@ -19,12 +19,12 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has its routes",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let Some(mesh) = context.history.mesh(group) else { return };
-    let finding = || Finding::new(check, group, None, Verdict::Unknown);
+    let finding = || Judgement::new(check, group, None, Verdict::Unknown);
     let lives = |peer: &PeerView| peer.answer != Answer::None || peer.has_other_sign_of_life();
     let both_live = |ends: &[PeerId; 2]| ends.iter().all(|end| group.peer(*end).is_some_and(lives));
     if let Some(since) = mesh.missing().map(|(_, since)| since).min() {
@@ -37,14 +37,11 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
         let words = format!("a route is missing {ends}: requests from one to the other are lost");
         let because =
             vec!["both ends were running with routes to other servers, but none to each other".to_owned()];
-        findings.push(fault(finding(), CauseKind::PartlyCutOff, words, because).since(Some(since)));
+        let found = fault(finding(), Situation::RouteMissing, words, because).since(Some(since));
+        findings.push(Judgement { rule: Some(CHECK.event), ..found });
     } else if mesh.doubtful(context.now).any(both_live) {
         findings.push(finding());
     } else if let Some(open) = without_data(check, group, None, context) {
-        findings.push(if mesh.is_whole(context.now) {
-            Finding { verdict: Verdict::Clear, ..open }
-        } else {
-            open
-        });
+        findings.push(if mesh.is_whole(context.now) { open.with(Verdict::Clear) } else { open });
     }
 }

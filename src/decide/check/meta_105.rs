@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::level::fault;
-use super::{CauseKind, Check, Context, Finding, Problem, Severity, Subject, Verdict};
+use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
 use crate::base::code;
 use crate::name::{bytes, join_some, thousands};
 use crate::view::{GroupView, Stored};
@@ -20,11 +20,11 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has streams",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let finding = Finding::new(check, group, None, Verdict::Unknown);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
     if let Some(loss) = context.history.stores.loss(&group.key) {
         let names = join_some(loss.members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
         let words = format!("the servers of meta group {} came back without their streams", group.key);
@@ -32,16 +32,15 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             format!("{names} had no stream after a restart"),
             format!("before it they held {}", in_words(loss.before)),
         ];
-        findings.push(fault(finding, CauseKind::Restarted, words, because).since(Some(loss.since)));
+        findings.push(fault(finding, Situation::StreamsLost, words, because).since(Some(loss.since)));
     } else if context.is_open(&finding) {
         let stored = Stored::of_group(group);
         let words = format!("meta group {} has streams again: {}", group.key, in_words(stored));
-        let problem = Problem { words: Some(words), ..Problem::default() }.into();
-        findings.push(if stored.streams > 0 {
-            Finding { verdict: Verdict::Clear, problem, ..finding }
-        } else {
-            finding
-        });
+        if stored.streams > 0 {
+            finding.verdict = Verdict::Clear;
+            finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
+        }
+        findings.push(finding);
     }
 }
 

@@ -2,10 +2,9 @@
 //! is in no published catalogue; the code is our own.
 
 use super::level::fault;
-use super::{CauseKind, Check, Finding, Severity, Subject, Verdict, position};
-use crate::name::PeerId;
-use crate::rules::Rules;
-use crate::view::GroupView;
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
+use crate::decide::catch_up::CatchUp;
+use crate::observe::view::{Answer, GroupView};
 
 pub(super) const CHECK: Check = Check {
     code: "META_106",
@@ -16,39 +15,30 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "the replicas of {} move again",
-    // The evidence is in the inventory, not in the view: see `judge_catch_up`.
-    run: |_, _, _, _| {},
+    run: super::findings_only,
 };
 
-/// What the inventory shows of the replicas of a peer.
-pub(crate) enum Replicas {
-    /// They have caught up, or gain ground.
-    Moving,
-    /// With a sentence about it.
-    Stalled(String),
-    Unknown,
-}
-
-/// Puts the finding about one peer among the findings of an epoch, if it is a fault or has an open alert.
-pub(crate) fn judge_catch_up(
-    (group, peer): (&GroupView, PeerId),
-    replicas: Replicas,
-    rules: &Rules,
-    is_open: impl Fn(&Finding) -> bool,
-    findings: &mut Vec<Finding>,
-) {
-    let is_gone = |other: &Finding| other.peer == Some(peer) && other.verdict == Verdict::Gone;
-    let with = |verdict| Finding::new(&CHECK, group, Some(peer), verdict);
-    let finding = match replicas {
-        _ if position(findings, &group.key, is_gone).is_some() => with(Verdict::Gone),
-        Replicas::Moving => with(Verdict::Clear),
-        Replicas::Unknown => with(Verdict::Unknown),
-        Replicas::Stalled(words) => {
-            let because = "their own last sequences stay below those of the other replicas".to_owned();
-            fault(with(Verdict::Fault), CauseKind::Behind, words, vec![because])
-        }
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    let inventory = context.inventories.get(&group.key);
+    let Some(inventory) = inventory.filter(|inventory| group.heard && !inventory.holders.is_empty()) else {
+        return;
     };
-    if CHECK.is_chosen(rules) && (finding.verdict.is_bad() || is_open(&finding)) {
-        findings.insert(findings.partition_point(|other| other.group <= group.key), finding);
+    for peer in &group.peers {
+        let finding = Judgement::new(check, group, Some(peer.id), Verdict::Unknown);
+        let is_gone = |other: &Judgement| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
+        let answers = peer.answer == Answer::Member;
+        let finding = match CatchUp::pending(peer, inventory).filter(|_| answers && peer.member) {
+            _ if findings.iter().any(is_gone) => finding.with(Verdict::Gone),
+            Some(catch_up) if catch_up.is_stalled() => {
+                let because = "their own last sequences stay below those of the other replicas".to_owned();
+                fault(finding, CauseKind::Behind, catch_up.words(), vec![because])
+            }
+            Some(catch_up) if catch_up.percent > 0 => finding.with(Verdict::Clear),
+            None if answers => finding.with(Verdict::Clear),
+            _ => finding,
+        };
+        if finding.verdict.is_bad() || context.is_open(&finding) {
+            findings.push(finding);
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
 use crate::name::Name;
 use crate::view::{GroupView, PeerView};
 use crate::wire::{self, Version};
@@ -18,10 +18,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} runs the version of its group",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let version = |peer: &PeerView| {
         let version = &peer.load.as_ref()?.version;
         Some((wire::version(version.as_str())?, version.clone()))
@@ -39,7 +39,7 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
     each_member(check, group, context, findings, |finding, peer| {
         let (_, own) = version(peer)?;
         if own == *usual {
-            return Some(Finding { verdict: Verdict::Clear, ..finding });
+            return Some(finding.with(Verdict::Clear));
         }
         let words = format!("{} runs nats-server {own}, its group {usual}", peer.label());
         let because = vec![format!("{count} of {} members run {usual}", counts.values().sum::<usize>())];

@@ -5,7 +5,7 @@
 //! restart would page for every server. So it is a warning here, unless it is configured as critical.
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
 use crate::rules::CHANGE_SHOWN;
 use crate::stamp::human_duration;
 use crate::view::{GroupView, Run};
@@ -19,17 +19,17 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} runs without restarts",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let severity =
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
-    each_member(check, group, context, findings, |finding, peer| {
+    each_member(check, group, context, findings, |mut finding, peer| {
         let restart = match peer.load.as_ref()?.run {
             // An earlier run of the server is not known.
             Run::First => return None,
-            Run::Same => return Some(Finding { verdict: Verdict::Clear, ..finding }),
+            Run::Same => return Some(finding.with(Verdict::Clear)),
             Run::Restarted(restart) => restart,
         };
         let name = peer.label();
@@ -45,7 +45,8 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             format!("its server id has changed to {}", peer.server_id),
             format!("before that it had not answered for {away}"),
         ];
-        let finding = Finding { severity, ..finding };
+        finding.severity = severity;
+        finding.occurrence = Some(restart.times.into());
         Some(fault(finding, CauseKind::Restarted, words, because).since(Some(restart.at)))
     });
 }

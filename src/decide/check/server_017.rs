@@ -5,7 +5,7 @@
 //! off by default, and is meant for systems where every stream has a limit.
 
 use super::level::each_member;
-use super::{CauseKind, Check, Context, Finding, Severity, Subject, server_019};
+use super::{CauseKind, Check, Context, Judgement, Severity, Subject, server_019};
 use crate::rules::STORAGE_SHARE_MAX;
 use crate::view::GroupView;
 
@@ -18,10 +18,10 @@ pub(super) const CHECK: Check = Check {
     usual: false,
     about: Subject::Condition,
     well: "{} has free space in what its streams reserve",
-    run,
+    run: super::findings_only,
 };
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     each_member(check, group, context, findings, |finding, peer| {
         let load = peer.load.as_ref()?;
         let room = load.usage.reserved_storage.get()?;

@@ -8,7 +8,7 @@
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
 use super::level::{compare, each_member};
-use super::{CauseKind, Check, Context, Finding, Measure, Severity, Subject, Unit, Verdict};
+use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Situation, Subject, Unit, Verdict};
 use crate::name::bytes;
 use crate::rules::STORAGE_BELIEVED_MAX;
 use crate::stamp::human_duration;
@@ -24,7 +24,7 @@ pub(super) const CHECK: Check = Check {
     usual: true,
     about: Subject::Condition,
     well: "{} has enough free storage",
-    run,
+    run: super::findings_only,
 };
 
 /// The default `max_payload`. The server needs room for a message before a full stream drops an old one.
@@ -40,13 +40,13 @@ pub(super) struct Room {
     pub(super) share_max: u64,
 }
 
-fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     each_member(check, group, context, findings, |finding, peer| {
         let load = peer.load.as_ref()?;
         let on_disk = judge(finding.clone(), peer, load, "its JetStream storage limit", context);
         let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
         let in_memory = judge(finding, peer, &memory, "its JetStream memory limit", context);
-        let fault = |finding: &Finding| {
+        let fault = |finding: &Judgement| {
             finding.measure.filter(|_| finding.verdict.is_bad()).map(|measure| measure.value)
         };
         if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
@@ -54,25 +54,20 @@ fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut V
             return on_disk.or(in_memory.filter(|_| load.usage.storage.get() == Some(0)));
         }
         let mut worse = in_memory?;
-        worse.problem.change(|problem| {
-            problem.cause.iter_mut().for_each(|cause| cause.because.push(OF_MEMORY.to_owned()))
-        });
+        let mut because = worse.problem.cause.clone()?.because;
+        because.push(OF_MEMORY.to_owned());
+        worse.explain(Situation::MemoryFilling, because);
         Some(worse)
     });
 }
 
-/// Whether a finding is about memory storage, not about the disk.
-pub(crate) fn is_about_memory(finding: &Finding) -> bool {
-    finding.problem.cause.iter().flat_map(|cause| &cause.because).any(|reason| reason == OF_MEMORY)
-}
-
 fn judge(
-    finding: Finding,
+    mut finding: Judgement,
     peer: &PeerView,
     load: &Load,
     called: &'static str,
     context: &Context<'_>,
-) -> Option<Finding> {
+) -> Option<Judgement> {
     let limits = &context.rules.limits;
     let room = Room {
         bytes: load.usage.max_storage.get()?,
@@ -82,7 +77,8 @@ fn judge(
     };
     let judged = share(finding.clone(), peer, load, &room, context, CauseKind::StorageFilling)?;
     if judged.verdict.is_bad() && is_bounded(&load.usage, room.bytes, limits.storage_warning) {
-        return Some(Finding { verdict: Verdict::Clear, measure: judged.measure, ..finding });
+        finding.measure = judged.measure;
+        return Some(finding.with(Verdict::Clear));
     }
     Some(judged)
 }
@@ -101,13 +97,13 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
 
 /// Compares the usage of a member with the available space. Returns `None` if the share is not known.
 pub(super) fn share(
-    finding: Finding,
+    finding: Judgement,
     peer: &PeerView,
     load: &Load,
     room: &Room,
     context: &Context<'_>,
     kind: CauseKind,
-) -> Option<Finding> {
+) -> Option<Judgement> {
     let stored = load.usage.storage.get().filter(|stored| *stored <= room.bytes.max(STORAGE_BELIEVED_MAX))?;
     // Both values are below 2^60, so a hundred times as much fits in 128 bits.
     let value = u64::try_from(u128::from(stored) * 100 / u128::from(room.bytes).max(1)).ok();

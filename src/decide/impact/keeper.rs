@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{AssetReports, between, reports};
-use crate::alert::{Alert, AlertTable, Identity};
-use crate::check::{self, Finding, Replicas, Verdict};
+use crate::alert::AlertTable;
+use crate::check::{self, Finding, Verdict};
 use crate::name::Name;
 use crate::observe::census::Target;
 use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large, totals_of};
-use crate::rules::Rules;
 use crate::stamp::Stamp;
 use crate::view::{Answer, ClusterView, GroupView};
 
@@ -106,30 +105,6 @@ impl InventoryKeeper {
             }
         }
         self.reports = reports(&self.inventories, view, findings, alerts, self.options.names);
-    }
-
-    /// Adds the findings about stalled catch-ups (META_106).
-    pub(crate) fn judge(
-        &self,
-        view: &ClusterView,
-        rules: &Rules,
-        alerts: &AlertTable,
-        findings: &mut Vec<Finding>,
-    ) {
-        let is_open = |finding: &Finding| alerts.get(&Identity::of(finding)).is_some_and(Alert::is_open);
-        for (group, report) in
-            self.reports.iter().filter_map(|(key, report)| Some((view.group(key)?, report)))
-        {
-            for peer in &group.peers {
-                let replicas = match report.catch_up.get(&peer.id) {
-                    Some(catch_up) if catch_up.state == "stalled" => Replicas::Stalled(catch_up.words()),
-                    Some(catch_up) if catch_up.percent > 0 => Replicas::Moving,
-                    None if peer.answer == Answer::Member => Replicas::Moving,
-                    _ => Replicas::Unknown,
-                };
-                check::judge_catch_up((group, peer.id), replicas, rules, is_open, findings);
-            }
-        }
     }
 
     /// Returns the survey that has been due longest. Its result goes to [`Self::surveyed`].

@@ -1,4 +1,4 @@
-//! Adds to an event what the inventory knows: the impact, the catch-up, and the cost of a removal.
+//! Adds to an event what the inventory knows: the impact and the catch-up.
 
 use super::Outgoing;
 use crate::alert::{Reason, Transition};
@@ -6,7 +6,7 @@ use crate::decide::impact::{AssetReports, CatchUp, carries_impact};
 
 impl Outgoing {
     /// Completes the event of this transition.
-    pub(crate) fn with_assets(
+    pub(super) fn with_assets(
         self,
         Transition { alert, reason, .. }: &Transition,
         reports: &AssetReports,
@@ -20,14 +20,11 @@ impl Outgoing {
         details.impact = Some(report.impact.clone());
         // A suspicion does not claim an outage.
         let mut words = report.impact.words().filter(|_| alert.is_open() && alert.fired);
-        if let Some(peer) = identity.peer {
-            report.name_losses(peer, &mut event.advice);
-            if *reason == Reason::Recovered {
-                let pending = report.catch_up.get(&peer).cloned();
-                words = pending.as_ref().map(CatchUp::words);
-                let name = event.peer.as_ref().and_then(|peer| peer.name.clone());
-                details.catch_up = pending.or_else(|| name.map(CatchUp::done));
-            }
+        if let Some(peer) = identity.peer.filter(|_| *reason == Reason::Recovered) {
+            let pending = report.catch_up.get(&peer).cloned();
+            words = pending.as_ref().map(CatchUp::words);
+            let name = event.peer.as_ref().and_then(|peer| peer.name.clone());
+            details.catch_up = pending.or_else(|| name.map(CatchUp::done));
         }
         if let Some(words) = words {
             event.summary = format!("{}; {words}", event.summary);

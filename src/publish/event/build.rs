@@ -1,20 +1,19 @@
 //! Builds the event for a transition, from the view that caused it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::truncate::fit;
 use super::{
     AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor, NOTES_MAX,
     Outgoing, summary,
 };
-use crate::advice::{self, Advice};
-use crate::alert::Transition;
-use crate::base::code;
-use crate::check::{self, Finding, Impact, Verdict};
-use crate::diagnosis::Diagnosis;
-use crate::name::{Name, PeerId};
-use crate::stamp::{Stamp, millis};
-use crate::view::{Answer, ClusterView, EpochFacts, GroupView, Opinion, Part, PeerView, Route, ServerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, millis};
+use crate::decide::advice::{self, Circumstances};
+use crate::decide::alert::Transition;
+use crate::decide::check::{self, Finding, Impact, Judgement};
+use crate::decide::impact::AssetReports;
+use crate::observe::view::{Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
 /// What all events of one epoch have in common.
 pub struct EventContext<'a> {
@@ -34,8 +33,14 @@ pub struct EventContext<'a> {
     pub now: Stamp,
 }
 
-/// Builds the event for a transition. Returns `None` if the transition does not belong to this epoch.
-pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
+/// Builds the event for a transition, whose finding has this judgement. Returns `None` if the transition does not
+/// belong to this epoch.
+pub(crate) fn build(
+    transition: &Transition,
+    finding: Option<&Judgement>,
+    assets: &AssetReports,
+    context: &EventContext<'_>,
+) -> Option<Outgoing> {
     let (alert, now) = (&transition.alert, context.now);
     let unshown;
     let group = match context.view.group(&alert.identity.group) {
@@ -49,7 +54,6 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     };
     let check = check::by_code(alert.identity.check)?;
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
-    let finding = transition.finding.and_then(|index| context.findings.get(index));
     // A group that no server shows has no numbers.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let name = alert.identity.peer.map(|id| match peer {
@@ -66,8 +70,12 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     summary += &summary::diagnosis(&alert.diagnosis);
     let over = !alert.is_open();
     let reported = finding.filter(|finding| finding.verdict.is_bad() && !over);
-    let advise =
-        |finding| advice_for(finding, group, context.view, context.findings, impact, &alert.diagnosis);
+    let advise = |judgement: &Judgement| {
+        let losses = assets.get(&group.key).zip(judgement.peer).map(|(report, peer)| report.losses(peer));
+        let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
+        let losses = losses.as_deref();
+        advice::for_judgement(judgement, Circumstances { view, group, findings, impact, diagnosis, losses })
+    };
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
         id: format!("{}.{}", alert.incident, alert.sequence),
@@ -87,7 +95,9 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if over { None } else { alert.grounds.filter(|_| alert.fired) },
-        evidence: peer.filter(|_| !condition).map(|peer| evidence(peer, finding)),
+        evidence: peer
+            .filter(|_| !condition)
+            .map(|peer| evidence(peer, finding.map(|judged| &judged.finding))),
         measure: finding.and_then(|finding| finding.measure),
         cause: reported.and_then(|finding| finding.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
@@ -100,43 +110,12 @@ pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Optio
     };
     fit(&mut event);
     let subject = event.subject(context.prefix, alert.subject_name.as_str());
-    Some(Outgoing { headers: event.headers(&subject), subject, event })
-}
-
-/// A finding in words, for reports without an alert.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explained {
-    /// What is wrong, without the numbers of the group: `s3 is offline (stopped)`.
-    pub headline: String,
-    /// What to do next.
-    pub advice: Vec<Advice>,
-}
-
-/// Explains a fault or a suspicion, using the other findings about its group and their impact on it. Returns
-/// `None` for any other verdict.
-pub fn explain(
-    finding: &Finding,
-    group: &GroupView,
-    view: &ClusterView,
-    findings: &[Finding],
-    impact: Impact,
-    diagnosis: &[Diagnosis],
-) -> Option<Explained> {
-    let name = finding.peer.map(|id| group.label_of(id));
-    let check = check::by_code(finding.check)?;
-    let headline = match (finding.verdict, name) {
-        (Verdict::Fault | Verdict::Suspect, name) if check.about == check::Subject::Condition => {
-            let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
-            summary::condition(check, &subject, Some(finding))
-        }
-        (Verdict::Fault, Some(name)) => summary::offline(&name, Some(finding)),
-        (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(finding)),
-        (Verdict::Fault | Verdict::Suspect, None) => {
-            summary::group_fault(finding.check, group, Some(finding), diagnosis)
-        }
-        (Verdict::Clear | Verdict::Gone | Verdict::Unknown, _) => return None,
-    };
-    Some(Explained { headline, advice: advice_for(finding, group, view, findings, impact, diagnosis) })
+    let mut outgoing =
+        Outgoing { headers: event.headers(&subject), subject, event }.with_assets(transition, assets);
+    if let Some(rule) = finding.and_then(|finding| finding.rule) {
+        outgoing.update_details(|details| details.rule = Some(rule.to_owned()));
+    }
+    Some(outgoing)
 }
 
 fn text(name: &Name) -> String {
@@ -252,72 +231,4 @@ pub(crate) fn opinion(opinion: Opinion) -> &'static str {
         Opinion::Current => "current",
         Opinion::NotCurrent => "not_current",
     }
-}
-
-/// Returns the advice for a finding, based on its cause and on the answers of servers to follow-up questions.
-fn advice_for(
-    finding: &Finding,
-    group: &GroupView,
-    view: &ClusterView,
-    findings: &[Finding],
-    impact: Impact,
-    diagnosis: &[Diagnosis],
-) -> Vec<Advice> {
-    // What a peer says about itself comes first.
-    let is_diagnosed = diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
-    if let Some(advice) = advice::for_grey_failure(finding, group).filter(|_| !is_diagnosed) {
-        return advice;
-    }
-    let cause = finding.cause().unwrap_or(check::CauseKind::Unknown);
-    if let Some(peer) = finding.peer.and_then(|id| group.peer(id)) {
-        if check::is_about_memory(finding) {
-            return advice::for_full_memory(&peer.label());
-        }
-        let answers = |peer: &&PeerView| peer.answer == Answer::Member;
-        let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
-        let others = view.answering_groups > usize::from(group.answering > 0);
-        return advice::for_peer(
-            cause,
-            &advice::PeerCase {
-                name: peer.name.as_ref().map(Name::as_str),
-                id: peer.id.as_str(),
-                can_agree: impact.failures_left.is_some_and(|left| left >= 0),
-                through: member.filter(|_| others),
-                answers: peer.answer == Answer::Member,
-                off_since_start: peer.symptoms.off_since_start,
-                removed: peer.symptoms.said_removed
-                    || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
-                diagnosis,
-            },
-        );
-    }
-    if finding.check == code::META_002 {
-        return advice::for_disagreement();
-    }
-    if finding.check == code::META_105 {
-        return advice::for_lost_streams();
-    }
-    let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());
-    let down = down.filter_map(|other| other.peer.and_then(|id| group.peer(id)));
-    let down =
-        down.filter(|peer| matches!(peer.answer, Answer::None | Answer::Disabled) && peer.id.is_valid());
-    let reported = diagnosis.iter().flat_map(|diagnosis| diagnosis.missing.iter().cloned());
-    let missing: BTreeSet<String> = down.map(PeerView::label).chain(reported).collect();
-    let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
-    let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
-    let together = together.into_iter().collect();
-    let case = advice::GroupCase { missing, off, together, diagnosis };
-    advice::for_stuck_election(cause, group, &case).unwrap_or_else(|| advice::for_group(cause, &case))
-}
-
-/// Whether the server of a group with this name answers that its JetStream is off. It may have no domain then.
-fn is_off(view: &ClusterView, group: &GroupView, name: &str) -> bool {
-    [&group.domain, &Name::default()].into_iter().any(|domain| {
-        let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));
-        let first = view.servers.partition_point(|server| order(server).is_lt());
-        let mut of_this_name = view.servers[first..].iter().take_while(|server| order(server).is_eq());
-        let belongs =
-            |server: &ServerView| *domain == group.domain || group.clusters.contains(&server.cluster);
-        of_this_name.any(|server| server.part == Part::Disabled && belongs(server))
-    })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::alert::{Alert, Reason, State};
 use crate::base::code;
-use crate::check::{Cause, CauseKind, Check, Finding, Grounds, Impact, Witness};
+use crate::check::{Cause, CauseKind, Check, Grounds, Impact, Judgement, Situation, Witness};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
@@ -19,7 +19,7 @@ const QUOTED_BYTES_MAX: usize = 400;
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Finding>,
+    finding: Option<&Judgement>,
     name: &str,
     group: &GroupView,
     impact: Impact,
@@ -62,7 +62,7 @@ pub(super) fn of_peer(
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Finding>,
+    finding: Option<&Judgement>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
@@ -101,7 +101,7 @@ pub(super) fn of_group(
 pub(super) fn of_condition(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Finding>,
+    finding: Option<&Judgement>,
     check: &Check,
     subject: &str,
     now: Stamp,
@@ -127,7 +127,7 @@ pub(super) fn of_condition(
 }
 
 /// Returns what is wrong, in the words of the check.
-pub(super) fn condition(check: &Check, subject: &str, finding: Option<&Finding>) -> String {
+pub(super) fn condition(check: &Check, subject: &str, finding: Option<&Judgement>) -> String {
     let words = finding.and_then(|finding| finding.problem.words.clone());
     words.unwrap_or_else(|| format!("{subject}: {}, unchanged", check.title))
 }
@@ -153,7 +153,7 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
 }
 
 /// Returns a headline such as `s3 is offline (stopped)`.
-pub(super) fn offline(name: &str, finding: Option<&Finding>) -> String {
+pub(super) fn offline(name: &str, finding: Option<&Judgement>) -> String {
     if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
         return words;
     }
@@ -170,16 +170,16 @@ pub(super) fn offline(name: &str, finding: Option<&Finding>) -> String {
 }
 
 /// Whether the peer will probably never come back. That shows with time, long after the servers reported it.
-fn is_gone_for_good(finding: Option<&Finding>) -> bool {
-    matches!(finding.and_then(Finding::cause), Some(CauseKind::Ghost | CauseKind::Replaced))
+fn is_gone_for_good(finding: Option<&Judgement>) -> bool {
+    matches!(finding.and_then(|finding| finding.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
 
 /// Returns a headline such as `s3 may be offline (it does not answer)`.
-pub(super) fn suspected(name: &str, finding: Option<&Finding>) -> String {
+pub(super) fn suspected(name: &str, finding: Option<&Judgement>) -> String {
     if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
         return words;
     }
-    match finding.and_then(Finding::cause) {
+    match finding.and_then(|finding| finding.cause()) {
         Some(CauseKind::HiddenFromUs) => {
             format!("{name} does not answer metawatch, but the leader hears from it")
         }
@@ -208,45 +208,56 @@ fn is_new(diagnosis: &[Diagnosis]) -> bool {
 pub(super) fn group_fault(
     check: &str,
     group: &GroupView,
-    finding: Option<&Finding>,
+    finding: Option<&Judgement>,
     diagnosis: &[Diagnosis],
 ) -> String {
-    let of = format!("meta group {}", group.key);
     let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
     let because = cause.map(|cause| join_some(cause.because.clone()));
     let because = because.unwrap_or_else(|| "unchanged".to_owned());
-    if check == code::META_002 {
-        return format!("{of}: its members do not agree on the leader: {because}");
-    }
-    let what = match cause.map(|cause| cause.kind) {
-        Some(CauseKind::NoLeaderElected) => {
+    format!("{}: {because}", group_headline(check, group, finding, diagnosis))
+}
+
+/// Does the same as [`group_fault`], without the reasons.
+pub(crate) fn group_headline(
+    check: &str,
+    group: &GroupView,
+    finding: Option<&Judgement>,
+    diagnosis: &[Diagnosis],
+) -> String {
+    use Situation::Plain;
+    let of = format!("meta group {}", group.key);
+    let what = match finding.and_then(|finding| finding.situation) {
+        _ if check == code::META_002 => return format!("{of}: its members do not agree on the leader"),
+        Some(Plain(CauseKind::NoLeaderElected)) => {
             "has no leader although enough members answer, the JetStream API does not work"
         }
-        Some(CauseKind::ElectionUnderWay) => {
+        Some(Plain(CauseKind::ElectionUnderWay)) => {
             "has no leader, the JetStream API does not work; enough members answer again, an election is \
              under way"
         }
-        Some(CauseKind::Renamed) => {
+        Some(Plain(CauseKind::Renamed)) => {
             "has no leader, the JetStream API does not work; its servers were probably renamed"
         }
-        Some(CauseKind::RemovalNotAgreed) => {
+        Some(Plain(CauseKind::RemovalNotAgreed)) => {
             "has lost its quorum, and peers were removed without a majority: the JetStream API does not work"
         }
-        Some(CauseKind::LeaderAlone) => "is down to one member, the JetStream API does not work",
-        Some(CauseKind::TooFewMembers | CauseKind::PartlyCutOff) if is_new(diagnosis) && !group.had_list => {
+        Some(Plain(CauseKind::LeaderAlone)) => "is down to one member, the JetStream API does not work",
+        Some(Plain(CauseKind::TooFewMembers) | Situation::GroupOutOfSight)
+            if is_new(diagnosis) && !group.had_list =>
+        {
             "has not elected a leader yet, the JetStream API does not work"
         }
-        Some(CauseKind::PartlyCutOff) => {
+        Some(Situation::GroupOutOfSight) => {
             "is out of sight: metawatch's server has no routes and may be the one that is cut off"
         }
-        Some(CauseKind::PendingHigh) => {
+        Some(Situation::LeaderOverloaded) => {
             "has a leader that does not answer in time and is probably overloaded"
         }
-        Some(CauseKind::GroupUnheard) => "does not answer at all",
-        Some(CauseKind::HiddenFromUs) => "may have lost its leader, which does not answer metawatch",
+        Some(Plain(CauseKind::GroupUnheard)) => "does not answer at all",
+        Some(Plain(CauseKind::HiddenFromUs)) => "may have lost its leader, which does not answer metawatch",
         _ => "has lost its quorum, the JetStream API does not work",
     };
-    format!("{of} {what}: {because}")
+    format!("{of} {what}")
 }
 
 /// If there are more groups than this, summaries give totals and name only the worst groups.
@@ -299,49 +310,54 @@ pub fn without_a_list(group: &GroupView) -> String {
 
 /// Returns text such as `2 of 3 meta peers online, the next failure stops the JetStream API`.
 pub fn peers_online(group: &GroupView, impact: Impact) -> String {
+    let (first, rest) = numbers(group, impact);
+    rest.map_or_else(|| first.clone(), |rest| format!("{first}, {rest}"))
+}
+
+/// Returns only the first part of [`peers_online`].
+pub(crate) fn peers_online_briefly(group: &GroupView, impact: Impact) -> String {
+    numbers(group, impact).0
+}
+
+fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     let size = group.size.map_or_else(|| "?".to_owned(), |size| size.to_string());
+    let online_of = |online| format!("{online} of {size} meta peers online");
     if let Some(online) = impact.last_online.filter(|_| group.answering == 0) {
-        return format!("{online} of {size} meta peers online, according to the last answers");
+        return (online_of(online), Some("according to the last answers".to_owned()));
     }
     if group.answering == 0 && !group.outsiders.is_empty() {
-        return format!("0 of {size} meta peers answer, but {} unlisted servers do", group.outsiders.len());
+        let rest = format!("but {} unlisted servers do", group.outsiders.len());
+        return (format!("0 of {size} meta peers answer"), Some(rest));
     }
     if group.answering == 0 {
         let how = if group.heard { " as members" } else { "" };
-        return format!("none of {size} meta peers answered{how}");
+        return (format!("none of {size} meta peers answered{how}"), None);
     }
     let (Some(online), Some(failures_left)) = (impact.online, impact.failures_left) else {
         let quorum = group.quorum.map_or_else(String::new, |quorum| format!(", quorum {quorum}"));
-        let leader = without_a_list(group);
-        return format!("{leader}, {} of {size} meta peers answering{quorum}", group.answering);
+        let rest = format!("{} of {size} meta peers answering{quorum}", group.answering);
+        return (without_a_list(group), Some(rest));
     };
+    let (online, quorum) = (online_of(online), group.quorum.unwrap_or_default());
     if group.peers.iter().any(PeerView::contradicts_its_flag) {
-        let quorum = group.quorum.unwrap_or_default();
-        return format!("{online} of {size} meta peers online, quorum {quorum}");
+        return (online, Some(format!("quorum {quorum}")));
     }
     if failures_left < 0 && !group.quorum_gone() {
-        let quorum = group.quorum.unwrap_or_default();
-        return format!(
-            "{online} of {size} meta peers online by the leader's list, {} answering, quorum {quorum}",
-            group.answering
-        );
+        let rest = format!("{} answering, quorum {quorum}", group.answering);
+        return (format!("{online} by the leader's list"), Some(rest));
     }
     if failures_left < 0
         && i64::try_from(impact.suspected).is_ok_and(|suspected| failures_left + suspected >= 0)
     {
-        let quorum = group.quorum.unwrap_or_default();
-        return format!("at least {online} of {size} meta peers online, quorum {quorum}");
+        return (format!("at least {online}"), Some(format!("quorum {quorum}")));
     }
     let left = match failures_left {
-        ..0 => format!(
-            "quorum of {} is lost and the JetStream API does not work",
-            group.quorum.unwrap_or_default()
-        ),
+        ..0 => format!("quorum of {quorum} is lost and the JetStream API does not work"),
         0 => "the next failure stops the JetStream API".to_owned(),
         1 => "1 failure left before the JetStream API stops".to_owned(),
         left => format!("{left} failures left before the JetStream API stops"),
     };
-    format!("{online} of {size} meta peers online, {left}")
+    (online, Some(left))
 }
 
 fn cause_in_brackets(cause: Option<&Cause>) -> String {
@@ -363,7 +379,7 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
     format!(" ({what})")
 }
 
-fn why_suspected(finding: &Finding) -> &'static str {
+fn why_suspected(finding: &Judgement) -> &'static str {
     let says = |witness| finding.problem.witnesses.contains(&witness);
     match () {
         () if says(Witness::Disabled) => "it answers that its JetStream is off",
@@ -378,7 +394,7 @@ fn why_suspected(finding: &Finding) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{Problem, Severity, Verdict};
+    use crate::check::{Finding, Problem, Severity, Verdict};
     use crate::name::Name;
 
     #[test]
@@ -402,7 +418,9 @@ mod tests {
             kind: Some(DiagnosisKind::NeverHadLeader),
             missing: missing.iter().map(ToString::to_string).collect(),
         };
-        let fault = |diagnosis: &[Diagnosis]| group_fault("META_006", &group, Some(&finding), diagnosis);
+        let fault = |diagnosis: &[Diagnosis]| {
+            group_fault("META_006", &group, Some(&finding.clone().into()), diagnosis)
+        };
         assert!(fault(&[never_led(&[])]).contains("has not elected a leader yet"));
         assert!(fault(&[]).contains("has lost its quorum"));
         // All servers were restarted, and one did not come back.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::{Case, Fact, Fact::*, Facts};
-use crate::check::{Cause, CauseKind as Kind};
+use crate::decide::check::CauseKind as Kind;
+use crate::decide::check::Situation::{self, Plain};
 use crate::name::{Name, join_some, printable};
 use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, human_duration};
@@ -11,42 +12,42 @@ use crate::view::{Answer, Contact, MESH_MAX, PeerView, Route};
 
 /// Words one reason for a cause, if it applies.
 type Reason = fn(&Case<'_>) -> Option<String>;
-type Row = (Kind, &'static [Fact], &'static [Fact], &'static [Reason]);
+type Row = (Situation, &'static [Fact], &'static [Fact], &'static [Reason]);
 
 #[rustfmt::skip]
 pub(super) const CAUSES: &[Row] = &[
-    // cause                     needs all of                   unless one of  reasons
-    (Kind::DamagedId,            &[BadId],                      &[],           &[bad_id]),
-    (Kind::Unknown,              &[ListDisputed],               &[],           &[disputed, answers]),
-    (Kind::Unlisted,             &[Unlisted],                   &[],           &[follows, not_in_list]),
-    (Kind::FlagContradicted,     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
-    (Kind::JetstreamDisabled,    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
-    (Kind::Renamed,              &[NamesChanged],               LIVES,         &[silence, new_names]),
-    (Kind::HiddenFromUs,         &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
-    (Kind::Ghost,                &[LongGone],                   LIVES,         &[long_gone]),
-    (Kind::Replaced,             &[HasSuccessor],               LIVES,         &[silence, successors]),
-    (Kind::Stopping,             &[StopKnown],                  &[],           &[stop]),
-    (Kind::DownBeforeTerm,       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
-    (Kind::PendingHigh,          &[Overloaded],                 &[],           &[silence, held, flood]),
-    (Kind::MonitoringStuck,      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
-    (Kind::MonitoringStuck,      &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
-    (Kind::HiddenFromUs,         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
-    (Kind::PartlyCutOff,         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
-    (Kind::FrozenOrPartitioned,  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
-    (Kind::Crashed,              &[RoutesClosed, ClosedAtOnce], &[Answers],    &[silence, crashed]),
-    (Kind::CrashedOrUnreachable, &[RoutesClosed],               &[Answers],    &[silence, closed]),
-    (Kind::CrashedOrUnreachable, &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
-    (Kind::Unknown,              &[ComingBack],                 &[],           &[coming_back]),
-    (Kind::PartlyCutOff,         &[ContactLost],                &[],           &[answers_only_us]),
-    (Kind::Restarted,            &[Looping],                    &[],           &[looping]),
+    // situation                        needs all of                   unless one of  reasons
+    (Plain(Kind::DamagedId),            &[BadId],                      &[],           &[bad_id]),
+    (Situation::ListDisputed,           &[ListDisputed],               &[],           &[disputed, answers]),
+    (Plain(Kind::Unlisted),             &[Unlisted],                   &[],           &[follows, not_in_list]),
+    (Plain(Kind::FlagContradicted),     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
+    (Plain(Kind::JetstreamDisabled),    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
+    (Situation::Renamed,                &[NamesChanged],               LIVES,         &[silence, new_names]),
+    (Situation::OutOfSight,             &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
+    (Plain(Kind::Ghost),                &[LongGone],                   LIVES,         &[long_gone]),
+    (Plain(Kind::Replaced),             &[HasSuccessor],               LIVES,         &[silence, successors]),
+    (Plain(Kind::Stopping),             &[StopKnown],                  &[],           &[stop]),
+    (Plain(Kind::DownBeforeTerm),       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
+    (Situation::Overloaded,             &[Overloaded],                 &[],           &[silence, held, flood]),
+    (Plain(Kind::MonitoringStuck),      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
+    (Situation::Busy,                   &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
+    (Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
+    (Plain(Kind::PartlyCutOff),         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
+    (Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
+    (Plain(Kind::Crashed),              &[RoutesClosed, ClosedAtOnce], &[Answers],    &[silence, crashed]),
+    (Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],               &[Answers],    &[silence, closed]),
+    (Plain(Kind::CrashedOrUnreachable), &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
+    (Plain(Kind::Unknown),              &[ComingBack],                 &[],           &[coming_back]),
+    (Situation::CutOffFromLeader,       &[ContactLost],                &[],           &[answers_only_us]),
+    (Situation::CrashLoop,              &[Looping],                    &[],           &[looping]),
 ];
-const OTHERWISE: Row = (Kind::Unknown, &[], &[], &[|_| say("the cause is not known")]);
+const OTHERWISE: Row = (Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is not known")]);
 /// A peer with a sign of life is never gone for good: the advice for that is to remove it.
 const LIVES: &[Fact] = &[Answers, OtherSignOfLife, OthersReceive];
 
-/// Returns the most likely cause for a peer that there is evidence against, and a headline if the usual
-/// one of its kind would mislead.
-pub(super) fn most_likely(case: &Case<'_>) -> (Cause, Option<String>) {
+/// Returns the most likely situation of a peer that there is evidence against, the reasons, and a headline if
+/// the usual one of its cause would mislead.
+pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<String>) {
     let (peer, shown, mut facts) = (case.peer, &*case.peer.symptoms, case.facts);
     facts.set(Answers, peer.answer != Answer::None);
     facts.set(AnswersOff, peer.answer == Answer::Disabled);
@@ -69,25 +70,24 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Cause, Option<String>) {
     facts.set(NamesChanged, new_names(case).is_some());
     facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));
     let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
-    let (kind, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
+    let (situation, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
     let because = reasons.iter().filter_map(|reason| reason(case)).chain(removed_in_vain(case)).collect();
-    (Cause { kind, because }, headline(kind, facts, case).map(|words| format!("{} {words}", peer.label())))
+    (situation, because, headline(situation, case).map(|words| format!("{} {words}", peer.label())))
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have one meaning")]
-fn headline(kind: Kind, facts: Facts, case: &Case<'_>) -> Option<String> {
-    match kind {
-        Kind::Unknown if facts.has(ListDisputed) => Some(format!("answers, but {}", disputed(case)?)),
-        Kind::HiddenFromUs if facts.has(WeAreCutOff) => {
+#[expect(clippy::wildcard_enum_match_arm, reason = "the usual headline fits the others")]
+fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
+    match situation {
+        Situation::ListDisputed => Some(format!("answers, but {}", disputed(case)?)),
+        Situation::OutOfSight | Plain(Kind::HiddenFromUs) if case.facts.has(WeAreCutOff) => {
             Some(format!("is out of sight ({})", no_routes(case)?))
         }
-        Kind::MonitoringStuck if facts.has(AnswersStatsz) => None,
-        Kind::MonitoringStuck | Kind::PendingHigh => {
+        Situation::Busy | Situation::Overloaded => {
             say("runs, but does not answer in time (probably overloaded)")
         }
-        Kind::PartlyCutOff if facts.has(Answers) => say("runs, but the leader has lost contact with it"),
-        Kind::Renamed => say("is offline (probably renamed)"),
-        Kind::Restarted => say("runs again, but is in a crash loop"),
+        Situation::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
+        Situation::Renamed => say("is offline (probably renamed)"),
+        Situation::CrashLoop => say("runs again, but is in a crash loop"),
         _ => None,
     }
 }
@@ -190,6 +190,9 @@ fn before_term(case: &Case<'_>) -> Option<String> {
 }
 
 fn silence(case: &Case<'_>) -> Option<String> {
+    if case.context.asks_only_leaders {
+        return None;
+    }
     let Some(heard) = case.peer.last_heard else { return say("it has not answered since metawatch started") };
     Some(match case.peer.symptoms.silence {
         Some(silence) => format!("it has not answered for {}", human_duration(silence.duration())),

@@ -54,7 +54,8 @@ fn the_table_equals_the_released_rule_on_all_combinations_of_its_facts() {
 fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
     for sign in [Answers, OtherSignOfLife, OthersReceive] {
         // A row that the sign excludes by itself cannot match, whatever the other facts are.
-        for (kind, needs, unless, _) in causes::CAUSES {
+        for (situation, needs, unless, _) in causes::CAUSES {
+            let kind = situation.kind();
             let mut facts = Facts::of(needs);
             facts.set(sign, true);
             let is_gone = matches!(kind, CauseKind::Ghost | CauseKind::Replaced);
@@ -66,7 +67,8 @@ fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
 #[test]
 fn no_peer_that_answers_is_frozen_or_crashed() {
     use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
-    for (kind, _, unless, _) in causes::CAUSES {
+    for (situation, _, unless, _) in causes::CAUSES {
+        let kind = situation.kind();
         let is_down = matches!(kind, Crashed | CrashedOrUnreachable | FrozenOrPartitioned);
         assert!(!is_down || Facts::of(unless).has(Answers), "{kind}");
     }
@@ -98,5 +100,8 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     }
     assert!(manual.contains(&format!("---|\n{rows}\n")), "the manual must have:\n{rows}");
     let manual = read("docs/causes.md");
-    causes::CAUSES.iter().for_each(|(kind, ..)| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
+    causes::CAUSES
+        .iter()
+        .map(|(situation, ..)| situation.kind())
+        .for_each(|kind| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
 }

@@ -1,0 +1,114 @@
+//! Released functions that take or return a bare [`Finding`], where the program has a [`Judgement`].
+
+use sha2::{Digest, Sha256};
+
+use crate::base::code;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::advice::Circumstances;
+use crate::decide::alert::{AlertRules, AlertTable, EpochCoverage, Identity, SubjectInfo, Transition};
+use crate::decide::check::{
+    CauseKind, Context, Finding, Impact, Judgement, Judgements, KnownAlerts, Situation,
+};
+use crate::decide::diagnosis::Diagnosis;
+use crate::decide::impact::AssetReports;
+use crate::observe::inventory::Inventories;
+use crate::observe::view::{ClusterView, GroupView, History};
+use crate::publish::event::{self, EventContext, Explained, Outgoing};
+
+/// The words by which a released finding of SERVER_019 is about memory.
+const OF_MEMORY: &str = "max_memory_store";
+
+/// Returns the judgement that a finding most likely came from.
+fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
+    let peer = group.zip(finding.peer).and_then(|(group, id)| group.peer(id));
+    let words = finding.problem.words.as_ref();
+    let situation = finding.problem.cause.as_ref().map(|cause| match (finding.check, cause.kind, peer) {
+        (code::META_001, CauseKind::Unknown, _) if words.is_some() => Situation::ListDisputed,
+        (code::META_001, kind, Some(peer)) => Situation::of_reported(kind, peer),
+        (code::META_002, ..) => Situation::LeaderDisputed,
+        (code::META_006, CauseKind::PartlyCutOff, _) => Situation::GroupOutOfSight,
+        (code::META_006, CauseKind::PendingHigh, _) => Situation::LeaderOverloaded,
+        (code::META_103, ..) => Situation::CrashLoop,
+        (code::META_104, ..) => Situation::RouteMissing,
+        (code::META_105, ..) => Situation::StreamsLost,
+        (_, CauseKind::StorageFilling, _)
+            if cause.because.iter().any(|reason| reason.contains(OF_MEMORY)) =>
+        {
+            Situation::MemoryFilling
+        }
+        (_, kind, _) => Situation::Plain(kind),
+    });
+    // Only its words tell a restart or a removal from the one before.
+    let is_change = matches!(finding.cause(), Some(CauseKind::Restarted | CauseKind::SizeDecreased));
+    let hash = words.filter(|_| is_change).map(Sha256::digest);
+    let occurrence = hash.and_then(|hash| Some(u64::from_le_bytes(*hash.first_chunk()?)));
+    Judgement { situation, occurrence, ..finding.clone().into() }
+}
+
+/// Returns the judgements that these findings most likely came from.
+pub(in crate::compat) fn judgements_of(findings: &[Finding], view: Option<&ClusterView>) -> Judgements {
+    let mut judgements = Judgements::default();
+    for finding in findings.iter().filter(|finding| finding.cause().is_some()) {
+        judgements.insert(judgement_of(finding, view.and_then(|view| view.group(&finding.group))));
+    }
+    judgements
+}
+
+/// Runs every chosen check on every group. If this watcher knows less about a cause than was announced
+/// before, the announced cause is kept.
+///
+/// It has no history and no inventory, so it finds no crash loop, missing route, lost streams or stalled
+/// catch-up. [`crate::pipeline::Pipeline::step`] does.
+pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Vec<Finding> {
+    let (history, inventories) = (History::default(), Inventories::new());
+    let context = Context::new(view, rules, known, &history, &inventories);
+    view.groups.iter().flat_map(|group| context.judge(group)).map(|judged| judged.finding).collect()
+}
+
+/// Does the same as [`evaluate`].
+pub fn evaluate_after(
+    view: &ClusterView,
+    rules: &Rules,
+    known: KnownAlerts<'_>,
+    _last: Vec<Finding>,
+    _unchanged: &[bool],
+) -> Vec<Finding> {
+    evaluate(view, rules, known)
+}
+
+impl AlertTable {
+    /// Applies the findings of one epoch and returns the transitions. `about` describes the subject of a
+    /// finding.
+    pub fn step(
+        &mut self,
+        findings: &[Finding],
+        now: Stamp,
+        rules: &AlertRules,
+        shown: EpochCoverage<'_>,
+        about: impl Fn(&Identity) -> SubjectInfo,
+    ) -> Vec<Transition> {
+        self.apply(findings, &judgements_of(findings, None), now, rules, shown, about)
+    }
+}
+
+/// Builds the event for a transition. Returns `None` if the transition does not belong to this epoch.
+pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
+    let finding = transition.finding.and_then(|index| context.findings.get(index));
+    let judgement = finding.map(|finding| judgement_of(finding, context.view.group(&finding.group)));
+    event::build(transition, judgement.as_ref(), &AssetReports::new(), context)
+}
+
+/// Explains a fault or a suspicion, using the other findings about its group and their impact on it. Returns
+/// `None` for any other verdict.
+pub fn explain(
+    finding: &Finding,
+    group: &GroupView,
+    view: &ClusterView,
+    findings: &[Finding],
+    impact: Impact,
+    diagnosis: &[Diagnosis],
+) -> Option<Explained> {
+    let around = Circumstances { view, group, findings, impact, diagnosis, losses: None };
+    event::explain_judgement(&judgement_of(finding, Some(group)), around)
+}

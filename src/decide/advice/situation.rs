@@ -1,0 +1,127 @@
+//! Chooses the advice for a judgement: by its situation, and by what servers answered to further questions.
+
+use std::collections::BTreeSet;
+
+use super::group::check_own_routes;
+use super::store::{for_full_memory, for_lost_streams, for_stuck_election};
+use super::{Advice, GroupCase, PeerCase, for_disagreement, for_group, list, peer, raft, run, say};
+use crate::base::name::Name;
+use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation};
+use crate::decide::diagnosis::Diagnosis;
+use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
+
+/// What is known besides the judgement itself.
+#[derive(Clone, Copy)]
+pub(crate) struct Circumstances<'a> {
+    pub(crate) view: &'a ClusterView,
+    pub(crate) group: &'a GroupView,
+    /// The findings of the epoch, or at least those about the group.
+    pub(crate) findings: &'a [Finding],
+    pub(crate) impact: Impact,
+    pub(crate) diagnosis: &'a [Diagnosis],
+    /// What a removal of the peer would cost, if an inventory shows it.
+    pub(crate) losses: Option<&'a str>,
+}
+
+/// Returns what to do about a fault or a suspicion.
+pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) -> Vec<Advice> {
+    let situation = judgement.situation.unwrap_or(Situation::Plain(CauseKind::Unknown));
+    let peer = judgement.peer.and_then(|id| around.group.peer(id));
+    let name = peer.map(PeerView::label).unwrap_or_default();
+    // What a peer says about itself comes first.
+    let is_diagnosed =
+        around.diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
+    let by_cause = || match peer {
+        Some(peer) => of_peer(situation.kind(), peer, around),
+        None => of_group(situation.kind(), around),
+    };
+    match situation {
+        Situation::MemoryFilling => for_full_memory(&name),
+        Situation::LeaderDisputed => for_disagreement(),
+        Situation::StreamsLost => for_lost_streams(),
+        _ if is_diagnosed => by_cause(),
+        Situation::CrashLoop => vec![
+            say(
+                "read the end of the log of the previous run, and the log of its host: look for a panic, out of \
+                 memory, or a supervisor that kills the server",
+            ),
+            say("if it hits whichever server leads, look for a client request that sets it off"),
+            say("do not stop another server until the restarts have ended"),
+        ],
+        Situation::RouteMissing => vec![
+            say(
+                "check the network between the two ends in both directions: a firewall, name resolution, the \
+                 advertised address, the certificates of the cluster port; their logs say why the route fails",
+            ),
+            run("see the routes of each server", "nats server request routes"),
+        ],
+        Situation::OutOfSight | Situation::Plain(CauseKind::HiddenFromUs)
+            if peer.is_some() && around.group.authority.is_none() =>
+        {
+            check_own_routes().into()
+        }
+        Situation::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
+        Situation::CutOffFromLeader => vec![
+            say(format!("{name} runs and answers metawatch: check the network between it and the leader")),
+            raft(),
+        ],
+        Situation::Busy => vec![
+            say(format!("check the load of {name}, and its log for slow consumers on routes")),
+            say(format!("if it is idle, check the network between {name} and metawatch's server")),
+        ],
+        Situation::ListDisputed => {
+            vec![say("find out who else answers under the name of the leader"), list()]
+        }
+        Situation::Plain(_)
+        | Situation::OutOfSight
+        | Situation::Overloaded
+        | Situation::GroupOutOfSight
+        | Situation::LeaderOverloaded => by_cause(),
+    }
+}
+
+fn of_peer(cause: CauseKind, peer: &PeerView, around: Circumstances<'_>) -> Vec<Advice> {
+    let Circumstances { view, group, impact, diagnosis, losses, .. } = around;
+    let answers = |peer: &&PeerView| peer.answer == Answer::Member;
+    let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
+    let others = view.answering_groups > usize::from(group.answering > 0);
+    let case = PeerCase {
+        name: peer.name.as_ref().map(Name::as_str),
+        id: peer.id.as_str(),
+        can_agree: impact.failures_left.is_some_and(|left| left >= 0),
+        through: member.filter(|_| others),
+        answers: peer.answer == Answer::Member,
+        off_since_start: peer.symptoms.off_since_start,
+        removed: peer.symptoms.said_removed
+            || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
+        diagnosis,
+    };
+    peer::advise(cause, &peer::Case { peer: &case, losses })
+}
+
+fn of_group(cause: CauseKind, around: Circumstances<'_>) -> Vec<Advice> {
+    let Circumstances { view, group, findings, diagnosis, .. } = around;
+    let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());
+    let down = down.filter_map(|other| other.peer.and_then(|id| group.peer(id)));
+    let down =
+        down.filter(|peer| matches!(peer.answer, Answer::None | Answer::Disabled) && peer.id.is_valid());
+    let reported = diagnosis.iter().flat_map(|diagnosis| diagnosis.missing.iter().cloned());
+    let missing: BTreeSet<String> = down.map(PeerView::label).chain(reported).collect();
+    let (off, missing) = missing.into_iter().partition(|name| is_off(view, group, name));
+    let together: BTreeSet<String> = group.silenced_together().into_iter().map(PeerView::label).collect();
+    let together = together.into_iter().collect();
+    let case = GroupCase { missing, off, together, diagnosis };
+    for_stuck_election(cause, group, &case).unwrap_or_else(|| for_group(cause, &case))
+}
+
+/// Whether the server of a group with this name answers that its JetStream is off. It may have no domain then.
+fn is_off(view: &ClusterView, group: &GroupView, name: &str) -> bool {
+    [&group.domain, &Name::default()].into_iter().any(|domain| {
+        let order = |server: &ServerView| (&server.domain, server.name.as_str()).cmp(&(domain, name));
+        let first = view.servers.partition_point(|server| order(server).is_lt());
+        let mut of_this_name = view.servers[first..].iter().take_while(|server| order(server).is_eq());
+        let belongs =
+            |server: &ServerView| *domain == group.domain || group.clusters.contains(&server.cluster);
+        of_this_name.any(|server| server.part == Part::Disabled && belongs(server))
+    })
+}

@@ -1,0 +1,100 @@
+//! All that a check concludes about a peer or a group. The public [`Finding`] cannot grow, so it is one field.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use super::{Cause, Check, Finding, Situation, Verdict};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::view::GroupView;
+
+/// The result of one check for one peer or one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Judgement {
+    pub(crate) finding: Finding,
+    /// The rule that gave the verdict, if the check names its rules.
+    pub(crate) rule: Option<&'static str>,
+    /// What has happened; set together with the cause of the finding.
+    pub(crate) situation: Option<Situation>,
+    /// Tells a restart or a removal from the one before it, which has the same cause.
+    pub(crate) occurrence: Option<u64>,
+    /// Set if the peer announced its stop, and there is a grace for that.
+    pub(crate) stop: Option<PlannedStop>,
+}
+
+/// The state of a planned stop. All but the first are critical.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PlannedStop {
+    /// It is within this grace.
+    InGrace(Duration),
+    /// This grace is over.
+    Overdue(Duration),
+    /// The server ran again, and is gone without an announcement.
+    FailedAfterRestart,
+    QuorumLost,
+    /// This peer is offline, too.
+    NotAlone(PeerId),
+}
+
+impl Judgement {
+    pub(super) fn new(check: &Check, group: &GroupView, peer: Option<PeerId>, verdict: Verdict) -> Self {
+        Finding::new(check, group, peer, verdict).into()
+    }
+
+    pub(super) fn with(mut self, verdict: Verdict) -> Self {
+        self.verdict = verdict;
+        self
+    }
+
+    /// Sets when the first evidence was seen.
+    pub(super) fn since(mut self, since: Option<Stamp>) -> Self {
+        self.problem.change(|problem| problem.since = since);
+        self
+    }
+
+    /// Sets the situation, and from it the public cause.
+    pub(super) fn explain(&mut self, situation: Situation, because: Vec<String>) {
+        self.situation = Some(situation);
+        self.problem.change(|problem| problem.cause = Some(Cause { kind: situation.kind(), because }));
+    }
+}
+
+impl From<Finding> for Judgement {
+    fn from(finding: Finding) -> Self {
+        let situation = finding.cause().map(Situation::Plain);
+        Self { finding, rule: None, situation, occurrence: None, stop: None }
+    }
+}
+
+impl Deref for Judgement {
+    type Target = Finding;
+
+    fn deref(&self) -> &Finding {
+        &self.finding
+    }
+}
+
+impl DerefMut for Judgement {
+    fn deref_mut(&mut self) -> &mut Finding {
+        &mut self.finding
+    }
+}
+
+/// The judgements behind the findings of an epoch. Nearly all findings are clear and have no alert, and these
+/// are left out.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Judgements(BTreeMap<(Name, &'static str, Option<PeerId>), Judgement>);
+
+impl Judgements {
+    pub(crate) fn insert(&mut self, judgement: Judgement) {
+        self.0.insert((judgement.group.clone(), judgement.check, judgement.peer), judgement);
+    }
+
+    /// Returns the judgement behind a finding of the same epoch.
+    pub(crate) fn of(&self, finding: &Finding) -> Cow<'_, Judgement> {
+        let known = self.0.get(&(finding.group.clone(), finding.check, finding.peer));
+        known.map_or_else(|| Cow::Owned(finding.clone().into()), Cow::Borrowed)
+    }
+}

@@ -1,0 +1,73 @@
+//! What has happened to a peer or a group. Released readers refuse a new [`CauseKind`], so a new distinction is
+//! a variant here. The public cause, the headline and the advice each match on it.
+
+use super::CauseKind;
+use crate::observe::view::{Answer, PeerView};
+
+/// The most likely explanation of a fault or a suspicion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Situation {
+    /// The public cause says it all.
+    Plain(CauseKind),
+    /// The peer answers, but contradicting lists came under the leader's name.
+    ListDisputed,
+    /// The peer is silent, and our own server has no routes.
+    OutOfSight,
+    /// The peer is the leader, and sends too much to answer in time.
+    Overloaded,
+    /// The peer runs, but answers no request in time.
+    Busy,
+    /// The peer answers us, but the leader has lost contact with it.
+    CutOffFromLeader,
+    /// Servers with new names answer in the place of the peer.
+    Renamed,
+    /// One or more servers restart again and again.
+    CrashLoop,
+    /// Group: its members name different leaders.
+    LeaderDisputed,
+    /// Group: it shows no leader, and our own server has no routes.
+    GroupOutOfSight,
+    /// Group: its leader sends too much to answer in time.
+    LeaderOverloaded,
+    /// Group: two running members have no route to each other.
+    RouteMissing,
+    /// Group: its servers came back without their streams.
+    StreamsLost,
+    /// The memory storage of the peer is nearly full.
+    MemoryFilling,
+}
+
+impl Situation {
+    /// Returns the cause that events carry.
+    pub(crate) fn kind(self) -> CauseKind {
+        match self {
+            Self::Plain(kind) => kind,
+            Self::ListDisputed | Self::LeaderDisputed => CauseKind::Unknown,
+            Self::OutOfSight => CauseKind::HiddenFromUs,
+            Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
+            Self::Busy => CauseKind::MonitoringStuck,
+            Self::CutOffFromLeader | Self::GroupOutOfSight | Self::RouteMissing => CauseKind::PartlyCutOff,
+            Self::Renamed => CauseKind::Renamed,
+            Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,
+            Self::MemoryFilling => CauseKind::StorageFilling,
+        }
+    }
+
+    /// Returns the situation of an offline peer of which only the public cause is known, as from another watcher.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have one meaning")]
+    pub(crate) fn of_reported(kind: CauseKind, peer: &PeerView) -> Self {
+        match kind {
+            CauseKind::Restarted => Self::CrashLoop,
+            CauseKind::Renamed => Self::Renamed,
+            CauseKind::PartlyCutOff if peer.answer != Answer::None => Self::CutOffFromLeader,
+            CauseKind::MonitoringStuck if !peer.symptoms.answers_statsz => Self::Busy,
+            _ => Self::Plain(kind),
+        }
+    }
+}
+
+impl From<CauseKind> for Situation {
+    fn from(kind: CauseKind) -> Self {
+        Self::Plain(kind)
+    }
+}
