@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""Compares the library's public API, hidden items included, with the committed lists.
+"""Compares the library's public API, hidden items included, with that of the last release.
 
-    .ci/api.py              fails if a released item is gone or changed, or a new one is not listed
-    UPDATE=1 .ci/api.py     rewrites the list of items added since the release
+    .ci/api.py              fails if an item is gone, changed or new
     .ci/api.py FILE.json    prints the list for rustdoc's JSON of any version
 
 The line of an enum names all its variants, that of a struct without private fields all its fields, and
@@ -19,8 +18,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
-RELEASED = ROOT / "tests/data/releases/56180db/api.txt"
-ADDED = ROOT / "tests/data/releases/api-added.txt"
+RELEASED = ROOT / "tests/data/releases/7cbc2ad/api.txt"
 # Stable programs cannot name the others, or do not depend on them.
 AUTO_TRAITS = {"Send", "Sync", "Unpin"}
 INTERNAL_TRAITS = {"StructuralPartialEq", "TrivialClone"}
@@ -211,12 +209,9 @@ def main() -> int:
         print(written(Api(Path(sys.argv[1])).lines()), end="")
         return 0
     current, released = Api(document()).lines(), read(RELEASED)
-    if "UPDATE" in os.environ:
-        ADDED.write_text(written(current - released), encoding="utf-8")
     faults = {
         "Released, and now gone or changed": released - current,
-        "Listed as added, and now gone or changed": read(ADDED) - current,
-        "New (make it pub(crate), or list it with UPDATE=1)": current - released - read(ADDED),
+        "New (make it pub(crate))": current - released,
     }
     for title, lines in faults.items():
         if lines:

@@ -17,7 +17,7 @@ use super::{Said, finish, metawatch};
 use crate::core::recordings::read;
 use crate::support::{path, pipeline};
 
-pub(crate) const RELEASES: [&str; 2] = ["ae79cf5", "56180db"];
+pub(crate) const RELEASES: [&str; 3] = ["ae79cf5", "56180db", "7cbc2ad"];
 
 /// The names that other programs can depend on, one a line.
 #[derive(Default)]
@@ -148,6 +148,20 @@ fn list_the_surface_of_commands() {
 }
 
 #[test]
+fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
+    let released = std::fs::read_to_string(path("releases/7cbc2ad/schema.json")).unwrap();
+    let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
+    let mut all: Vec<Value> = replayed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(!all.is_empty());
+    let (_, stored) = open::<ReplicatedState>("releases/7cbc2ad/run.state");
+    all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
+    for schema in [released, super::run(&["schema"], "").out] {
+        let schema = jsonschema::draft202012::new(&serde_json::from_str(&schema).unwrap()).unwrap();
+        all.iter().for_each(|message| schema.validate(&message["event"]).unwrap());
+    }
+}
+
+#[test]
 fn released_recordings_replay_and_lost_contact_alone_allows_a_pause() {
     for input in RELEASES.map(pause) {
         let fires = |flags: &[&str], variables: &[(&str, &str)]| {
@@ -204,14 +218,18 @@ fn released_state_files_open_whole() {
 
 #[test]
 fn a_released_state_of_forward_opens_whole() {
-    let (saved, stored) = open::<SavedForward>("releases/56180db/forward.state");
-    let now = a_minute_after(&stored["standing"][0]["since_ns"]);
-    let (name, queue): (String, Vec<Value>) = serde_json::from_value(stored["waiting"][0].clone()).unwrap();
-    let rules = ForwardRules { keep: Duration::from_secs(3_600), only_firing: false };
-    let mut forward = Forward::new(vec![(ReceiverKind::Webhook, name)], rules, now);
-    forward.restore(saved, now);
-    assert_eq!(forward.waiting(), queue.len());
-    let again = serde_json::to_value(forward.save()).unwrap();
-    assert!(holds(&again["standing"], &stored["standing"]), "{again}\n{stored}");
-    assert!(holds(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
+    // The first release has no `forward`.
+    for release in &RELEASES[1..] {
+        let (saved, stored) = open::<SavedForward>(&format!("releases/{release}/forward.state"));
+        let now = a_minute_after(&stored["standing"][0]["since_ns"]);
+        let (name, queue): (String, Vec<Value>) =
+            serde_json::from_value(stored["waiting"][0].clone()).unwrap();
+        let rules = ForwardRules { keep: Duration::from_secs(3_600), only_firing: false };
+        let mut forward = Forward::new(vec![(ReceiverKind::Webhook, name)], rules, now);
+        forward.restore(saved, now);
+        assert_eq!(forward.waiting(), queue.len());
+        let again = serde_json::to_value(forward.save()).unwrap();
+        assert!(holds(&again["standing"], &stored["standing"]), "{again}\n{stored}");
+        assert!(holds(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
+    }
 }

@@ -15,6 +15,7 @@ use crate::cli::releases::{Surface, released_program};
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
+use crate::support::path;
 
 const NEW: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -45,7 +46,8 @@ async fn surface_of_watchers(
 ) -> Surface {
     let mut cluster = three().await;
     let follower = cluster.follower("").await.unwrap();
-    let url = cluster.url(&cluster.follower(&follower).await.unwrap());
+    let other = cluster.follower(&follower).await.unwrap();
+    let url = cluster.url(&other);
     let login = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
     let client = login.connect(&url).await.unwrap();
     let mut messages = client.subscribe("metawatch.>").await.unwrap();
@@ -59,7 +61,7 @@ async fn surface_of_watchers(
     let mut surface = Surface::default();
     for second in 0..90 {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        for topic in ["view", "alerts", "check"] {
+        for topic in ["view", "alerts", "check", "history"] {
             let Ok(reply) = client.request(format!("metawatch.{topic}"), "".into()).await else { continue };
             surface.json(
                 &format!("service {topic} "),
@@ -83,12 +85,35 @@ async fn surface_of_watchers(
             for (_, page) in &watchers {
                 add_pages(&mut surface, *page).await;
             }
+            add_commands(&mut surface, program, &url, &other).await;
         }
         if is_enough(&surface, second) {
             break;
         }
     }
     surface
+}
+
+/// Adds the JSON and the exit codes of the commands that read no file, while one of three servers is down.
+async fn add_commands(surface: &mut Surface, program: &Path, url: &str, running: &str) {
+    for command in [&["history"][..], &["impact"], &["ok-to-stop", running]] {
+        let mut run = tokio::process::Command::new(program);
+        run.args(command).args([
+            "--format",
+            "json",
+            "--server",
+            url,
+            "--user",
+            "admin",
+            "--password",
+            "admin",
+        ]);
+        let output = run.env_clear().env("XDG_CONFIG_HOME", "/nowhere").output().await.unwrap();
+        // Earlier releases lack the command.
+        let Ok(json) = serde_json::from_slice(&output.stdout) else { continue };
+        surface.json(&format!("{} ", command[0]), &json);
+        surface.0.insert(format!("{} exits {} on a fault", command[0], output.status.code().unwrap()));
+    }
 }
 
 async fn add_pages(surface: &mut Surface, address: SocketAddr) {
@@ -111,6 +136,28 @@ async fn released_subjects_fields_routes_and_metrics_remain() {
             .await;
     let lacks = surface.lacks("watchers.txt");
     assert!(lacks.is_empty(), "{lacks:#?}");
+}
+
+/// The library's own tests compare what is read from these files with what they hold.
+#[tokio::test]
+async fn a_watcher_starts_with_the_released_state_and_the_files_beside_it() {
+    let cluster = three().await;
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let names = ["run.state", "run.state.incidents", "run.state.inventory", "run.state.runs"];
+    for name in names {
+        std::fs::copy(path(&format!("releases/7cbc2ad/{name}")), folder.path().join(name)).unwrap();
+    }
+    let state = folder.path().join(names[0]).display().to_string();
+    let watcher =
+        Sidecar::start(&cluster, Path::new(NEW), "a", &cluster.urls(), &["--state", &state]).unwrap();
+    watch.expect_status(Status::Ok).await;
+    let log = watcher.log();
+    assert!(!log.contains("cannot read") && !log.contains("aside"), "{log}");
+    for entry in std::fs::read_dir(folder.path()).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(!name.contains("set-aside"), "{name}: {log}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,53 @@
+//! What the releases stored beside the state file opens whole. These types are private, so the other tests of
+//! stored files, in `tests/cli/releases.rs`, cannot reach them.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::observe::inventory::Inventories;
+use crate::observe::view::SavedRuns;
+use crate::publish::history::IncidentLog;
+
+/// Whether `new` has every value of `old`. It may have more fields.
+fn holds(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+/// Reads a file as `T`, checks that nothing is missing when it is written again, and returns that JSON.
+#[track_caller]
+fn read_and_written<T: Serialize + DeserializeOwned>(file: &str) -> Value {
+    let content = file.lines().nth(1).expect("a line after the header");
+    let read: T = serde_json::from_str(content).expect("a readable content");
+    let written = serde_json::to_value(read).expect("JSON");
+    assert!(holds(&written, &serde_json::from_str(content).expect("JSON")), "{written}\n{content}");
+    written
+}
+
+#[test]
+fn released_incidents_open_whole() {
+    let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.incidents");
+    let log = read_and_written::<IncidentLog>(file);
+    let incidents = log["incidents"].as_object().expect("incidents by id");
+    assert!(incidents.values().map(|incident| &incident["state"]).eq(["resolved", "firing"]), "{log}");
+}
+
+#[test]
+fn a_released_inventory_opens_whole() {
+    let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.inventory");
+    let inventories = read_and_written::<Inventories>(file);
+    assert_eq!(inventories["default"]["placements"][1]["consumers"]["APP"]["ORDERS"][0], "billing");
+}
+
+#[test]
+fn released_runs_open_whole() {
+    let file = include_str!("../../tests/data/releases/7cbc2ad/run.state.runs");
+    let runs = read_and_written::<SavedRuns>(file);
+    assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
+}
