@@ -177,3 +177,14 @@ mod compat;
 #[doc(hidden)]
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use compat::ledger;
+
+// The simulations drive private types. They share some files with tests that use the library by its name.
+#[cfg(test)]
+extern crate self as metawatch;
+#[path = "../tests/simulation/mod.rs"]
+#[cfg(test)]
+mod simulation;
+#[path = "../tests/support/mod.rs"]
+#[allow(dead_code, reason = "the other tests use the rest")]
+#[cfg(test)]
+mod support;

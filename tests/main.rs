@@ -1,5 +1,5 @@
 //! The promises of metawatch, checked in one binary: with real replies, recordings of real clusters, scripted
-//! and random histories, the command line, and live clusters.
+//! histories, the command line, and live clusters.
 //!
 //! `UPDATE=1 cargo test --test metawatch` rewrites the golden files. Read the difference before you keep it.
 
@@ -14,5 +14,11 @@ mod cluster;
 mod core;
 #[cfg(feature = "cli")]
 mod live;
-mod simulation;
+/// The simulations run inside the library. Other tests share their model of the servers.
+#[allow(dead_code, reason = "the simulations use the rest")]
+mod simulation {
+    pub(crate) mod model;
+    pub(crate) mod player;
+}
+#[allow(dead_code, reason = "the simulations use the rest")]
 mod support;

@@ -224,7 +224,7 @@ fn a_thousand_strangers_that_say_they_stand_by_keep_nobody_from_taking_over() {
 /// watcher.
 #[test]
 fn whatever_happens_one_is_active_in_the_end() {
-    for seed in 0..12 {
+    for seed in super::seeds(4, 12) {
         let mut random = crate::support::Random::new(seed);
         let mut fleet = Fleet::new(seed, 3 + random.below(28), 2_000);
         fleet.pass(20_000);

@@ -9,11 +9,11 @@ use std::path::Path;
 use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 
-use crate::core::scenarios::{in_words, played};
+use crate::simulation::player::{in_words, played};
 use crate::support::{Random, texts};
 
 /// One for each size.
-const SEEDS: usize = 7;
+const SEEDS: u64 = 7;
 const VERSIONS: &[&str] = &["2.10", "2.15", "2.12", "2.14"];
 /// On 2.10, an emptied or deleted store does not stop an election.
 const SINCE_2_12: &[&str] = &["2.12", "2.15", "2.14"];
@@ -117,11 +117,11 @@ fn each(names: &[&str], clauses: &str) -> String {
 
 /// Goes on after a failure, because the seeds that fail show which sizes and versions it needs.
 fn for_each_seed(versions: &[&str], trial: fn(Story)) {
-    let seeds = std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let seeds = super::seeds(4, SEEDS).map(|seed| seed as usize);
     let fails = |seed: &usize| {
         std::panic::catch_unwind(|| trial(Story::new(*seed, versions[seed % versions.len()]))).is_err()
     };
-    let failed: Vec<usize> = (0..seeds).filter(fails).collect();
+    let failed: Vec<usize> = seeds.filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 

@@ -1,9 +1,28 @@
-//! Seeded random histories of servers and watchers, in virtual time.
+//! Seeded random histories of servers and watchers, in virtual time. They are unit tests of the library, so that
+//! they reach its private inputs and outputs: `cargo test --lib simulation::`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod domains;
-pub(crate) mod election;
+mod election;
 mod grey;
-pub(crate) mod model;
-pub(crate) mod schedules;
-pub(crate) mod sidecars;
-pub(crate) mod virtual_system;
+mod model;
+#[allow(dead_code, reason = "the tests of the scenarios use the rest")]
+mod player;
+mod schedules;
+mod sidecars;
+mod virtual_system;
+
+use std::ops::Range;
+
+/// Returns the random seeds of a test: `few` of them, or `in_ci` with `CI=true`. `SEEDS` sets another number, and
+/// `FIRST_SEED` the first one.
+fn seeds(few: u64, in_ci: u64) -> Range<u64> {
+    let usual = if std::env::var_os("CI").is_some_and(|value| value == "true") { in_ci } else { few };
+    let first = number("FIRST_SEED").unwrap_or(0);
+    first..first + number("SEEDS").unwrap_or(usual)
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().and_then(|value| value.parse().ok())
+}

@@ -3,7 +3,7 @@
 //! servers die and come back. Whatever happens, nothing that was decided is lost without a report, and no
 //! epoch opens late.
 //!
-//! `METAWATCH_SCHEDULES=20000 cargo test --test metawatch -- schedules::` runs more of them.
+//! `METAWATCH_SCHEDULES=20000 cargo test --lib -- schedules::` runs more of them.
 //! `METAWATCH_SCHEDULE=17` runs only that one. `sidecars` covers several watchers and their takeovers.
 
 mod delivery;
@@ -24,6 +24,7 @@ use metawatch::replicated_state::ReplicatedState;
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 
+use super::{number, seeds};
 use crate::support::Random;
 
 const START: i64 = 1_795_380_222_000;
@@ -469,10 +470,10 @@ fn run(seed: u64) -> Schedule {
 
 #[test]
 fn in_random_schedules_nothing_that_was_decided_is_lost_without_a_word() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let usual = seeds(60, 1_000);
     let (first, count) = match number("METAWATCH_SCHEDULE") {
         Some(seed) => (seed, 1),
-        None => (0, number("METAWATCH_SCHEDULES").unwrap_or(1_000)),
+        None => (usual.start, number("METAWATCH_SCHEDULES").unwrap_or(usual.end - usual.start)),
     };
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get().min(8) as u64);
     let seen = std::thread::scope(|scope| {
@@ -487,6 +488,7 @@ fn in_random_schedules_nothing_that_was_decided_is_lost_without_a_word() {
         println!("{count} schedules, {restarts} restarts: {decided} events, {resolved} of them ends");
         println!("{repeated} told again, {dropped} dropped; what was said: {warnings:#?}");
     }
+    assert!(count < 50 || (decided > 0 && resolved > 0 && restarts > 0), "nothing has happened");
     if count >= 1_000 {
         assert!(decided > 500 && resolved > 100 && repeated > 20 && restarts > 50, "too little has happened");
     }

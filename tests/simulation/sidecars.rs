@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use metawatch::alert::State;
 
+use super::seeds;
 use story::Story;
 
 /// One step of the simulated time, in milliseconds.
@@ -65,15 +66,9 @@ fn check_story(seed: u64) -> i64 {
     story.longest_mute
 }
 
-fn seeds(usual: u64) -> std::ops::Range<u64> {
-    let given = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let first = given("FIRST_SEED").unwrap_or(0);
-    first..first + given("SEEDS").unwrap_or(usual)
-}
-
 #[test]
 fn every_fault_is_told_once_whichever_watcher_dies_freezes_or_goes_blind() {
-    let longest = seeds(24).map(check_story).max().expect("a story");
+    let longest = seeds(3, 24).map(check_story).max().expect("a story");
     // Two missed beats, the settling, and the epoch. It is never more than three intervals.
     assert!(longest <= 3 * INTERVAL, "nobody spoke for {longest} ms");
 }
@@ -137,10 +132,10 @@ fn check_partition(seed: u64, flap_window: Duration) {
 
 #[test]
 fn in_a_partition_each_side_speaks_and_after_it_every_incident_ends() {
-    seeds(6).for_each(|seed| check_partition(seed, Duration::ZERO));
+    seeds(1, 6).for_each(|seed| check_partition(seed, Duration::ZERO));
 }
 
 #[test]
 fn in_partitions_within_the_flap_window_every_incident_of_either_side_ends() {
-    seeds(6).for_each(|seed| check_partition(seed, Duration::from_secs(120)));
+    seeds(1, 6).for_each(|seed| check_partition(seed, Duration::from_secs(120)));
 }

@@ -8,7 +8,7 @@
 //! A trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the
 //! watcher heard.
 //!
-//! `SEEDS=100000 cargo test --release --test metawatch virtual_system::` runs this many trials.
+//! `SEEDS=100000 cargo test --release --lib virtual_system::` runs this many trials.
 //! `FIRST_SEED=17` sets the first seed. `WHOLE=1` reports broken trials at once and without shortening them.
 
 mod explanations;
@@ -27,6 +27,7 @@ mod watcher;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::{number, seeds};
 use crate::support::{say, unix_seconds};
 use judge::{Broken, Counts};
 use scenario::Writer;
@@ -37,7 +38,7 @@ use watcher::Watcher;
 
 /// When the watcher starts.
 const WATCHED_FROM: Ms = 10_000;
-/// How many trials are part of every test run.
+/// How many trials CI runs.
 const SEEDS: u64 = 24;
 /// How many times a long run reports its progress.
 const PARTS: u64 = 20;
@@ -74,7 +75,7 @@ fn run(trial: &Trial, written: bool) -> Outcome {
             let at = reported.closed as f64 / 1_000.0;
             text.push_str(&format!(
                 "{at:>8.1}s    → {}\n",
-                crate::core::scenarios::in_words(&outgoing.event)
+                crate::simulation::player::in_words(&outgoing.event)
             ));
         }
         broken = timeline.judge.receive(&timeline.system, &reported).err();
@@ -192,17 +193,13 @@ fn a_removal_needs_a_majority_of_those_who_remain() {
     }
 }
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().and_then(|value| value.parse().ok())
-}
-
 #[test]
 fn whatever_happens_to_a_system_its_alerts_are_true() {
-    let (first, seeds) = (number("FIRST_SEED").unwrap_or(0), number("SEEDS").unwrap_or(SEEDS));
+    let Range { start: first, end } = seeds(4, SEEDS);
     let (began, mut all) = (unix_seconds(), Sum::default());
-    let part = seeds.div_ceil(PARTS).max(SEEDS);
-    for begin in (first..first + seeds).step_by(part as usize) {
-        let sum = Sum::of_all(&(begin..(begin + part).min(first + seeds)));
+    let part = (end - first).div_ceil(PARTS).max(SEEDS);
+    for begin in (first..end).step_by(part as usize) {
+        let sum = Sum::of_all(&(begin..(begin + part).min(end)));
         for (trial, broken) in &sum.broken {
             say(&format!("{broken}\n{trial}"));
         }

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::system::Ms;
-use crate::core::scenarios::{Script, played};
 use crate::simulation::model::{Answers, Group, Said};
+use crate::simulation::player::{Script, played};
 
 /// The last contact to a healthy peer is at most this old.
 const FRESH: i64 = 1_500;

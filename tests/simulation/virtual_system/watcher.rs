@@ -14,8 +14,8 @@ use super::replies::Replies;
 use super::scenario::{self, Writer};
 use super::system::{Announced, Ms, Process, SERVERS_MAX, System, TICK};
 use super::timeline::Timeline;
-use crate::core::scenarios::BEGIN_NS;
 use crate::simulation::model::Group;
+use crate::simulation::player::BEGIN_NS;
 use crate::support::{Random, pipeline};
 
 /// The longest time that an epoch waits.

@@ -1,0 +1,235 @@
+//! Plays scenario scripts through a pipeline. `tests/data/scenarios/README.md` explains the language.
+
+mod script;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use metawatch::alert::AlertRules;
+use metawatch::check::{CHECKS, Severity};
+use metawatch::diagnosis::{Question, Replies};
+use metawatch::epoch::{Epoch, EpochInput};
+use metawatch::event::{AlertEvent, Outgoing};
+use metawatch::pipeline::{Pipeline, Step};
+use metawatch::rules::{Basis, Rules};
+use metawatch::stamp::Stamp;
+use metawatch::view::HistoryTimes;
+use serde_json::{Value, json};
+
+use crate::simulation::model::announcement;
+use crate::support::{about, pipeline_with};
+use script::Around;
+pub(crate) use script::Script;
+
+/// The time at which every script begins.
+pub(crate) const BEGIN_NS: i64 = 1_795_380_222_000_000_000;
+const ELAPSED: Duration = Duration::from_millis(5);
+
+/// Returns an event in the language of the scripts.
+pub(crate) fn in_words(event: &AlertEvent) -> String {
+    let reason = serde_json::to_value(event.reason).expect("a reason");
+    let reason = reason.as_str().unwrap_or_default().to_owned();
+    let mut words = format!("{} {} {} {reason}", event.check, about(event), event.state.as_str());
+    if let Some(cause) = event.cause.as_ref().filter(|_| event.peer.is_some()) {
+        words.push_str(&format!(" ({})", cause.kind));
+    }
+    // META_001 and the checks that belong to it have a fixed severity.
+    if event.measure.is_some() && event.severity == Severity::Critical {
+        words.push_str(" critical");
+    }
+    if event.flaps > 0 {
+        words.push_str(&format!(" flap {}", event.flaps));
+    }
+    words
+}
+
+/// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses.
+fn written(file: &Path, outgoing: &Outgoing) -> String {
+    let words = in_words(&outgoing.event);
+    if !file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("rule_")) {
+        return words;
+    }
+    let document = serde_json::to_value(outgoing.document()).expect("JSON");
+    let Some(rule) = document["rule"].as_str() else { return words };
+    let witnesses = outgoing.event.evidence.as_ref().map(|evidence| evidence.witnesses.join(" "));
+    format!("{words} by {rule} [{}]", witnesses.unwrap_or_default())
+}
+
+/// Plays one epoch of a script. Also returns it in the format of a recording.
+pub(crate) fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened: Stamp) -> (Step, String) {
+    let closed = opened.plus(ELAPSED);
+    let plan = pipeline.plan(number, opened, Duration::from_secs(5));
+    let asked = plan.ask_statsz && script.statsz;
+    let learning = plan.learning;
+    let answered = matches!(script.around, Around::Usual | Around::Dropped);
+    let mut epoch = Epoch::open(plan, opened);
+    epoch.receive(opened, EpochInput::ConnectedTo(&script.connected_to));
+    let events: Vec<(String, Stamp, String)> = script
+        .announced
+        .iter()
+        .map(|(server, kind, late)| {
+            let (subject, payload) = announcement(server, kind);
+            (subject, if *late { opened.plus(Duration::from_millis(1)) } else { opened }, payload)
+        })
+        .collect();
+    for (subject, at, payload) in &events {
+        epoch.receive(closed, EpochInput::Event { at: *at, subject, payload: payload.as_bytes() });
+    }
+    let jsz = if answered { script.world.jsz() } else { Vec::new() };
+    let statsz = if answered && asked { script.world.statsz() } else { Vec::new() };
+    // A watcher that knows no servers yet asks the server that it is connected to.
+    let own = if learning && script.world.gateways { script.world.statsz() } else { Vec::new() };
+    for reply in own.iter().take(1) {
+        epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: reply.as_bytes() });
+    }
+    for reply in &jsz {
+        epoch.receive(closed, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
+    }
+    for reply in &statsz {
+        epoch.receive(closed, EpochInput::Statsz { epoch: number, payload: reply.as_bytes() });
+    }
+    match script.around {
+        Around::Denied => epoch.receive(closed, EpochInput::Denied),
+        Around::Disconnected => epoch.receive(closed, EpochInput::Disconnected),
+        Around::Dropped => epoch.receive(closed, EpochInput::Dropped),
+        Around::Usual | Around::NobodyAnswers => {}
+    }
+    let ended = epoch.ended(closed.plus(Duration::from_secs(60))).expect("an end");
+    let statsz = asked.then_some(statsz);
+    let interval = pipeline.settings().rules.interval.as_millis();
+    let recorded = json!({"v": 1, "epoch": number, "opened": opened.to_string(), "ended": ended,
+        "connected_to": script.connected_to,
+        "elapsed_ms": ELAPSED.as_millis(), "interval_ms": interval, "replies": raw(&jsz),
+        "statsz": statsz.as_deref().map(raw), "events": events.iter().map(recorded_event).collect::<Vec<_>>()});
+    (pipeline.step(&epoch.close(closed, ended)), format!("{recorded}\n"))
+}
+
+fn raw(replies: &[String]) -> Vec<Value> {
+    replies.iter().map(|reply| serde_json::from_str(reply).expect("JSON")).collect()
+}
+
+fn recorded_event((subject, at, payload): &(String, Stamp, String)) -> Value {
+    let payload: Value = serde_json::from_str(payload).expect("JSON");
+    json!({"subject": subject, "at": at.to_string(), "payload": payload})
+}
+
+pub(crate) fn settings(script: &Script) -> (Rules, AlertRules) {
+    let mut rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
+    let mut life = AlertRules::default();
+    for (name, value) in &script.settings {
+        let duration = || humantime::parse_duration(value).expect("a duration");
+        match name.as_str() {
+            "basis" => rules.basis = if value == "reported" { Basis::Reported } else { Basis::Observed },
+            "interval" => rules.interval = duration(),
+            "lost-contact" => rules.lost_contact = duration(),
+            "lost-contact-silent" => rules.lost_contact_silent = duration(),
+            "ghost-after" => rules.ghost_after = duration(),
+            "resolve-after" => life.resolve_after = value.parse().expect("a number"),
+            "flap-window" => life.flap_window = duration(),
+            "remind" => life.remind = duration(),
+            "checks" => rules.checks = Some(checks(value)),
+            "restarts" => rules.limits.restarts_critical = value == "critical",
+            other => panic!("no such setting: {other}"),
+        }
+    }
+    (rules, life)
+}
+
+/// Parses `default`, `all`, or codes separated by commas.
+fn checks(words: &str) -> BTreeSet<&'static str> {
+    let named = |code: &str, usual| {
+        words.split(',').any(|word| word == code || word == "all" || (word == "default" && usual))
+    };
+    CHECKS.iter().filter(|check| named(check.code, check.usual)).map(|check| check.code).collect()
+}
+
+/// Returns the events that would follow if each server that is asked after the alerts of an epoch gave a long
+/// answer.
+fn diagnosed(pipeline: &Pipeline, step: &Step, now: Stamp) -> Vec<Outgoing> {
+    let mut pipeline = pipeline.clone();
+    let Some(follow_up) = pipeline.follow_ups(step) else { return Vec::new() };
+    let mut replies = Replies::default();
+    for question in &follow_up.questions {
+        for server in &step.view.servers {
+            let says = format!("the log «_meta_» of {} cannot be read; ", server.name.as_str()).repeat(20);
+            let data = match question {
+                Question::Health(id) if *id == server.id => json!({"status": "error", "error": says}),
+                Question::Health(_) => continue,
+                Question::Raft => json!({"SYS": {"_meta_": {"state": "FOLLOWER", "wal_error": says}}}),
+            };
+            let envelope = json!({"name": server.name.as_str(), "id": server.id.as_str(), "ver": "2.15.1"});
+            replies.receive(question, json!({"server": envelope, "data": data}).to_string().as_bytes());
+        }
+    }
+    pipeline.answer(&follow_up, &replies, step, now)
+}
+
+/// The result of a script.
+#[derive(Default)]
+pub(crate) struct Played {
+    /// The script, with the events next to its lines.
+    pub(crate) written: String,
+    /// The events.
+    pub(crate) events: Vec<Outgoing>,
+    /// Further events that could have been published.
+    pub(crate) besides: Vec<Outgoing>,
+    /// Its epochs as a recording. Recordings do not contain lost messages and restarts of metawatch.
+    pub(crate) recording: String,
+}
+
+/// Plays a script.
+pub(crate) fn played(file: &Path, text: &str) -> Played {
+    let mut script = Script::default();
+    let mut pipeline: Option<Pipeline> = None;
+    let start = Stamp::new(0, BEGIN_NS);
+    let (mut at, mut number) = (Duration::ZERO, 0);
+    let mut played = Played::default();
+    for (index, line) in text.lines().enumerate() {
+        let said = line.split('→').next().unwrap_or_default().trim_end();
+        let fail = |why: String| -> ! { panic!("{}:{}: {why}", file.display(), index + 1) };
+        if said.is_empty() || said.starts_with('#') || script.header(said) {
+            played.written.push_str(&format!("{}\n", line.trim_end()));
+            continue;
+        }
+        let (time, clauses) = said.split_once(' ').unwrap_or((said, ""));
+        let (step, epochs) = script.time(time, at, number == 0).unwrap_or_else(|why| fail(why));
+        script.this_epoch_only();
+        for clause in clauses.split(';').map(str::trim).filter(|clause| !clause.is_empty()) {
+            script.apply(clause).unwrap_or_else(|why| fail(why));
+        }
+        let new = |script: &Script| {
+            let (rules, life) = settings(script);
+            pipeline_with(rules, life)
+        };
+        let pipeline = pipeline.get_or_insert_with(|| new(&script));
+        if std::mem::take(&mut script.restarts) {
+            let state = pipeline.replicated_state([].iter());
+            let history = serde_json::to_string(&pipeline.saved_history(start.plus(at))).expect("JSON");
+            *pipeline = new(&script);
+            if std::mem::take(&mut script.keeps_history) {
+                let now = start.plus(at);
+                let history = serde_json::from_str(&history).expect("a history");
+                pipeline.inherit(history, HistoryTimes { received: now, confirmed: now, now });
+            }
+            assert_eq!(pipeline.adopt(state, start.plus(at)), (Vec::new(), 0), "what was saved is believed");
+        }
+        let mut reported = Vec::new();
+        for _ in 0..epochs {
+            at += step;
+            number += 1;
+            script.world.epoch = number;
+            let (step, recorded) = play(&script, pipeline, number, start.plus(at));
+            played.recording.push_str(&recorded);
+            played.besides.extend(diagnosed(pipeline, &step, start.plus(at + ELAPSED)));
+            reported.extend(step.events);
+            script.announced.clear();
+        }
+        let words: Vec<String> = reported.iter().map(|outgoing| written(file, outgoing)).collect();
+        let words = if words.is_empty() { "nothing".to_owned() } else { words.join("; ") };
+        let width = 64_usize.saturating_sub(said.chars().count());
+        played.written.push_str(&format!("{said}{} → {words}\n", " ".repeat(width)));
+        played.events.extend(reported);
+    }
+    played
+}
