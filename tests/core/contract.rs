@@ -1,5 +1,6 @@
 //! The contract of the alert event: its schema, size, subjects, headers and numbering.
 
+mod adapters;
 mod later;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,84 @@
+//! The released stages take bare findings. Put together by hand, they must say what the pipeline says.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use metawatch::alert::{AlertRules, AlertTable, EpochCoverage, Identity, SubjectInfo};
+use metawatch::check::{self, CHECKS, KnownAlerts};
+use metawatch::event::{self, EventContext, Outgoing};
+use metawatch::name::Name;
+use metawatch::pipeline::{Settings, Step};
+use metawatch::rules::Rules;
+
+use crate::core::recordings::{lines, read};
+use crate::support::{files, pipeline_with};
+
+/// Returns the events that the released stages make of the findings of a step.
+fn by_hand(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
+    let Step { view, findings, .. } = step;
+    let shown = EpochCoverage { whole: view.epoch.informative, superseded: &view.superseded };
+    let about = |_: &Identity| SubjectInfo { name: Name::new("_"), domain: Name::default(), size: None };
+    let now = view.epoch.closed;
+    let transitions = table.step(findings, now, &settings.life, shown, about);
+    let impacts = check::impacts(view, findings, view.groups.iter().map(|group| &group.key));
+    let (monitor, prefix) = (&settings.monitor, &settings.prefix);
+    let context = EventContext { view, findings, impacts, system: None, monitor, prefix, now };
+    transitions.iter().filter_map(|transition| event::alert_event(transition, &context)).collect()
+}
+
+#[track_caller]
+fn check_explained(step: &Step, outgoing: &Outgoing) {
+    let (Step { view, findings, .. }, event) = (step, &outgoing.event);
+    let group = view.group(&Name::new(&event.group.name)).unwrap();
+    let peer = event.peer.as_ref().map(|peer| peer.id.as_str());
+    let mut own = check::of_group(findings, &group.key).iter().filter(|finding| finding.check == event.check);
+    let finding = own.find(|finding| finding.peer.as_ref().map(|id| id.as_str()) == peer).unwrap();
+    let explained =
+        event::explain(finding, group, view, findings, check::impact(group, findings), &[]).unwrap();
+    assert!(event.summary.starts_with(&explained.headline), "{}\n{}", event.summary, explained.headline);
+    assert_eq!(explained.advice, event.advice, "{}", event.summary);
+}
+
+#[test]
+fn the_released_stages_give_the_events_of_the_pipeline() {
+    let mut causes = BTreeSet::new();
+    let crashes = files("recordings", ".ndjson.gz").into_iter();
+    let crashes = crashes.filter(|file| file.to_string_lossy().contains("R_crash"));
+    for file in files("cases", ".ndjson.gz").into_iter().chain(crashes) {
+        let checks = Some(CHECKS.iter().map(|check| check.code).collect());
+        let rules = Rules { interval: Duration::from_secs(1), checks, ..Rules::default() };
+        let (mut pipeline, mut table) = (pipeline_with(rules, AlertRules::default()), AlertTable::default());
+        for (line, number) in lines(&read(&file)).iter().zip(1..) {
+            let step = line.play(&mut pipeline, number);
+            let said = |all: &[Outgoing]| -> Vec<_> {
+                let events = all.iter().map(|outgoing| outgoing.event.clone());
+                events.map(|event| (event.id, event.reason, event.cause, event.advice)).collect()
+            };
+            let released = by_hand(&mut table, &step, pipeline.settings());
+            assert_eq!(said(&released), said(&step.events), "{}: epoch {number}", file.display());
+            for outgoing in &step.events {
+                let Some(cause) = &outgoing.event.cause else { continue };
+                causes.insert((outgoing.event.check.clone(), cause.kind));
+                check_explained(&step, outgoing);
+            }
+        }
+    }
+    assert!(causes.len() >= 12, "only {causes:?}");
+}
+
+#[test]
+fn findings_of_an_earlier_epoch_change_nothing() {
+    let crash =
+        files("recordings", ".ndjson.gz").into_iter().find(|file| file.to_string_lossy().contains("R_crash"));
+    let rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
+    let mut pipeline = pipeline_with(rules.clone(), AlertRules::default());
+    let known = KnownAlerts { announced: &|_| None, open: &|_| false };
+    let (mut last, mut faults) = (Vec::new(), 0);
+    for (line, number) in lines(&read(&crash.unwrap())).iter().zip(1..) {
+        let Step { view, .. } = line.play(&mut pipeline, number);
+        last = check::evaluate_after(&view, &rules, known, last, &[]);
+        assert_eq!(last, check::evaluate(&view, &rules, known));
+        faults += last.iter().filter(|finding| finding.verdict == check::Verdict::Fault).count();
+    }
+    assert!(faults > 0);
+}
