@@ -7,6 +7,7 @@
 mod announced;
 pub mod cause;
 mod finding;
+mod headline;
 mod judgement;
 mod level;
 mod meta_001;
@@ -47,6 +48,7 @@ pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
 pub use finding::{Finding, Measure, Problem, Unit};
+pub(crate) use headline::offline;
 pub(crate) use judgement::{Judgement, Judgements, PlannedStop};
 pub(crate) use meta_006::conclude_early;
 pub(crate) use situation::Situation;

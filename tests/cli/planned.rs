@@ -40,7 +40,10 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
         ("+1s×25", None),
         ("+1s×26", late),
         ("+1s×26 connection lost", Some("s3 is offline")),
-        ("+1s×26 s3 restarted; s3 disabled; s1 says s3 online", late),
+        (
+            "+1s×26 s3 restarted; s3 disabled; s1 says s3 online",
+            Some("s3 is offline (JetStream disabled), and the grace of 30 s"),
+        ),
         ("+1s×40 s3 restarted; s3 well", None),
         ("+1s×5 nobody leads\n+1s s1 leads; s1 says s3 offline", None),
         ("+1s×15 nobody leads", Some("and the quorum is lost")),
@@ -62,6 +65,17 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
     assert!(wrong.is_empty(), "{wrong:#?}");
     assert!(page("s1 s3", STOP).unwrap().contains("and the quorum is lost"));
     assert!(page("s1 s2 s3 s4 s5", &format!("+1s×5 s2 crashed\n{STOP}")).unwrap().contains("and so is s2"));
+}
+
+#[test]
+fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
+    let script = "+1s×10 s3 restarted; s3 disabled; s1 says s3 online";
+    let script = format!("group s1 s2 s3 leader s1 version 2.14\n+1s×3\n{STOP}{script}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, played(file.path(), &script).recording).unwrap();
+    let last = firing(file.path(), "30s", "warning").pop().unwrap();
+    let summary = last["summary"].as_str().unwrap();
+    assert!(summary.starts_with("s3 is offline (JetStream disabled), planned for up to 30 s"), "{summary}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{Alert, AlertTable, Identity, Reason, State, Transition};
 use crate::base::code;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
-    self, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Verdict, Witness,
+    self, CauseKind, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Verdict, Witness,
 };
 use crate::observe::view::{Answer, GroupView, PeerView, Route};
 
@@ -37,7 +37,7 @@ impl AlertTable {
             let Some(stop) = self.stop(&judged[index], group) else { continue };
             let state = self.state_of(&stop, grace, now, judged);
             let judgement = &mut judged[index];
-            let words = headline(state, &stop);
+            let words = headline(state, &stop, judgement);
             judgement.stop = Some(state);
             judgement.severity =
                 if matches!(state, PlannedStop::InGrace(_)) { Severity::Warning } else { Severity::Critical };
@@ -110,15 +110,29 @@ impl AlertTable {
     }
 }
 
-fn headline(state: PlannedStop, stop: &Stop<'_>) -> String {
+fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> String {
+    // A server that answers again, or is overdue, may be offline for another reason by now.
+    let has_other_cause = judgement.cause().is_some_and(|cause| match state {
+        _ if cause == CauseKind::Stopping => false,
+        PlannedStop::Overdue(_) => true,
+        _ => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
+    });
     let rest = match state {
         PlannedStop::InGrace(grace) => format!("planned for up to {}", human_duration(grace)),
+        PlannedStop::Overdue(grace) if has_other_cause => {
+            format!("and the grace of {} for its stop is over", human_duration(grace))
+        }
         PlannedStop::Overdue(grace) => format!("not back within {}", human_duration(grace)),
         PlannedStop::FailedAfterRestart => "and it failed after its restart".to_owned(),
         PlannedStop::QuorumLost => "and the quorum is lost".to_owned(),
         PlannedStop::NotAlone(other) => format!("and so is {}", stop.group.label_of(other)),
     };
-    format!("{} is offline (stopped), {rest}", stop.peer.label())
+    let name = stop.peer.label();
+    if has_other_cause {
+        format!("{}, {rest}", check::offline(&name, Some(judgement)))
+    } else {
+        format!("{name} is offline (stopped), {rest}")
+    }
 }
 
 struct Stop<'a> {

@@ -23,7 +23,7 @@ pub(crate) fn explain_judgement(finding: &Judgement, around: Circumstances<'_>) 
             let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
             summary::condition(check, &subject, Some(finding))
         }
-        (Verdict::Fault, Some(name)) => summary::offline(&name, Some(finding)),
+        (Verdict::Fault, Some(name)) => check::offline(&name, Some(finding)),
         (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(finding)),
         (Verdict::Fault | Verdict::Suspect, None) => {
             summary::group_fault(finding.check, group, Some(finding), diagnosis)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::alert::{Alert, Reason, State};
 use crate::base::code;
-use crate::check::{Cause, CauseKind, Check, Grounds, Impact, Judgement, Situation, Witness};
+use crate::check::{CauseKind, Check, Grounds, Impact, Judgement, Situation, Witness, offline};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
@@ -150,23 +150,6 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
         quoted.push('…');
     }
     quoted
-}
-
-/// Returns a headline such as `s3 is offline (stopped)`.
-pub(super) fn offline(name: &str, finding: Option<&Judgement>) -> String {
-    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
-        return words;
-    }
-    let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
-    match cause.map(|cause| cause.kind) {
-        Some(CauseKind::FlagContradicted) => {
-            format!("{name} is flagged as offline by its leader, but it answers and is in contact")
-        }
-        Some(CauseKind::PartlyCutOff) => {
-            format!("{name} is cut off: the leader and metawatch cannot reach it, but other servers can")
-        }
-        _ => format!("{name} is offline{}", cause_in_brackets(cause)),
-    }
 }
 
 /// Whether the peer will probably never come back. That shows with time, long after the servers reported it.
@@ -360,25 +343,6 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     (online, Some(left))
 }
 
-fn cause_in_brackets(cause: Option<&Cause>) -> String {
-    let what = match cause.map(|cause| cause.kind) {
-        Some(CauseKind::Stopping) => "stopped",
-        Some(CauseKind::Crashed) => "crashed",
-        Some(CauseKind::CrashedOrUnreachable) => "crashed or unreachable",
-        Some(CauseKind::JetstreamDisabled) => "JetStream disabled",
-        Some(CauseKind::FrozenOrPartitioned) => "frozen or partitioned",
-        Some(CauseKind::DownBeforeTerm) => "stopped or down since before this leader's term",
-        Some(CauseKind::DamagedId) => "no server can have this id",
-        Some(CauseKind::Replaced) => "perhaps replaced",
-        // The most useful detail here is how long it has been gone.
-        Some(CauseKind::Ghost) => {
-            cause.and_then(|cause| cause.because.first()).map_or("offline for a long time", String::as_str)
-        }
-        _ => return String::new(),
-    };
-    format!(" ({what})")
-}
-
 fn why_suspected(finding: &Judgement) -> &'static str {
     let says = |witness| finding.problem.witnesses.contains(&witness);
     match () {
@@ -394,7 +358,7 @@ fn why_suspected(finding: &Judgement) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{Finding, Problem, Severity, Verdict};
+    use crate::check::{Cause, Finding, Problem, Severity, Verdict};
     use crate::name::Name;
 
     #[test]

@@ -1,0 +1,39 @@
+//! The headline about an offline peer.
+
+use super::{Cause, CauseKind, Judgement};
+
+/// Returns a headline such as `s3 is offline (stopped)`.
+pub(crate) fn offline(name: &str, finding: Option<&Judgement>) -> String {
+    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
+        return words;
+    }
+    let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
+    match cause.map(|cause| cause.kind) {
+        Some(CauseKind::FlagContradicted) => {
+            format!("{name} is flagged as offline by its leader, but it answers and is in contact")
+        }
+        Some(CauseKind::PartlyCutOff) => {
+            format!("{name} is cut off: the leader and metawatch cannot reach it, but other servers can")
+        }
+        _ => format!("{name} is offline{}", cause_in_brackets(cause)),
+    }
+}
+
+fn cause_in_brackets(cause: Option<&Cause>) -> String {
+    let what = match cause.map(|cause| cause.kind) {
+        Some(CauseKind::Stopping) => "stopped",
+        Some(CauseKind::Crashed) => "crashed",
+        Some(CauseKind::CrashedOrUnreachable) => "crashed or unreachable",
+        Some(CauseKind::JetstreamDisabled) => "JetStream disabled",
+        Some(CauseKind::FrozenOrPartitioned) => "frozen or partitioned",
+        Some(CauseKind::DownBeforeTerm) => "stopped or down since before this leader's term",
+        Some(CauseKind::DamagedId) => "no server can have this id",
+        Some(CauseKind::Replaced) => "perhaps replaced",
+        // The most useful detail here is how long it has been gone.
+        Some(CauseKind::Ghost) => {
+            cause.and_then(|cause| cause.because.first()).map_or("offline for a long time", String::as_str)
+        }
+        _ => return String::new(),
+    };
+    format!(" ({what})")
+}
