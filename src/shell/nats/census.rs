@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
+use super::request::Request;
 use crate::observe::census::{Census, Detail, Reply, Target};
 
 /// Runs work that grows with the number of assets on another thread.
@@ -47,17 +48,14 @@ pub(crate) async fn take(
 
 async fn ask(link: &mut Link, target: &Target, detail: Detail) -> Result<Reply, String> {
     while link.events.try_recv().is_ok() {}
-    let inbox = link.client.new_inbox();
-    let mut replies = link.client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
     let mut headers = HeaderMap::new();
     headers.insert("Accept-Encoding", "gzip");
-    let request = target.request(detail).into();
-    let sent = link.client.publish_with_reply_and_headers(PING_JSZ, inbox, headers, request).await;
-    sent.map_err(|error| error.to_string())?;
+    let request = Request { headers: Some(headers), ..Request::new(PING_JSZ, target.request(detail)) };
+    let mut replies = request.send(&link.client).await?;
     loop {
         let message = tokio::select! {
             biased;
-            message = replies.next() => message.filter(|message| message.status.is_none()),
+            message = replies.next() => message,
             why = broken(link) => return Err(why),
         };
         let message = message.ok_or("nobody takes the request")?;

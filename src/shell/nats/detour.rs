@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::request::Request;
 use crate::epoch::{EpochData, ServerKey};
 use crate::shell::collect::PING_JSZ;
 use crate::shell::connect::Roamer;
@@ -118,8 +119,7 @@ async fn hears_more(there: Client, here: Client) -> bool {
 
 async fn replies(client: &Client) -> Option<usize> {
     // The same form as the inbox of an epoch, which permissions allow.
-    let inbox = format!("{}.detour.0", client.new_inbox());
-    let replies = client.subscribe(inbox.clone()).await.ok()?;
-    client.publish_with_reply(PING_JSZ, inbox, "".into()).await.ok()?;
+    let inbox = Some(format!("{}.detour.0", client.new_inbox()));
+    let replies = Request { inbox, ..Request::new(PING_JSZ, "") }.send(client).await.ok()?;
     Some(replies.take_until(sleep(REPLIES_WITHIN)).count().await)
 }

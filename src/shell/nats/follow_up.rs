@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::request::Request;
 use crate::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
 use crate::shell::clock::Clock;
@@ -151,30 +152,16 @@ async fn exchange(
     wanted: usize,
     heard: &mut Answers,
 ) {
-    let inbox = client.new_inbox();
-    let asked = async {
-        let subscriber = client.subscribe(inbox.clone()).await.map_err(|error| error.to_string())?;
-        let published = client.publish_with_reply(question.subject(), inbox, payload.into()).await;
-        published.map(|()| subscriber).map_err(|error| error.to_string())
-    };
-    let mut subscriber = match asked.await {
-        Ok(subscriber) => subscriber,
+    let replies = match Request::new(question.subject(), payload).send(client).await {
+        Ok(replies) => replies,
         Err(error) => return tracing::debug!(error, ?question, "could not be asked"),
     };
-    let mut came = 0;
-    while let Some(message) = subscriber.next().await {
-        // A status instead of data means that there is no such endpoint.
-        if message.status.is_some() {
-            return;
-        }
+    let mut replies = replies.take(wanted);
+    while let Some(message) = replies.next().await {
         if message.payload.len() <= REPLY_BYTES_MAX {
             heard.replies.push(message.payload.to_vec());
         } else {
             heard.too_large += 1;
-        }
-        came += 1;
-        if came >= wanted {
-            return;
         }
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod inventory;
 pub mod listen;
 pub mod peer_channel;
 pub mod publish;
+mod request;
 pub mod service;
 pub(crate) mod stop_gate;
 

@@ -21,13 +21,14 @@ use tokio::time::timeout;
 use crate::observe::inventory::Inventories;
 use crate::shell::nats::census::{aside, broken};
 use crate::shell::nats::connect::Link;
+use crate::shell::nats::request::Request;
 
 /// The largest page, in bytes: small enough not to hold up the observing connection.
 const PAGE_MAX: usize = 64 << 10;
 /// The largest inventory, packed or not, in bytes.
 const BYTES_MAX: usize = 64 << 20;
 /// How long a watcher may take for a page.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to begin. The watcher that gets a request may be on the very host that has failed.
 const TRIES: usize = 3;
 
@@ -85,14 +86,12 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str) -> Option<Inventories> 
 /// Returns the pages that arrive in time; `None` if no watcher runs.
 async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
     let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
-    let (mut replies, mut packed) = (client.subscribe(inbox.clone()).await.ok()?, Vec::new());
+    let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
-        client
-            .publish_with_reply(subject(prefix), inbox.clone(), packed.len().to_string().into())
-            .await
-            .ok()?;
-        match timeout(PATIENCE, replies.next()).await {
-            Ok(Some(page)) if page.status.is_some() => return None,
+        let request = Request::new(subject(prefix), packed.len().to_string());
+        let mut replies = Request { inbox: Some(inbox.clone()), ..request }.send(client).await.ok()?;
+        match timeout(PAGE_TIMEOUT, replies.next()).await {
+            Ok(None) => return None,
             Ok(Some(page)) if !page.payload.is_empty() => packed.extend_from_slice(&page.payload),
             _ => break,
         }
