@@ -5,6 +5,7 @@ pub(crate) mod cli;
 pub(crate) mod daemon;
 pub(crate) mod doctor;
 pub(crate) mod forward;
+pub(crate) mod one_shot;
 #[cfg(feature = "cli")]
 pub(crate) mod replay;
 

@@ -24,14 +24,14 @@ use crate::event::AlertEvent;
 use crate::pipeline::Settings;
 use crate::replicated_state::ReplicatedState;
 use crate::shell::clock::Clock;
-use crate::shell::collect::{Collector, CollectorOptions};
+use crate::shell::collect::CollectorOptions;
 use crate::shell::config::ConnectConfig;
 use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::shell::http::HttpOptions;
-use crate::shell::nats::detour::Detour;
 use crate::shell::nats::inventory::InventoryTasks;
+use crate::shell::nats::poller::Poller;
 use crate::shell::peer_channel::PeerChannel;
 use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
 use crate::shell::record::{Recorder, Rotation};
@@ -121,25 +121,24 @@ pub(crate) async fn watch(
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
-    let detour = Detour::new(link.roamer());
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
-    let collector = Collector::new(link, clock, options).await;
-    say_what_begins(&settings, &collector.server_name());
+    let poller = Poller::new(link, config, clock, options).await;
+    say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
     let prefix = settings.prefix.clone();
     let instance = settings.monitor.instance.clone();
-    let client = collector.client().clone();
+    let client = poller.collector.client().clone();
     let peer_limit = client.server_info().max_payload;
     let timeout = config.timeout;
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
     let (annex_files, annexes) = AnnexFiles::open(state_path.as_deref());
     let daemon = Daemon::start(watcher, held.flatten(), annexes, clock.now());
-    let connection = connection_of(alerts, &client, interval, &detour);
+    let connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let (plans, planned) = mpsc::channel(1);
     let (ended, epochs) = mpsc::channel(REPORTS_MAX);
-    let task = Epochs { collector, detour, recorder, clock, inbox_prefix: config.inbox_prefix.clone() };
+    let task = Epochs { poller, recorder, clock, inbox_prefix: config.inbox_prefix.clone() };
     let task = task.start(planned, ended);
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
@@ -201,10 +200,10 @@ fn connection_of(
     own: Option<ConnectConfig>,
     shared: &Client,
     interval: Duration,
-    detour: &Detour,
+    poller: &Poller,
 ) -> AlertConnection {
     match own {
-        Some(config) => AlertConnection::among(config.watching_every(interval), detour.majority()),
+        Some(config) => AlertConnection::among(config.watching_every(interval), poller.majority()),
         None => AlertConnection::Shared(shared.clone()),
     }
 }
@@ -212,13 +211,13 @@ fn connection_of(
 /// Closes the recording and the connection. Gives up after [`CLOSE_MAX`].
 async fn close(task: tokio::task::JoinHandle<Epochs>) {
     let closing = async {
-        let Ok(Epochs { collector, recorder, .. }) = task.await else { return };
+        let Ok(Epochs { poller, recorder, .. }) = task.await else { return };
         let recording = async {
             if let Some(recorder) = recorder {
                 recorder.finish(CLOSE_MAX).await;
             }
         };
-        tokio::join!(recording, collector.close());
+        tokio::join!(recording, poller.collector.close());
     };
     if timeout(CLOSE_MAX, closing).await.is_err() {
         tracing::warn!("the recording or the connection could not be closed in time");

@@ -1,22 +1,23 @@
 //! One look at the cluster, for commands that give one answer.
 
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use async_nats::Client;
 
-use crate::alert::AlertTable;
-use crate::epoch::EpochData;
+use crate::base::stamp::Stamp;
+#[expect(deprecated, reason = "this keeps the released path")]
+pub use crate::compat::shell::one_shot::observe_unless;
+pub use crate::compat::shell::one_shot::{Shortcut, observe};
+use crate::decide::alert::AlertTable;
+use crate::observe::epoch::EpochData;
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::report::settled::{ELECTION, More, Settled};
+use crate::present::report::settled::{ELECTION, More, Settled};
 use crate::shell::clock::Clock;
-use crate::shell::collect::{Collector, CollectorOptions, Transport, Trouble};
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::follow_up::FollowUpTask;
-use crate::shell::nats::detour::Detour;
-use crate::stamp::Stamp;
+use crate::shell::nats::collect::{Transport, Trouble};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::follow_up::FollowUpTask;
+use crate::shell::nats::poller::{Polled, Poller};
 
 /// The time between two epochs.
 const STEP: Duration = Duration::from_millis(250);
@@ -47,17 +48,8 @@ pub struct Observation {
     pub epochs: u32,
 }
 
-/// Connects, looks at the cluster, and disconnects. Fails with the reason if nothing at all could be seen.
-pub async fn observe(
-    config: &ConnectConfig,
-    settings: Settings,
-    how: ObserveUntil<'_>,
-) -> Result<Observation, Failure> {
-    observe_within(config, settings, how, None).await.map(|(seen, _)| seen)
-}
-
-/// Does the same as [`observe`], but ends after `deadline` with what it has seen so far. Also returns the
-/// pipeline, which a command need not free.
+/// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
+/// that is nothing. Also returns the pipeline, which a command need not free.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
@@ -69,28 +61,8 @@ pub(crate) async fn observe_within(
     Ok((look.end(done.ok())?, look.pipeline))
 }
 
-/// Returns a result from the first epoch alone, if it can.
-pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
-
-/// Does the same as [`observe`], unless `shortcut` has a result.
-#[deprecated(since = "0.2.0", note = "use `observe`")]
-pub async fn observe_unless<T>(
-    config: &ConnectConfig,
-    settings: Settings,
-    how: ObserveUntil<'_>,
-    shortcut: Shortcut<T>,
-) -> Result<ControlFlow<T, Observation>, Failure> {
-    let (mut look, mut result) = (Look::new(config, settings, how, None), None);
-    let is_enough = |gathered: &EpochData, settings: &Settings| {
-        result = shortcut(gathered, settings);
-        result.is_some()
-    };
-    let done = look.take(is_enough).await;
-    result.map_or_else(|| look.end(Some(done)).map(Continue), |result| Ok(Break(result)))
-}
-
 /// A look in progress. It can be ended at any moment.
-struct Look<'a> {
+pub(crate) struct Look<'a> {
     config: ConnectConfig,
     how: ObserveUntil<'a>,
     deadline: Duration,
@@ -103,7 +75,7 @@ struct Look<'a> {
 }
 
 impl<'a> Look<'a> {
-    fn new(
+    pub(crate) fn new(
         config: &ConnectConfig,
         settings: Settings,
         how: ObserveUntil<'a>,
@@ -127,26 +99,35 @@ impl<'a> Look<'a> {
     }
 
     /// Connects and looks. `is_enough` may end the look before the first epoch is judged.
-    async fn take(&mut self, is_enough: impl FnMut(&EpochData, &Settings) -> bool) -> Result<(), Failure> {
-        let link = connect(&self.config, Retry::Once).await?;
-        let detour = Detour::new(link.roamer());
-        let mut collector = Collector::new(link, self.clock, CollectorOptions::default()).await;
-        self.settle(&mut collector, Some(detour), is_enough).await?;
-        if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(collector.client()).await {
-            let plan = self.pipeline.plan(u64::from(self.epochs) + 1, self.clock.now(), self.config.timeout);
-            let gathered = collector.epoch(plan).await;
-            if collector.trouble(&gathered).is_none() {
-                self.last = Some(self.pipeline.step(&gathered));
-                self.epochs += 1;
+    pub(crate) async fn take(
+        &mut self,
+        is_enough: impl FnMut(&EpochData, &Settings) -> bool,
+    ) -> Result<(), Failure> {
+        let mut poller = Poller::connect(&self.config, self.clock).await?;
+        self.settle(&mut poller, is_enough).await?;
+        if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(poller.collector.client()).await
+        {
+            let polled = self.poll(&mut poller).await;
+            if polled.trouble.is_none() {
+                self.judge(&polled.gathered);
                 // The new epoch may have opened a further question.
-                self.ask(collector.client()).await;
+                self.ask(poller.collector.client()).await;
             }
         }
         Ok(())
     }
 
+    async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> Polled {
+        poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await
+    }
+
+    fn judge(&mut self, gathered: &EpochData) {
+        self.last = Some(self.pipeline.step(gathered));
+        self.epochs += 1;
+    }
+
     /// Returns what was seen. `done` is `None` if the deadline ended the look.
-    fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
+    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let mut step = self.last.take().ok_or_else(|| {
@@ -181,35 +162,32 @@ impl<'a> Look<'a> {
     /// Runs epochs until no further one can change a verdict.
     async fn settle<P: Transport>(
         &mut self,
-        collector: &mut Collector<P>,
-        mut detour: Option<Detour>,
+        poller: &mut Poller<P>,
         mut is_enough: impl FnMut(&EpochData, &Settings) -> bool,
     ) -> Result<(), Failure> {
         let (mut settled, mut reported) = (Settled::default(), false);
         let timeout = self.config.timeout;
-        for number in 1.. {
-            let gathered = collector.epoch(self.pipeline.plan(number, self.clock.now(), timeout)).await;
-            match collector.trouble(&gathered) {
-                Some(Trouble::Disconnected)
-                    if detour.as_ref().is_some_and(Detour::is_wanted)
-                        && collector.reconnected(gathered.closed.plus(timeout)).await =>
-                {
-                    continue;
-                }
+        loop {
+            let polled = self.poll(poller).await;
+            if poller.has_moved(&polled).await {
+                continue;
+            }
+            let Polled { gathered, trouble } = polled;
+            match trouble {
                 // What was seen before still counts; it is only not final.
                 Some(_) if self.last.is_some() => break,
                 Some(Trouble::Disconnected)
-                    if collector.reconnected(Stamp::new(0, 0).plus(timeout)).await =>
+                    if poller.collector.reconnected(Stamp::new(0, 0).plus(timeout)).await =>
                 {
                     continue;
                 }
-                Some(trouble) => return Err(trouble.failure(&self.config.inbox_prefix)),
-                None if number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
-                None => self.epochs += 1,
+                Some(trouble) => return Err(poller.failure(trouble)),
+                None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
+                None => self.judge(&gathered),
             }
-            let step = self.last.insert(self.pipeline.step(&gathered));
-            let ObserveUntil::UntilSettled { progress } = &mut self.how else { break };
-            detour.iter_mut().for_each(|detour| detour.epoch_ended(&gathered));
+            let (Some(step), ObserveUntil::UntilSettled { progress }) = (&self.last, &mut self.how) else {
+                break;
+            };
             let surveys = self.epochs == 1 && self.pipeline.survey_next();
             match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
                 More::No if surveys => continue,
@@ -223,7 +201,7 @@ impl<'a> Look<'a> {
                 }
                 More::Yes | More::ForALeader | More::ForCertainty => {}
             }
-            collector.idle_until(gathered.opened.plus(STEP)).await;
+            poller.collector.idle_until(gathered.opened.plus(STEP)).await;
         }
         Ok(())
     }

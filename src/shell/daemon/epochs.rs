@@ -6,14 +6,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::daemon::{EpochEnd, LossKind};
-use crate::epoch::Plan;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::Plan;
 use crate::shell::clock::Clock;
-use crate::shell::collect::{Access, Collector, WakeReason};
-use crate::shell::connect::LinkEvent;
-use crate::shell::nats::detour::Detour;
-use crate::shell::record::Recorder;
-use crate::stamp::Stamp;
+use crate::shell::files::record::Recorder;
+use crate::shell::nats::collect::{Access, Collector, WakeReason};
+use crate::shell::nats::connect::LinkEvent;
+use crate::shell::nats::poller::{Polled, Poller};
+use crate::watcher::daemon::{EpochEnd, LossKind};
 
 /// The longest single wait between two epochs. After it, the task just waits again.
 const IDLE: Duration = Duration::from_secs(3_600);
@@ -39,8 +39,7 @@ pub(super) enum EpochReport {
 /// What the task works with. It is returned when the task ends.
 #[derive(Debug)]
 pub(super) struct Epochs {
-    pub(super) collector: Collector,
-    pub(super) detour: Detour,
+    pub(super) poller: Poller,
     pub(super) recorder: Option<Recorder>,
     pub(super) clock: Clock,
     pub(super) inbox_prefix: String,
@@ -69,38 +68,34 @@ impl Epochs {
                     let Some(plan) = plan else { return self };
                     urgent = false;
                     let span = tracing::debug_span!("epoch", number = plan.number);
-                    let gathered = tokio::select! {
-                        gathered = self.collector.epoch(plan).instrument(span) => gathered,
+                    let Polled { gathered, trouble } = tokio::select! {
+                        polled = self.poller.run(plan).instrument(span) => polled,
                         // Only one plan is sent at a time, so this means that the channel was closed: the
                         // daemon has stopped.
                         _ = plans.recv() => return self,
                     };
-                    // The server sends a refusal before the reply, but it arrives over another channel: let
-                    // it arrive, too.
-                    tokio::task::yield_now().await;
-                    self.collector.drain();
-                    self.detour.epoch_ended(&gathered);
-                    let raw = self.collector.take_capture();
+                    let collector = &mut self.poller.collector;
+                    let raw = collector.take_capture();
                     if let Some(recorder) = &mut self.recorder {
                         recorder.record(&gathered, raw);
                     }
-                    let generation = self.collector.generation();
-                    access.take(self.collector.trouble(&gathered), generation, &self.inbox_prefix);
-                    let max_payload = self.collector.client().server_info().max_payload;
-                    let news = self.collector.take_news().into();
+                    let generation = collector.generation();
+                    access.take(trouble, generation, &self.inbox_prefix);
+                    let max_payload = collector.client().server_info().max_payload;
+                    let news = collector.take_news().into();
                     let end = EpochEnd { gathered, generation, max_payload, news: Vec::new() };
-                    let mut lost = self.collector.lost().to_vec();
+                    let mut lost = collector.lost().to_vec();
                     let recorded = self.recorder.as_ref().map(Recorder::left_out);
                     lost.extend(recorded.map(|left_out| (LossKind::Recorded, left_out)));
                     EpochReport::Ended { end: Box::new(end), news, lost }
                 }
-                woken = idle(&mut self.collector, until, !urgent) => match woken {
+                woken = idle(&mut self.poller.collector, until, !urgent) => match woken {
                     WakeReason::Time => continue,
                     WakeReason::Event => {
                         urgent = true;
                         EpochReport::Urgent
                     }
-                    WakeReason::Connected => EpochReport::Connected(self.collector.take_news().into()),
+                    WakeReason::Connected => EpochReport::Connected(self.poller.collector.take_news().into()),
                 },
             };
             if reports.send(report).await.is_err() {

@@ -2,7 +2,7 @@ use super::*;
 use crate::check::Verdict;
 use crate::report::settled::{EPOCHS_MIN, SETTLED};
 use crate::shell::collect::fake::{Fake, fake, jsz, statsz};
-use crate::shell::collect::{PING_JSZ, PING_STATSZ, Trouble};
+use crate::shell::collect::{Collector, CollectorOptions, PING_JSZ, PING_STATSZ, Trouble};
 use crate::shell::config::{ConnectFlags, Env};
 use crate::shell::connect::LinkEvent;
 
@@ -17,7 +17,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     fake.answers("$SYS.REQ.SERVER.NOWN.STATSZ", vec![(1, statsz("s1"))]);
     set_up(&fake);
     let clock = Clock::for_tests();
-    let mut collector = Collector::on(port, clock, CollectorOptions::default()).await;
+    let collector = Collector::on(port, clock, CollectorOptions::default()).await;
     let monitor = crate::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "metawatch".into() };
@@ -26,7 +26,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let mut progress = |text: &str| reported.push(text.to_owned());
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
     let mut look = Look { clock, ..Look::new(&config, settings, how, None) };
-    let done = look.settle(&mut collector, None, |_, _| false).await;
+    let done = look.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
     let observation = look.end(Some(done));
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }

@@ -1,6 +1,6 @@
-//! Takes a watcher whose server lacks routes to a server that has them.
+//! Takes a poller whose server lacks routes to a server that has them.
 //!
-//! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A watcher moves
+//! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A poller moves
 //! only to where more servers answer, so it never goes back and forth.
 
 use std::collections::BTreeSet;
@@ -13,19 +13,19 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::request::Request;
-use crate::epoch::{EpochData, ServerKey};
-use crate::shell::collect::PING_JSZ;
-use crate::shell::connect::Roamer;
-use crate::stamp::Stamp;
-use crate::wire::Row;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::Row;
+use crate::shell::nats::collect::PING_JSZ;
+use crate::shell::nats::connect::Roamer;
 
 /// A leader hears a live peer every second.
 const IN_CONTACT: Duration = Duration::from_secs(2);
 /// How long replies are counted.
 const REPLIES_WITHIN: Duration = Duration::from_millis(500);
-/// The pause between two searches grows within these limits, because the servers may really be down.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The backoff between two searches grows within these limits, because the servers may really be down.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// How much of its meta group answers through the connected server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,30 +59,30 @@ impl Reach {
 
 /// The search for a better server. No epoch waits for it.
 #[derive(Debug)]
-pub(crate) struct Detour {
+pub(super) struct Failover {
     roamer: Roamer,
-    /// When to search next, and the pause after that.
+    /// When to search next, and the backoff after that.
     due: Option<(Stamp, Duration)>,
     search: JoinSet<bool>,
     majority: watch::Sender<BTreeSet<String>>,
 }
 
-impl Detour {
-    pub(crate) fn new(roamer: Roamer) -> Self {
+impl Failover {
+    pub(super) fn new(roamer: Roamer) -> Self {
         Self { roamer, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
     }
 
     /// The ids of the servers that answer while they are a majority but not all; otherwise none.
-    pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
+    pub(super) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
         self.majority.subscribe()
     }
 
     /// Whether the last epoch gave a reason to move.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub(super) fn is_wanted(&self) -> bool {
         self.due.is_some()
     }
 
-    pub(crate) fn epoch_ended(&mut self, epoch: &EpochData) {
+    pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
         let reach = Reach::of(epoch);
         let mut ids = BTreeSet::new();
         if matches!(reach, Some(Reach::Majority | Reach::LessThanTheLeader)) {
@@ -91,7 +91,7 @@ impl Detour {
         if *self.majority.borrow() != ids {
             self.majority.send_replace(ids);
         }
-        let patience = match reach {
+        let delay = match reach {
             Some(Reach::Minority) => Duration::ZERO,
             // Until then, a peer that has crashed looks the same.
             Some(Reach::LessThanTheLeader) => IN_CONTACT,
@@ -101,10 +101,10 @@ impl Detour {
             }
         };
         let now = epoch.closed;
-        let (due, pause) = *self.due.get_or_insert((now.plus(patience), PAUSE_MIN));
+        let (due, backoff) = *self.due.get_or_insert((now.plus(delay), BACKOFF_MIN));
         self.search.try_join_next();
         if now.has_reached(due) && self.search.is_empty() {
-            self.due = Some((now.plus(pause), (pause * 2).min(PAUSE_MAX)));
+            self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
             let (roamer, here) = (self.roamer.clone(), self.roamer.client.clone());
             self.search
                 .spawn(async move { roamer.move_if(move |there| hears_more(there, here.clone())).await });

@@ -1,0 +1,38 @@
+//! The released ways to look at a cluster once.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use crate::observe::epoch::EpochData;
+use crate::pipeline::Settings;
+use crate::shell::config::ConnectConfig;
+use crate::shell::failure::Failure;
+use crate::shell::one_shot::{Look, Observation, ObserveUntil, observe_within};
+
+/// Connects, looks at the cluster, and disconnects. Fails with the reason if nothing at all could be seen.
+pub async fn observe(
+    config: &ConnectConfig,
+    settings: Settings,
+    how: ObserveUntil<'_>,
+) -> Result<Observation, Failure> {
+    observe_within(config, settings, how, None).await.map(|(seen, _)| seen)
+}
+
+/// Returns a result from the first epoch alone, if it can.
+pub type Shortcut<T> = fn(&EpochData, &Settings) -> Option<T>;
+
+/// Does the same as [`observe`], unless `shortcut` has a result.
+#[deprecated(since = "0.2.0", note = "use `observe`")]
+pub async fn observe_unless<T>(
+    config: &ConnectConfig,
+    settings: Settings,
+    how: ObserveUntil<'_>,
+    shortcut: Shortcut<T>,
+) -> Result<ControlFlow<T, Observation>, Failure> {
+    let (mut look, mut result) = (Look::new(config, settings, how, None), None);
+    let is_enough = |gathered: &EpochData, settings: &Settings| {
+        result = shortcut(gathered, settings);
+        result.is_some()
+    };
+    let done = look.take(is_enough).await;
+    result.map_or_else(|| look.end(Some(done)).map(Continue), |result| Ok(Break(result)))
+}

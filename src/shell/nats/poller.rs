@@ -1,0 +1,99 @@
+//! Polls the servers over one link, and takes the link away from a server that lacks routes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::collect::{Collector, CollectorOptions, NatsTransport, Transport, Trouble};
+use super::config::ConnectConfig;
+use super::connect::{Link, Retry, connect};
+use super::failover::Failover;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, Plan};
+use crate::shell::clock::Clock;
+use crate::shell::failure::Failure;
+
+/// The result of one epoch.
+pub(crate) struct Polled {
+    pub(crate) gathered: EpochData,
+    /// What kept it from seeing anything.
+    pub(crate) trouble: Option<Trouble>,
+}
+
+/// Runs the epochs of a command. The command decides when, and what they mean.
+#[derive(Debug)]
+pub(crate) struct Poller<P = NatsTransport> {
+    /// For listening between epochs. Its own `epoch` would bypass the failover.
+    pub(crate) collector: Collector<P>,
+    /// `None` on a transport that has no other server.
+    failover: Option<Failover>,
+    /// Whether the last epoch that saw anything gave a reason to move.
+    is_moving: bool,
+    config: ConnectConfig,
+    clock: Clock,
+    /// The number of the last epoch.
+    number: u64,
+}
+
+impl Poller {
+    /// Tries each configured server once.
+    pub(crate) async fn connect(config: &ConnectConfig, clock: Clock) -> Result<Self, Failure> {
+        Ok(Self::new(connect(config, Retry::Once).await?, config, clock, CollectorOptions::default()).await)
+    }
+
+    pub(crate) async fn new(
+        link: Link,
+        config: &ConnectConfig,
+        clock: Clock,
+        options: CollectorOptions,
+    ) -> Self {
+        let failover = Some(Failover::new(link.roamer()));
+        Self { failover, ..Self::on(Collector::new(link, clock, options).await, config, clock) }
+    }
+}
+
+impl<P: Transport> Poller<P> {
+    /// Creates a poller that stays with its server.
+    pub(crate) fn on(collector: Collector<P>, config: &ConnectConfig, clock: Clock) -> Self {
+        Self { collector, failover: None, is_moving: false, config: config.clone(), clock, number: 0 }
+    }
+
+    /// Runs the next epoch. `plan` gets its number, the time and the timeout.
+    pub(crate) async fn next(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Polled {
+        self.run(plan(self.number + 1, self.clock.now(), self.config.timeout)).await
+    }
+
+    /// Runs one epoch. The search for a better server goes on beside the next ones.
+    pub(crate) async fn run(&mut self, plan: Plan) -> Polled {
+        self.number = plan.number;
+        let gathered = self.collector.epoch(plan).await;
+        // The server sends a refusal before the reply, but it arrives over another channel: let it arrive, too.
+        tokio::task::yield_now().await;
+        self.collector.drain();
+        let trouble = self.collector.trouble(&gathered);
+        if let Some(failover) = &mut self.failover {
+            failover.epoch_ended(&gathered);
+            if trouble.is_none() {
+                self.is_moving = failover.is_wanted();
+            }
+        }
+        Polled { gathered, trouble }
+    }
+
+    /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.
+    pub(crate) async fn has_moved(&mut self, polled: &Polled) -> bool {
+        polled.trouble == Some(Trouble::Disconnected)
+            && self.is_moving
+            && self.collector.reconnected(polled.gathered.closed.plus(self.config.timeout)).await
+    }
+
+    pub(crate) fn failure(&self, trouble: Trouble) -> Failure {
+        trouble.failure(&self.config.inbox_prefix)
+    }
+
+    /// The ids of the servers that answer while they are a majority but not all; otherwise none.
+    pub(crate) fn majority(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.failover.as_ref().map_or_else(|| watch::Sender::default().subscribe(), Failover::majority)
+    }
+}
