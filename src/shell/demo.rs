@@ -73,11 +73,14 @@ fn this_program() -> String {
 }
 
 fn failed(error: io::Error) -> Failure {
-    let text = error.to_string();
-    let (message, hint) = text
-        .split_once("\nhint: ")
-        .unwrap_or((&text, "check that this user may write to the temporary folder"));
-    Failure::new(FailureKind::Io, message, hint)
+    match error.downcast() {
+        Ok(binary::NoServer(failure)) => failure,
+        Err(error) => Failure::new(
+            FailureKind::Io,
+            error.to_string(),
+            "check that this user may write to the temporary folder",
+        ),
+    }
 }
 
 /// A message that the subscriber receives.
@@ -292,8 +295,11 @@ impl<'a> Demo<'a> {
 }
 
 fn summary_of(heartbeat: &Heartbeat) -> String {
-    let text = heartbeat.summary.split_once("; ").map_or(heartbeat.summary.as_str(), |(_, groups)| groups);
-    printable(text).into_owned()
+    let numbers =
+        heartbeat.groups.first().and_then(|group| Some((group.online?, group.size?, group.failures_left?)));
+    let Some((online, size, left)) = numbers else { return printable(&heartbeat.summary).into_owned() };
+    let failures = if left == 1 { "failure" } else { "failures" };
+    format!("{online} of {size} meta peers online, {left} {failures} left before the JetStream API stops")
 }
 
 async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscriber), Failure> {

@@ -30,6 +30,14 @@ impl ConnectionRole {
         }
     }
 
+    /// Returns how to do without a context. The connection for alerts uses one only if it is named.
+    pub(super) fn without_context(self) -> &'static str {
+        match self {
+            Self::Watching => "use --no-context",
+            Self::Alerts => "leave --context out",
+        }
+    }
+
     /// Returns the failure with the real names of this connection's flags.
     #[must_use]
     pub fn word(self, failure: Failure) -> Failure {
@@ -37,9 +45,7 @@ impl ConnectionRole {
             Self::Watching => failure,
             Self::Alerts => {
                 let named = |text: &str| {
-                    // This connection uses a context only if it is named.
-                    let text = text.replace("use --no-context", "leave --context out");
-                    flags::with_twin().fold(text, |text, flag| {
+                    flags::with_twin().fold(text.to_owned(), |text, flag| {
                         text.replace(&format!("--{flag}"), &format!("--alert-{flag}"))
                     })
                 };

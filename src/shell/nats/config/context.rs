@@ -19,8 +19,9 @@ pub(super) enum Choice {
     Named { value: String, origin: String },
 }
 
-/// Loads the chosen context as the lowest layer of values; `None` if there is none to use.
-pub(super) fn load(choice: &Choice, env: &Env) -> Result<Option<Layer>, Failure> {
+/// Loads the chosen context as the lowest layer of values; `None` if there is none to use. `without` tells how
+/// to do without it, for hints.
+pub(super) fn load(choice: &Choice, env: &Env, without: &str) -> Result<Option<Layer>, Failure> {
     let directory = env.contexts_home();
     match choice {
         Choice::Nothing => Ok(None),
@@ -28,7 +29,7 @@ pub(super) fn load(choice: &Choice, env: &Env) -> Result<Option<Layer>, Failure>
             let path = expand_path(origin, value, env)?;
             let text = std::fs::read_to_string(&path).map_err(|error| unreadable(origin, &path, &error))?;
             let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
-            parse(&name, &path, &text).map(Some)
+            parse(&name, &path, &text, without).map(Some)
         }
         Choice::Named { value, origin } => {
             let directory = directory.ok_or_else(|| {
@@ -36,12 +37,12 @@ pub(super) fn load(choice: &Choice, env: &Env) -> Result<Option<Layer>, Failure>
                     format!("{origin} names the context {value:?}, but the home directory is not known");
                 Failure::new(FailureKind::Config, message, "set HOME, or give the path of the context file")
             })?;
-            by_name(value, origin, &directory).map(Some)
+            by_name(value, origin, &directory, without).map(Some)
         }
         Choice::Selected => {
             let Some(directory) = directory else { return Ok(None) };
             let Some(name) = selected(&directory.join("context.txt"))? else { return Ok(None) };
-            by_name(&name, "context.txt", &directory).map(Some)
+            by_name(&name, "context.txt", &directory, without).map(Some)
         }
     }
 }
@@ -74,34 +75,36 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-fn by_name(name: &str, origin: &str, directory: &Path) -> Result<Layer, Failure> {
+fn by_name(name: &str, origin: &str, directory: &Path, without: &str) -> Result<Layer, Failure> {
     // The name becomes part of a path, which must not lead anywhere else.
     if name.contains("..") || name.contains(['/', '\\', '\0']) {
         let message = format!("{origin} names the context {name:?}, which is not a valid name");
         return Err(Failure::new(
             FailureKind::Config,
             message,
-            "choose one with --context NAME, or use --no-context",
+            format!("choose one with --context NAME, or {without}"),
         ));
     }
     let contexts = directory.join("context");
     let path = contexts.join(format!("{name}.json"));
     match std::fs::read_to_string(&path) {
-        Ok(text) => parse(name, &path, &text),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(missing(name, origin, &contexts)),
+        Ok(text) => parse(name, &path, &text, without),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Err(missing(name, origin, &contexts, without))
+        }
         Err(error) => Err(unreadable(&format!("the context {name:?}"), &path, &error)),
     }
 }
 
-fn missing(name: &str, origin: &str, contexts: &Path) -> Failure {
+fn missing(name: &str, origin: &str, contexts: &Path, without: &str) -> Failure {
     let known = known(contexts);
     let hint = if known.is_empty() {
         format!(
-            "there are no contexts in {}; create one with nats context add, or use --no-context",
+            "there are no contexts in {}; create one with nats context add, or {without}",
             contexts.display()
         )
     } else {
-        format!("these contexts exist: {}; or use --no-context", known.join(", "))
+        format!("these contexts exist: {}; or {without}", known.join(", "))
     };
     Failure::new(FailureKind::Config, format!("the context {name:?} ({origin}) does not exist"), hint)
 }
@@ -123,19 +126,19 @@ fn known(contexts: &Path) -> Vec<String> {
 
 /// Parses a context. This uses a plain JSON object and no derived type, because the errors of a derived type
 /// quote the invalid value, which may be a password.
-fn parse(name: &str, path: &Path, text: &str) -> Result<Layer, Failure> {
+fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Failure> {
     let broken = |what: String, hint: &str| {
         let message = format!("the context file {} {what}", path.display());
         Failure::new(FailureKind::Config, message, hint)
     };
     let value: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
         let what = format!("is not valid JSON at line {}, column {}", error.line(), error.column());
-        broken(what, "fix it with nats context edit, or use --no-context")
+        broken(what, &format!("fix it with nats context edit, or {without}"))
     })?;
     let Value::Object(fields) = value else {
         return Err(broken(
             "is not a JSON object".into(),
-            "fix it with nats context edit, or use --no-context",
+            &format!("fix it with nats context edit, or {without}"),
         ));
     };
     let mut layer = Layer::new(Origin::Context(name.to_owned()));
@@ -150,7 +153,7 @@ fn parse(name: &str, path: &Path, text: &str) -> Result<Layer, Failure> {
     if fields.get("socks_proxy").and_then(Value::as_str).is_some_and(|proxy| !proxy.is_empty()) {
         return Err(broken(
             "asks for a SOCKS proxy, which is not supported".into(),
-            "remove socks_proxy from the context, or use --no-context with --server",
+            &format!("remove socks_proxy from the context, or {without} with --server"),
         ));
     }
     Ok(layer)

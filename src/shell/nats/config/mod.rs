@@ -123,7 +123,7 @@ impl ConnectConfig {
     pub fn resolve(flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let own = Layer::of_variables(Origin::OwnVariables, env);
         let nats = Layer::of_variables(Origin::NatsVariables, env);
-        Self::of_layers(vec![Layer::of_flags(flags), own, nats], env)
+        Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, ConnectionRole::Watching)
     }
 
     /// Returns the same configuration for a watcher that sends requests every `interval`: the connection is
@@ -138,10 +138,10 @@ impl ConnectConfig {
     }
 
     /// Resolves these layers, and the context that they choose.
-    fn of_layers(layers: Vec<Layer>, env: &Env) -> Result<Self, Failure> {
+    fn of_layers(layers: Vec<Layer>, env: &Env, role: ConnectionRole) -> Result<Self, Failure> {
         let mut layers = Layers { layers, env };
         let choice = layers.choice()?;
-        layers.layers.extend(context::load(&choice, env)?);
+        layers.layers.extend(context::load(&choice, env, role.without_context())?);
         let (servers, login) = layers.servers()?;
         let (auth, token) = layers.auth(&login)?;
         let tls = layers.tls()?;
@@ -160,7 +160,7 @@ impl ConnectConfig {
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
             timeout: layers.timeout()?,
             ping_interval: DEFAULT_PING_INTERVAL,
-            role: ConnectionRole::Watching,
+            role,
             context: layers.context().map(str::to_owned),
         })
     }
@@ -170,10 +170,11 @@ impl ConnectConfig {
     /// environment variables do not apply.
     pub fn for_alerts(&self, flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
         let flags = ConnectFlags { no_context: flags.context.is_none(), ..flags.clone() };
-        let mut config = Self::of_layers(vec![Layer::of_flags(&flags)], env).map_err(|failure| {
-            let failure = ConnectionRole::Alerts.word(failure);
-            Failure::new(failure.kind(), format!("the connection for alerts: {failure}"), failure.hint())
-        })?;
+        let mut config = Self::of_layers(vec![Layer::of_flags(&flags)], env, ConnectionRole::Alerts)
+            .map_err(|failure| {
+                let failure = ConnectionRole::Alerts.word(failure);
+                Failure::new(failure.kind(), format!("the connection for alerts: {failure}"), failure.hint())
+            })?;
         if flags.server.is_none() && flags.context.is_none() {
             config.servers.clone_from(&self.servers);
             if config.tls == Tls::default() {
@@ -182,7 +183,6 @@ impl ConnectConfig {
         }
         config.name = format!("{}-alerts", self.name);
         config.timeout = self.timeout;
-        config.role = ConnectionRole::Alerts;
         Ok(config)
     }
 }
