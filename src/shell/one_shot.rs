@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_nats::Client;
+use async_nats::{Client, ServerAddr};
 
 use crate::base::stamp::Stamp;
 #[expect(deprecated, reason = "this keeps the released path")]
@@ -48,17 +48,30 @@ pub struct Observation {
     pub epochs: u32,
 }
 
+/// The result of a look, with what a command needs to go on from it.
+pub(crate) struct Looked {
+    pub(crate) seen: Observation,
+    pub(crate) pipeline: Pipeline,
+    /// For further questions, through the server that the look ended at.
+    pub(crate) connection: ConnectConfig,
+}
+
 /// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
-/// that is nothing. Also returns the pipeline, which a command need not free.
+/// that is nothing.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
     how: ObserveUntil<'_>,
     deadline: Option<Duration>,
-) -> Result<(Observation, Pipeline), Failure> {
+) -> Result<Looked, Failure> {
     let mut look = Look::new(config, settings, how, deadline);
     let done = tokio::time::timeout(look.deadline, look.take(|_, _| false)).await;
-    Ok((look.end(done.ok())?, look.pipeline))
+    let seen = look.end(done.ok())?;
+    Ok(Looked {
+        seen,
+        pipeline: look.pipeline,
+        connection: ConnectConfig { preferred: look.server, ..config.clone() },
+    })
 }
 
 /// A look in progress. It can be ended at any moment.
@@ -71,6 +84,8 @@ pub(crate) struct Look<'a> {
     pipeline: Pipeline,
     /// The result of the last epoch that saw anything.
     last: Option<Step>,
+    /// The address that it used.
+    server: Option<ServerAddr>,
     epochs: u32,
 }
 
@@ -94,6 +109,7 @@ impl<'a> Look<'a> {
             clock: Clock::new(),
             pipeline: Pipeline::new(settings),
             last: None,
+            server: None,
             epochs: 0,
         }
     }
@@ -118,7 +134,11 @@ impl<'a> Look<'a> {
     }
 
     async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> Polled {
-        poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await
+        let polled = poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
+        if polled.trouble.is_none() {
+            self.server = poller.address();
+        }
+        polled
     }
 
     fn judge(&mut self, gathered: &EpochData) {

@@ -14,7 +14,7 @@ pub async fn observe(
     settings: Settings,
     how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
-    observe_within(config, settings, how, None).await.map(|(seen, _)| seen)
+    observe_within(config, settings, how, None).await.map(|looked| looked.seen)
 }
 
 /// Returns a result from the first epoch alone, if it can.

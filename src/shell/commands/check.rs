@@ -87,14 +87,18 @@ fn check_report(
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
-    let mut observation = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
+    let (mut observation, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut observation.step, &flags.selection.groups)?;
     let judge = if only_problems { CheckReport::of_problems } else { CheckReport::new };
     let mut report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
-    let is_wanted = flags.from.is_none() && (report.status != Status::Ok || format == CheckFormat::Text);
+    let is_wanted = report.status != Status::Ok || format == CheckFormat::Text;
     let left = deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
-    let assets = if is_wanted { assets(&observation, &args.assets, place, left)? } else { Assets::default() };
+    let assets = if is_wanted {
+        assets(&observation, &args.assets, connection.as_ref(), left)?
+    } else {
+        Assets::default()
+    };
     assets.add_to_report(&mut report);
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);

@@ -12,8 +12,9 @@ use crate::present::report::settled::SETTLED;
 use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
-use crate::shell::one_shot::{self, Observation, ObserveUntil};
+use crate::shell::one_shot::{self, Looked, Observation, ObserveUntil};
 use crate::shell::{offline, report};
 
 /// How long the streams and consumers may take. The verdict does not depend on them.
@@ -42,17 +43,16 @@ impl AssetFlags {
 pub(super) fn assets(
     seen: &Observation,
     flags: &AssetFlags,
-    place: &Place<'_>,
+    connection: Option<&ConnectConfig>,
     left: Option<Duration>,
 ) -> Result<Assets, Failure> {
     let limit = left.map_or(ASSETS_WITHIN, |left| left.min(ASSETS_WITHIN));
-    let Some(prefix) = flags.wanted().filter(|_| !limit.is_zero()) else {
+    let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| !limit.is_zero()) else {
         return Ok(Assets::default());
     };
-    let config = place.config()?;
     block_on(async {
         let reports =
-            tokio::time::timeout(limit, inventory::look(&config, &prefix, &seen.step, &seen.alerts)).await;
+            tokio::time::timeout(limit, inventory::look(config, &prefix, &seen.step, &seen.alerts)).await;
         if reports.is_err() {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
         }
@@ -69,16 +69,16 @@ pub(super) enum Depth {
     Verdict(Option<Duration>),
 }
 
-/// Looks at the content of a file, or at the servers.
+/// Looks at the content of a file, or at the servers. Returns how to ask those further.
 pub(super) fn observe(
     path: Option<&Path>,
     flags: &RuleFlags,
     place: &Place<'_>,
     depth: Depth,
-) -> Result<Observation, Failure> {
+) -> Result<(Observation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
-        return offline::observe(path, settings, &mut report::warn);
+        return offline::observe(path, settings, &mut report::warn).map(|seen| (seen, None));
     }
     let config = place.config()?;
     let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));
@@ -91,13 +91,14 @@ pub(super) fn observe(
         Depth::Once => (ObserveUntil::Once, None),
         Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
-    let (mut seen, pipeline) = block_on(one_shot::observe_within(&config, settings, how, deadline))?;
+    let Looked { mut seen, pipeline, connection } =
+        block_on(one_shot::observe_within(&config, settings, how, deadline))?;
     if deadline.is_some() {
         pipeline.conclude_early(&mut seen.step, SETTLED);
     }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);
-    Ok(seen)
+    Ok((seen, Some(connection)))
 }
 
 /// A look ends with the first good epoch, so its alerts do, too.

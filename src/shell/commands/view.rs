@@ -5,7 +5,6 @@ use super::place::Place;
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::pipeline::Settings;
-use crate::present::assets::Assets;
 use crate::present::report::selection::{self, ChosenGroups};
 use crate::present::report::table::{self, Shown};
 use crate::present::report::{json, lines};
@@ -36,13 +35,9 @@ pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(
         return watch(&config, settings, &args.assets, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
-    let mut seen = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
+    let (mut seen, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::only_groups(&mut seen.step, &flags.selection.groups)?;
-    let assets = if flags.from.is_none() && !flags.once {
-        assets(&seen, &args.assets, place, None)?
-    } else {
-        Assets::default()
-    };
+    let assets = assets(&seen, &args.assets, connection.as_ref().filter(|_| !flags.once), None)?;
     let Observation { step, alerts, .. } = seen;
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {

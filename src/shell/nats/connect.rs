@@ -213,7 +213,9 @@ fn patience(config: &ConnectConfig, retry: Retry, attempt: usize) -> Patience {
 /// Tries every server once, in order. Returns the link, and why the servers before it failed.
 async fn round(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
-    for server in &dialer.config.servers {
+    let ConnectConfig { servers, preferred, .. } = &*dialer.config;
+    let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
+    for server in preferred.iter().chain(others) {
         match log_in(dialer, server, patience).await {
             Ok(link) => {
                 // A client that has lost the server again takes no commands.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_nats::Client;
+use async_nats::{Client, ServerAddr};
 use futures_util::StreamExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -77,6 +77,10 @@ impl Failover {
         self.majority.subscribe()
     }
 
+    pub(super) fn address(&self) -> Option<ServerAddr> {
+        self.roamer.address()
+    }
+
     /// Whether the last epoch gave a reason to move.
     pub(super) fn is_wanted(&self) -> bool {
         self.due.is_some()
@@ -101,14 +105,26 @@ impl Failover {
             }
         };
         let now = epoch.closed;
-        let (due, backoff) = *self.due.get_or_insert((now.plus(delay), BACKOFF_MIN));
+        let (due, _) = *self.due.get_or_insert((now.plus(delay), BACKOFF_MIN));
         self.search.try_join_next();
-        if now.has_reached(due) && self.search.is_empty() {
-            self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
-            let (roamer, here) = (self.roamer.clone(), self.roamer.client.clone());
-            self.search
-                .spawn(async move { roamer.move_if(move |there| hears_more(there, here.clone())).await });
+        if now.has_reached(due) {
+            self.begin_search(now);
         }
+    }
+
+    /// Waits for the search, and begins the first one without its delay. Returns whether the server was left.
+    pub(super) async fn search_now(&mut self, now: Stamp) -> bool {
+        if self.due.is_some_and(|(_, backoff)| backoff == BACKOFF_MIN) {
+            self.begin_search(now);
+        }
+        matches!(self.search.join_next().await, Some(Ok(true)))
+    }
+
+    fn begin_search(&mut self, now: Stamp) {
+        let Some((_, backoff)) = self.due.filter(|_| self.search.is_empty()) else { return };
+        self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
+        let (roamer, here) = (self.roamer.clone(), self.roamer.client.clone());
+        self.search.spawn(async move { roamer.move_if(move |there| hears_more(there, here.clone())).await });
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use async_nats::ServerAddr;
 use tokio::sync::watch;
 
 use super::collect::{Collector, CollectorOptions, NatsTransport, Transport, Trouble};
@@ -13,6 +14,9 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
+
+/// How often [`Poller::next_at_best_server`] moves. Routes that come and go must not keep it busy.
+const MOVES_MAX: usize = 3;
 
 /// The result of one epoch.
 pub(crate) struct Polled {
@@ -79,6 +83,32 @@ impl<P: Transport> Poller<P> {
             }
         }
         Polled { gathered, trouble }
+    }
+
+    /// Runs the next epoch, and repeats it at another server if more servers answer there. This is for a command
+    /// that judges single epochs.
+    pub(crate) async fn next_at_best_server(
+        &mut self,
+        plan: impl Fn(u64, Stamp, Duration) -> Plan,
+    ) -> Polled {
+        for _ in 0..MOVES_MAX {
+            let (polled, generation) = (self.next(&plan).await, self.collector.generation());
+            let Some(failover) = &mut self.failover else { return polled };
+            if !failover.search_now(self.clock.now()).await {
+                return polled;
+            }
+            let until = self.clock.now().plus(self.config.timeout);
+            while self.collector.generation() == generation && !self.clock.now().has_reached(until) {
+                self.collector.listen_until(until).await;
+            }
+        }
+        self.next(&plan).await
+    }
+
+    /// Returns the address of the server that the epochs use. Further connections should prefer it, because a
+    /// configured one may be the server that was left.
+    pub(crate) fn address(&self) -> Option<ServerAddr> {
+        self.failover.as_ref()?.address()
     }
 
     /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use tokio::time::{sleep, sleep_until, timeout_at};
 
+use crate::base::rules::Rules;
 use crate::decide::stop_gate::{Ruling, Safety, Stop};
 use crate::observe::census::{Census, Detail, Target};
-use crate::rules::Rules;
+use crate::observe::view::{self, ClusterView, History};
 use crate::shell::clock::Clock;
-use crate::shell::collect::{Collector, CollectorOptions};
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::census;
-use crate::view::{self, ClusterView, History};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Retry, connect};
+use crate::shell::nats::poller::{Polled, Poller};
 
 /// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
 /// leader hears every running server in it.
@@ -31,7 +31,7 @@ pub(crate) async fn ask(
 ) -> Result<Ruling, Failure> {
     let clock = Clock::new();
     let until = clock.now().plus(wait);
-    let mut gate = Gate { config: config.watching_every(APART), clock, links: None, epochs: 0 };
+    let mut gate = Gate { config: config.watching_every(APART), clock, poller: None };
     let mut last = gate.attempt(stop).await;
     while !clock.now().has_reached(until) {
         match &last {
@@ -58,22 +58,16 @@ fn may_pass(failure: &Failure) -> bool {
 struct Gate {
     config: ConnectConfig,
     clock: Clock,
-    /// The connections for epochs and for censuses.
-    links: Option<(Collector, Link)>,
-    epochs: u64,
+    poller: Option<Poller>,
 }
 
 impl Gate {
-    async fn links(&mut self) -> Result<&mut (Collector, Link), Failure> {
-        let links = match self.links.take() {
-            Some(links) => links,
-            None => {
-                let link = || connect(&self.config, Retry::Once);
-                let (epochs, censuses) = tokio::try_join!(link(), link())?;
-                (Collector::new(epochs, self.clock, CollectorOptions::default()).await, censuses)
-            }
+    async fn poller(&mut self) -> Result<&mut Poller, Failure> {
+        let poller = match self.poller.take() {
+            Some(poller) => poller,
+            None => Poller::connect(&self.config, self.clock).await?,
         };
-        Ok(self.links.insert(links))
+        Ok(self.poller.insert(poller))
     }
 
     async fn attempt(&mut self, stop: &Stop) -> Result<Ruling, Failure> {
@@ -100,26 +94,25 @@ impl Gate {
     }
 
     async fn view(&mut self, history: &mut History) -> Result<ClusterView, Failure> {
-        self.epochs += 1;
-        let plan = history.plan(self.epochs, self.clock.now(), self.config.timeout);
-        let (collector, _) = self.links().await?;
-        let gathered = collector.epoch(plan).await;
-        match collector.trouble(&gathered) {
-            Some(trouble) => Err(trouble.failure(&self.config.inbox_prefix)),
+        let poller = self.poller().await?;
+        let Polled { gathered, trouble } =
+            poller.next_at_best_server(|number, now, timeout| history.plan(number, now, timeout)).await;
+        match trouble {
+            Some(trouble) => Err(poller.failure(trouble)),
             None => Ok(view::merge(&gathered, history, &Rules::default())),
         }
     }
 
     async fn censuses(&mut self, targets: &[Target]) -> Result<[Census; 2], Failure> {
-        let (clock, patience) = (self.clock, self.config.timeout);
-        let (_, link) = self.links().await?;
-        let earlier =
-            census::take(link, Census::new(clock.now()), targets, Detail::Consumers, patience).await;
+        let (clock, timeout) = (self.clock, self.config.timeout);
+        let preferred = self.poller().await?.address();
+        let link = &mut connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?;
+        let earlier = census::take(link, Census::new(clock.now()), targets, Detail::Consumers, timeout).await;
         // The answer is "cannot tell" already.
         let targets = if earlier.failures.is_empty() { targets } else { &[] };
         sleep_until(clock.instant(earlier.began.plus(APART))).await;
         let later =
-            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, patience).await;
+            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, timeout).await;
         Ok([earlier, later])
     }
 }

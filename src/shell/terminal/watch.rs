@@ -13,19 +13,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
-use crate::daemon::EPOCHS_APART_MIN;
+use crate::base::stamp::Stamp;
 use crate::pipeline::{Pipeline, Settings, Step};
-use crate::report::selection::ChosenGroups;
-use crate::report::style::Style;
-use crate::screen::{Line, Reaction, Viewer, plain_line};
+use crate::present::report::selection::ChosenGroups;
+use crate::present::report::style::Style;
+use crate::present::screen::{Line, Reaction, Viewer, plain_line};
+use crate::present::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
 use crate::shell::clock::Clock;
-use crate::shell::collect::{Collector, CollectorOptions, WakeReason};
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Retry, connect};
 use crate::shell::failure::Failure;
-use crate::shell::follow_up::FollowUpTask;
-use crate::stamp::Stamp;
-use crate::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
+use crate::shell::nats::collect::{CollectorOptions, WakeReason};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Retry, connect};
+use crate::shell::nats::follow_up::FollowUpTask;
+use crate::shell::nats::poller::{Polled, Poller};
+use crate::watcher::daemon::EPOCHS_APART_MIN;
 use assets::AssetWatch;
 use terminal::{Input, Terminal};
 
@@ -45,7 +46,7 @@ pub struct Seen {
 
 /// Observes the system, one epoch after the other.
 pub struct Observer {
-    collector: Collector,
+    poller: Poller,
     pipeline: Pipeline,
     chosen: ChosenGroups,
     follow_ups: FollowUpTask,
@@ -55,7 +56,6 @@ pub struct Observer {
     recent: RecentEvents,
     totals: Totals,
     since: Stamp,
-    number: u64,
     assets: AssetWatch,
 }
 
@@ -73,10 +73,10 @@ impl Observer {
         let link = connect(&config, Retry::Once).await?;
         link.tend();
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
-        let collector = Collector::new(link, clock, options).await;
+        let poller = Poller::new(link, &config, clock, options).await;
         let mut observer = Self {
-            follow_ups: FollowUpTask::new(collector.client().clone()),
-            collector,
+            follow_ups: FollowUpTask::new(poller.collector.client().clone()),
+            poller,
             pipeline: Pipeline::new(settings),
             chosen,
             clock,
@@ -85,7 +85,6 @@ impl Observer {
             recent: RecentEvents::default(),
             totals: Totals::default(),
             since: clock.now(),
-            number: 0,
             assets: AssetWatch::default(),
         };
         let (step, trouble) = observer.epoch().await;
@@ -105,19 +104,17 @@ impl Observer {
     }
 
     async fn epoch(&mut self) -> (Step, Option<Failure>) {
-        self.number += 1;
-        let plan = self.pipeline.plan(self.number, self.clock.now(), self.config.timeout);
-        let gathered = self.collector.epoch(plan).await;
-        self.collector.drain();
-        let trouble = self.collector.trouble(&gathered);
+        let Polled { gathered, trouble } =
+            self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
+        self.config.preferred = self.poller.address();
         let step = self.pipeline.step(&gathered);
         self.totals.take(&step.view.epoch);
         for outgoing in &step.events {
             self.recent.take(&outgoing.event);
         }
         // Connection events are not shown; their effects are.
-        drop(self.collector.take_news());
-        (step, trouble.map(|trouble| trouble.failure(&self.config.inbox_prefix)))
+        drop(self.poller.collector.take_news());
+        (step, trouble.map(|trouble| self.poller.failure(trouble)))
     }
 
     fn seen(&self, step: &Step, trouble: Option<&Failure>) -> Seen {
@@ -160,7 +157,7 @@ impl Observer {
             // The answers of the servers to further questions are in the next status.
             self.rest_with_answers(&step, opened, &mut due, &results).await;
         }
-        drop(timeout(CLOSE_MAX, self.collector.close()).await);
+        drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);
     }
 
     /// Waits until `due`, also after an urgent event: a flood of them must not become a flood of requests.
@@ -168,7 +165,7 @@ impl Observer {
     async fn rest(&mut self, due: Stamp, results: &watch::Sender<Seen>) -> bool {
         tokio::select! {
             () = results.closed() => true,
-            _ = self.collector.listen_until(due) => false,
+            _ = self.poller.collector.listen_until(due) => false,
         }
     }
 
@@ -187,7 +184,7 @@ impl Observer {
                         self.recent.take(&outgoing.event);
                     }
                 }
-                woken = self.collector.idle_until(*due) => {
+                woken = self.poller.collector.idle_until(*due) => {
                     if woken != WakeReason::Time {
                         *due = opened.plus(EPOCHS_APART_MIN);
                     }

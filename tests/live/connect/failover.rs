@@ -30,9 +30,18 @@ async fn says(log: impl Fn() -> String, words: &str) {
 
 /// Starts `metawatch listen` in the account APP. Returns what reads its output; it ends with `place`.
 fn listen(place: &mut Server, flags: &[&str]) -> impl Fn() -> String + use<> {
-    let log = place.home.path().join("listen.log");
+    start(place, command("listen", "app", flags))
+}
+
+fn command(words: &str, user: &str, flags: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
-    command.args(["listen", "--no-context", "--user", "app", "--password", "app"]).args(flags).env_clear();
+    command.args(words.split(' ')).args(["--no-context", "--user", user, "--password", user]);
+    command.args(flags).env_clear();
+    command
+}
+
+fn start(place: &mut Server, command: Command) -> impl Fn() -> String + use<> {
+    let log = place.home.path().join("command.log");
     place.process = Some(Process::spawn(command, &log, &mut place.reaper).unwrap());
     move || std::fs::read_to_string(&log).unwrap_or_default()
 }
@@ -97,6 +106,43 @@ async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscri
     let log = watcher.log();
     assert!(log.contains("alerts: connection ended"), "{log}");
     assert!(!log.contains("s2 is offline") && !log.contains("s3 is offline"), "{log}");
+}
+
+#[tokio::test]
+async fn a_server_without_routes_is_left_by_a_screen() {
+    let cluster = Cluster::start(advertised().proxied()).await.unwrap();
+    let (own, mut place) = (cluster.follower("").await.unwrap(), Server::new());
+    let shown = start(&mut place, command("view --watch", "admin", &["--server", &cluster.url(&own)]));
+    says(&shown, "3 of 3 meta peers online").await;
+    cluster.routes(&own, Mode::Reset);
+    says(&shown, "the server is cut off").await;
+    says(&shown, &format!("{own} is offline")).await;
+    says(&shown, "2 of 3 meta peers online").await;
+}
+
+#[tokio::test]
+async fn a_server_without_routes_is_left_by_commands_that_list_streams() {
+    let cluster = Cluster::start(advertised().proxied()).await.unwrap();
+    let own = cluster.follower("").await.unwrap();
+    let other = cluster.follower(&own).await.unwrap();
+    cluster.routes(&own, Mode::Reset);
+    let servers = format!("{},{}", cluster.url(&own), cluster.url(&other));
+    let run = async |words: &str| {
+        let mut command = tokio::process::Command::from(command(words, "admin", &["--server", &servers]));
+        let output = command.output().await.unwrap();
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    // The two others keep their quorum without it, which cannot be seen from there.
+    let (code, said) = run(&format!("ok-to-stop {own} --wait 50s")).await;
+    assert!(code == Some(0) && said.contains("the server is cut off"), "{code:?}: {said}");
+    let (code, said) = run(&format!("ok-to-stop {other}")).await;
+    assert_eq!(code, Some(2), "{said}");
+    for words in ["impact", "view", "check"] {
+        let (code, said) = run(words).await;
+        assert_eq!(code, Some(if words == "check" { 2 } else { 0 }), "{said}");
+        assert!(said.contains("the server is cut off"), "{said}");
+        assert!(!said.contains("no reply within") && !said.contains("did not list"), "{said}");
+    }
 }
 
 #[tokio::test]

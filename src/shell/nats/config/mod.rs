@@ -47,6 +47,8 @@ const PINGED_EVERY_MAX: Duration = Duration::from_secs(2);
 pub struct ConnectConfig {
     /// The servers, in the order in which they are tried. There is at least one, and none contains a login.
     pub servers: Vec<ServerAddr>,
+    /// The address to try before them, which may be an advertised one.
+    pub(crate) preferred: Option<ServerAddr>,
     /// The login.
     pub auth: Auth,
     /// A token that is sent beside the login, as auth callouts use it.
@@ -152,6 +154,7 @@ impl ConnectConfig {
             } else {
                 servers
             },
+            preferred: None,
             other_logins: layers.other_logins(&login, &auth, token.as_ref()),
             auth,
             token,

@@ -56,6 +56,11 @@ impl Roamer {
         Ok(round(&dialer, Patience::Server(dialer.config.timeout)).await?.0)
     }
 
+    /// Returns the address that is connected, or was tried last.
+    pub(crate) fn address(&self) -> Option<ServerAddr> {
+        self.state.servers().current().cloned()
+    }
+
     /// Identifies the current connection; `None` while there is none.
     fn generation(&self) -> Option<u64> {
         let connected = self.client.connection_state() == ClientState::Connected;
@@ -102,7 +107,7 @@ impl Roamer {
     async fn discover(&self) {
         let info = self.client.server_info();
         self.learn(&info.connect_urls).await;
-        let current = self.state.servers().current().cloned();
+        let current = self.address();
         let Some(server) = current.filter(|server| info.cluster.is_some() && !server.is_websocket()) else {
             return;
         };
