@@ -12,28 +12,37 @@ const CELL_MAX: usize = 28;
 /// The witnesses stand in the same line if at least this many columns are left for them.
 const SAYS_MIN: usize = 12;
 
-/// A column. `goes` is its turn to be dropped if there is no room, the highest first; 0 is never dropped.
+/// A column.
 struct Column {
     head: &'static str,
+    /// Its turn to be dropped if there is no room, the highest first; 0 is never dropped.
     goes: u8,
+    kind: Kind,
     cell: fn(&PeerStatus) -> String,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Plain,
+    /// It has the colour of the verdict.
+    Coloured,
+    /// It is left out on a screen.
+    Printed,
+}
+
 const COLUMNS: [Column; 7] = [
-    Column { head: "PEER", goes: 0, cell: PeerStatus::label },
-    Column { head: "ID", goes: 0, cell: |peer| peer.id.clone() },
-    Column {
-        head: "CLUSTER", goes: 3, cell: |peer| peer.cluster.clone().unwrap_or_else(|| "–".to_owned())
-    },
-    Column { head: "STATE", goes: 1, cell: |peer| peer.state.clone() },
-    Column { head: "CONTACT", goes: 2, cell: |peer| peer.contact.clone() },
-    Column {
-        head: "LAG",
-        goes: 4,
-        cell: |peer| peer.lag.map_or_else(|| "–".to_owned(), |lag| lag.to_string()),
-    },
-    Column { head: "VERDICT", goes: 0, cell: verdict },
+    Column { head: "PEER", goes: 0, kind: Kind::Coloured, cell: PeerStatus::label },
+    Column { head: "ID", goes: 0, kind: Kind::Printed, cell: |peer| peer.id.clone() },
+    Column { head: "CLUSTER", goes: 3, kind: Kind::Plain, cell: |peer| or_dash(peer.cluster.as_ref()) },
+    Column { head: "STATE", goes: 1, kind: Kind::Plain, cell: |peer| peer.state.clone() },
+    Column { head: "CONTACT", goes: 2, kind: Kind::Plain, cell: |peer| peer.contact.clone() },
+    Column { head: "LAG", goes: 4, kind: Kind::Plain, cell: |peer| or_dash(peer.lag) },
+    Column { head: "VERDICT", goes: 0, kind: Kind::Coloured, cell: verdict },
 ];
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "–".to_owned(), |value| value.to_string())
+}
 
 fn verdict(peer: &PeerStatus) -> String {
     let cause = peer.cause.map_or_else(String::new, |cause| format!(" ({cause})"));
@@ -58,7 +67,7 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
         cells.max().unwrap_or(0).max(column.head.len())
     };
     let mut shown: Vec<(&Column, usize)> = COLUMNS.iter().map(|column| (column, widest(column))).collect();
-    shown.retain(|(column, _)| screen.is_none() || column.head != "ID");
+    shown.retain(|(column, _)| screen.is_none() || column.kind != Kind::Printed);
     let total = |shown: &[(&Column, usize)]| shown.iter().map(|(_, wide)| wide + GAP).sum::<usize>();
     while total(&shown) > columns {
         let first = shown.iter().enumerate().filter(|(_, (column, _))| column.goes > 0);
@@ -80,9 +89,8 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
         let mut line = Line::default();
         for (column, wide) in &shown {
             let text = cell(column, peer);
-            let coloured = matches!(column.head, "PEER" | "VERDICT");
             line.push(None, "  ");
-            line.push(coloured.then_some(tone), &text);
+            line.push((column.kind == Kind::Coloured).then_some(tone), &text);
             line.push(None, &" ".repeat(wide - width(&text)));
         }
         let remark = self::says(peer);

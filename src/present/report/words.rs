@@ -16,8 +16,13 @@ pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     format!("no answer: {}{more}", named.join(", "))
 }
 
-/// Returns what the leader's list says about a peer, and how the peer answered.
+/// Returns what the leader's list says about a peer that was asked, and how the peer answered.
 pub fn state(peer: &PeerView) -> String {
+    state_of(peer, true)
+}
+
+/// Returns what the leader's list says about a peer, and how the peer answered.
+pub(in crate::present) fn state_of(peer: &PeerView, was_asked: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
         Some(row) if row.offline => "offline",
@@ -26,7 +31,8 @@ pub fn state(peer: &PeerView) -> String {
         None => "not listed",
     };
     let answer = match peer.answer {
-        Answer::None => ", silent",
+        Answer::None if was_asked => ", silent",
+        Answer::None => ", not asked",
         Answer::Unreadable => ", unreadable",
         Answer::Disabled => ", JetStream off",
         Answer::Standalone => ", standalone",

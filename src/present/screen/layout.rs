@@ -28,7 +28,12 @@ pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
         [] => String::new(),
         names => format!(" · only {}", names.join(", ")),
     };
-    let every = ago(Duration::from_millis(status.interval_ms)).replace(".0s", "s");
+    let every = match Duration::from_millis(status.interval_ms) {
+        whole if (1..10).contains(&whole.as_secs()) && whole.subsec_millis() < 100 => {
+            format!("{}s", whole.as_secs())
+        }
+        interval => ago(interval),
+    };
     format!("epoch {}, {age} · every {every}{system}{only}", status.epoch.number)
 }
 

@@ -186,11 +186,7 @@ fn peer_status(
         leader: peer.leader,
         verdict: judged.map_or(Verdict::Unknown, |judged| judged.verdict),
         cause: judged.and_then(|judged| judged.finding.cause()),
-        state: if reasons::was_not_asked(group.epoch, peer) {
-            words::state(peer).replace("silent", "not asked")
-        } else {
-            words::state(peer)
-        },
+        state: words::state_of(peer, !reasons::was_not_asked(group.epoch, peer)),
         contact: words::contact(peer),
         active_ns: peer.row.as_ref().map(|row| row.active_ns),
         lag: peer.row.as_ref().map(|row| row.lag),
