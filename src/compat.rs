@@ -17,10 +17,13 @@ macro_rules! renamed {
 
 pub(crate) mod daemon;
 pub(crate) mod pipeline;
+pub(crate) mod present;
 #[cfg(feature = "cli")]
 pub(crate) mod report;
 #[cfg(feature = "shell")]
 pub(crate) mod shell;
+#[cfg(test)]
+mod stored;
 
 moved! {
     advice, "use `metawatch::advice`" { pub use crate::advice::{Advice, for_disagreement}; }

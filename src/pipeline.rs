@@ -324,14 +324,6 @@ impl Pipeline {
         });
     }
 
-    /// Does the same as [`Self::conclude`] for a step alone.
-    pub(crate) fn conclude_early(&self, step: &mut Step, least: Duration) {
-        let mut outcome =
-            Outcome { step: step.clone(), judgements: Arc::default(), assets: AssetReports::new() };
-        self.conclude(&mut outcome, least);
-        *step = outcome.step;
-    }
-
     /// Runs the checks on every group, and grants the grace of planned stops.
     fn judge(&self, view: &ClusterView) -> (Vec<Finding>, Judgements) {
         let (mut findings, mut judgements) = (Vec::new(), Judgements::default());

@@ -11,20 +11,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::assets::Assets;
 use crate::alert::{Alert, AlertTable, Identity, State};
-use crate::check::{self, Finding, Impact, Severity, Subject, Verdict};
+use crate::check::{self, Finding, Impact, Judgements, Severity, Subject, Verdict};
 use crate::event::heartbeat::worst_first;
 use crate::name::Name;
-use crate::pipeline::Step;
+use crate::pipeline::{Outcome, Step};
 use crate::view::{EpochFacts, GroupView, Part, PeerView};
 pub use status::Status;
 
 /// The assessment of a system.
-pub(super) struct Assessment<'a> {
+pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
+    pub(super) judgements: &'a Judgements,
+    pub(super) alerts: &'a AlertTable,
+    /// What is known of streams and consumers. No verdict depends on it.
+    pub(super) assets: &'a Assets,
     /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
     /// information is unknown, whatever is remembered.
-    pub(super) status: Status,
+    pub(crate) status: Status,
     /// The groups, ordered by key.
     pub(super) groups: Vec<Group<'a>>,
     /// The open alerts, the worst first.
@@ -80,7 +85,11 @@ pub struct Counts {
 }
 
 impl<'a> Assessment<'a> {
-    pub(super) fn new(step: &'a Step, alerts: &'a AlertTable) -> Self {
+    pub(crate) fn new(outcome: &'a Outcome, alerts: &'a AlertTable) -> Self {
+        Self::of_parts(&outcome.step, &outcome.judgements, alerts)
+    }
+
+    pub(crate) fn of_parts(step: &'a Step, judgements: &'a Judgements, alerts: &'a AlertTable) -> Self {
         let Step { view, findings, heartbeat, .. } = step;
         let mut incidents = worst_first(alerts);
         // A selection removes groups from the view and from the heartbeat, but not from the alerts.
@@ -117,7 +126,16 @@ impl<'a> Assessment<'a> {
         }
         let status = if view.epoch.informative { status } else { Status::Unknown };
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
-        Self { step, status, groups, incidents, unknown }
+        Self { step, judgements, alerts, assets: Assets::NONE, status, groups, incidents, unknown }
+    }
+
+    pub(crate) fn with_assets(self, assets: &'a Assets) -> Self {
+        Self { assets, ..self }
+    }
+
+    /// Returns the keys of the groups that have a problem or are not fully known.
+    pub(crate) fn not_ok(&self) -> impl Iterator<Item = &'a Name> {
+        self.groups.iter().filter(|group| group.status != Status::Ok).map(|group| &group.view.key)
     }
 
     pub(super) fn group(&self, key: &Name) -> Option<&Group<'a>> {

@@ -1,17 +1,12 @@
-//! What is hurt and what still catches up, in each output. The public reports cannot get a field, so this is
-//! added to them when they are written.
+//! What is hurt and what still catches up, as the outputs show it.
 
 use std::cmp::Reverse;
 
 use serde::Serialize;
 
-use super::report::exposition::{Exposition, number};
-use super::report::{CheckReport, GroupNumbers};
-use super::status::SystemStatus;
-use crate::advice::Advice;
+use crate::base::name::Name;
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp};
-use crate::name::{Name, PeerId};
-use crate::view::ClusterView;
+use crate::observe::view::ClusterView;
 
 /// How many lines a report gets.
 const LINES_MAX: usize = 20;
@@ -43,6 +38,9 @@ struct Progress {
 }
 
 impl Assets {
+    /// Nothing is known about any group.
+    pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
+
     /// Takes the reports about the groups of this view.
     pub(crate) fn new(reports: &AssetReports, view: &ClusterView) -> Self {
         let progress = |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.words() };
@@ -61,7 +59,7 @@ impl Assets {
         Self { assets, of_several_groups: view.groups.len() > 1 }
     }
 
-    fn of_group(&self, group: &str) -> Option<&AssetReport> {
+    pub(super) fn of_group(&self, group: &str) -> Option<&AssetReport> {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
     }
 
@@ -80,84 +78,19 @@ impl Assets {
         sentences.take(LINES_MAX)
     }
 
-    /// Inserts the sentences below the verdict of a report.
-    pub(crate) fn below_first_line(&self, mut report: String) -> String {
-        let lines: String = self.sentences().map(|(label, text)| format!("  {label:<8}{text}\n")).collect();
+    /// Returns the most important sentence.
+    pub(super) fn headline(&self) -> Option<String> {
+        self.sentences().next().map(|(_, text)| text)
+    }
+
+    /// Returns the sentences as the lines that follow the verdict of a report.
+    pub(super) fn lines(&self) -> String {
         // For Nagios, a `|` begins performance data.
-        report.insert_str(report.find('\n').map_or(0, |end| end + 1), &lines.replace('|', "/"));
-        report
+        self.sentences().map(|(label, text)| format!("  {label:<8}{}\n", text.replace('|', "/"))).collect()
     }
 
     /// Returns the sentences as notes, for the screen.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
         self.sentences().map(|(label, text)| format!("{label}: {text}"))
     }
-
-    /// Adds what would be lost to each advice to remove a peer.
-    pub(crate) fn add_to_report(&self, report: &mut CheckReport) {
-        for finding in &mut report.findings {
-            self.name_losses(&finding.group, finding.peer.as_ref().map(|peer| &peer.id), &mut finding.advice);
-        }
-    }
-
-    /// Does the same, and adds the first sentence to the summary: behind the worst incident, or else first.
-    pub(crate) fn add_to_status(&self, status: &mut SystemStatus) {
-        for open in &mut status.incidents {
-            self.name_losses(&open.incident.group, open.incident.peer.as_ref(), &mut open.advice);
-        }
-        if let Some((_, sentence)) = self.sentences().next() {
-            let behind = |head: usize| Some(head + status.summary.get(head..)?.find("; ")? + 2);
-            let at = status.incidents.first().and_then(|worst| behind(worst.summary.len()));
-            status.summary.insert_str(at.unwrap_or(0), &format!("{sentence}; "));
-        }
-    }
-
-    fn name_losses(&self, group: &str, peer: Option<&String>, advice: &mut [Advice]) {
-        if let Some((report, peer)) = self.of_group(group).zip(peer.and_then(|id| PeerId::parse(id))) {
-            report.name_losses(peer, advice);
-        }
-    }
-
-    /// Writes the sums of each group; `NaN` without an inventory.
-    pub(crate) fn metrics<'a>(
-        &self,
-        page: &mut Exposition,
-        groups: impl Iterator<Item = &'a GroupNumbers> + Clone,
-    ) {
-        for (name, help, value) in METRICS {
-            let mut family = page.gauge(name, help);
-            for GroupNumbers { numbers, .. } in groups.clone() {
-                let labels = [("domain", numbers.domain.as_str()), ("group", &numbers.name)];
-                family.sample(&labels, number(self.of_group(&numbers.name).map(value)));
-            }
-        }
-    }
 }
-
-type Value = fn(&AssetReport) -> u64;
-
-const METRICS: [(&str, &str, Value); 9] = [
-    ("metawatch_streams_unavailable", "Streams without a quorum.", |of| of.impact.streams.unavailable),
-    ("metawatch_streams_no_margin", "Streams that lack a replica and fail with the next.", |of| {
-        of.impact.streams.no_margin
-    }),
-    ("metawatch_consumers_unavailable", "Consumers without a quorum.", |of| of.impact.consumers.unavailable),
-    ("metawatch_consumers_no_margin", "Consumers that lack a replica and fail with the next.", |of| {
-        of.impact.consumers.no_margin
-    }),
-    ("metawatch_inventory_complete", "Whether all assets are known; if not, more may be hurt.", |of| {
-        of.impact.complete.into()
-    }),
-    ("metawatch_inventory_age_seconds", "The age of the oldest part of the inventory.", |of| {
-        of.impact.age_ms / 1_000
-    }),
-    ("metawatch_catch_up_peers", "Peers that answer, but are not known to have caught up.", |of| {
-        of.catch_up.len() as u64
-    }),
-    ("metawatch_catch_up_streams", "Stream replicas that are behind.", |of| {
-        of.catch_up.values().map(|peer| peer.streams).fold(0, u64::saturating_add)
-    }),
-    ("metawatch_catch_up_messages", "Messages that these replicas lack.", |of| {
-        of.catch_up.values().map(|peer| peer.messages).fold(0, u64::saturating_add)
-    }),
-];

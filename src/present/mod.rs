@@ -1,7 +1,6 @@
 //! The state of the system for people and scrapers: reports, the status page, metrics, the terminal.
 
-mod assessment;
-#[cfg(feature = "shell")]
+pub(crate) mod assessment;
 pub(crate) mod assets;
 pub mod page;
 mod peers;

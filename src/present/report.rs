@@ -20,19 +20,26 @@ use serde::Serialize;
 
 pub use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
+use super::assets::Assets;
 pub use super::table;
 pub use super::text::style;
-use crate::alert::AlertTable;
-use crate::epoch::EpochData;
-use crate::event::{self, EventEpoch};
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::publish::event::EventEpoch;
 pub use finding::{FindingReport, PeerReport};
 pub use numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 
 /// How many findings are printed with details.
 const FINDINGS_MAX: usize = 20;
 
-/// A verdict, ready to be printed in every format. As JSON, it is the output of `check --format json`.
+/// What each format renders. As JSON, it is the output of `check --format json`.
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct Report<'a> {
+    #[serde(flatten)]
+    pub(crate) check: &'a CheckReport,
+    #[serde(flatten)]
+    pub(crate) assets: &'a Assets,
+}
+
+/// A verdict with its findings, in words and numbers.
 #[derive(Clone, Debug, Serialize)]
 pub struct CheckReport {
     /// The verdict.
@@ -67,27 +74,16 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
-    /// Creates the report for the last of `epochs` epochs. `alerts` has the answers to follow-up questions.
-    pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
-        let assessment = Assessment::new(step, alerts);
-        let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, &step.checks));
-        Self { checks: checks.collect(), ..Self::from_status(Status::Ok, &assessment, epochs) }
+    /// Creates the report for the last of `epochs` epochs.
+    pub(crate) fn whole(assessment: &Assessment<'_>, epochs: u64) -> Self {
+        let chosen = &assessment.step.checks;
+        let checks = assessment.groups.iter().flat_map(|group| CheckNumbers::of_group(group, chosen));
+        Self { checks: checks.collect(), ..Self::from_status(Status::Ok, assessment, epochs) }
     }
 
-    /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
-    pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
-        Self::from_status(Status::Unknown, &Assessment::new(step, alerts), epochs)
-    }
-
-    /// Returns the same as [`Self::of_problems`] after this first epoch, if there are many groups and nothing
-    /// is to be said about any of them.
-    #[deprecated(since = "0.2.0", note = "use `of_problems`")]
-    pub fn of_healthy(gathered: &EpochData, settings: &Settings) -> Option<Self> {
-        let mut pipeline = Pipeline::new(settings.clone());
-        let step = pipeline.step(gathered);
-        let report = Self::of_problems(&step, 1, pipeline.alert_table());
-        let is_plain = report.status == Status::Ok && step.view.remarks().next().is_none();
-        (is_plain && report.groups.len() > event::GROUPS_NAMED_MAX).then_some(report)
+    /// Creates it without healthy findings and [`Self::checks`], which are most of a large system.
+    pub(crate) fn brief(assessment: &Assessment<'_>, epochs: u64) -> Self {
+        Self::from_status(Status::Unknown, assessment, epochs)
     }
 
     /// Creates the report with the findings that are at least this bad.

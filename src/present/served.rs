@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::assets::Assets;
 use super::page;
 use super::report::exposition::{Exposition, Format};
+use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
 use crate::alert::AlertTable;
@@ -116,7 +117,8 @@ impl Served {
     /// Returns the metrics that do not depend on the time of the scrape.
     pub(crate) fn metrics(&self, format: Format) -> String {
         let numbers = self.numbers.as_ref();
-        let mut page = Exposition::resume(format, metrics::page(numbers, env!("CARGO_PKG_VERSION"), format));
+        let mut page = Exposition::new(format);
+        metrics::write(&mut page, numbers, env!("CARGO_PKG_VERSION"));
         if let Some(seen) = numbers.and_then(|numbers| numbers.seen.as_ref()) {
             let help = "Whether the peer's META_001 is open and critical; 0 during a planned stop.";
             let mut family = page.gauge("metawatch_meta_peer_critical", help);
@@ -127,7 +129,11 @@ impl Served {
                     u8::from(self.critical.contains(&(peer.group.clone(), peer.id.clone()))),
                 );
             }
-            self.more.assets.metrics(&mut page, seen.groups.iter().map(|group| &group.numbers));
+            prometheus::of_assets(
+                &mut page,
+                &self.more.assets,
+                seen.groups.iter().map(|group| &group.numbers),
+            );
         }
         page.into_open_text()
     }

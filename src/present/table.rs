@@ -8,12 +8,11 @@ use super::report::words::no_answer;
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
 use super::text::style::{Cell, Style, Tone, ago, columns};
-use crate::alert::AlertTable;
 use crate::check::{Finding, Verdict};
+pub use crate::compat::present::table_report as report;
 use crate::event::snapshot::part;
 use crate::event::{self, Snapshot};
 use crate::name::{join_some, printable, thousands};
-use crate::pipeline::Step;
 use crate::view::{ClusterView, GroupView, Part};
 
 /// The largest number of servers, opinions or problems in a list.
@@ -46,8 +45,8 @@ pub(crate) struct Document {
     notes: Vec<String>,
 }
 
-pub(crate) fn document(step: &Step, alerts: &AlertTable, shown: Shown) -> Document {
-    let assessment = Assessment::new(step, alerts);
+pub(crate) fn document(assessment: &Assessment<'_>, shown: Shown) -> Document {
+    let Assessment { step, alerts, .. } = *assessment;
     let groups = assessment.groups.iter().filter(|group| shown.includes(group)).map(|group| group.view);
     let verdict = |finding: &Finding| {
         assessment.group(&finding.group).map_or(finding.verdict, |group| group.judge(finding).verdict)
@@ -55,19 +54,13 @@ pub(crate) fn document(step: &Step, alerts: &AlertTable, shown: Shown) -> Docume
     let snapshot =
         Snapshot::of_groups(groups, &step.view, &step.findings, alerts, &step.heartbeat.monitor, verdict);
     let CheckReport { status, summary, findings, warnings, notes, .. } =
-        CheckReport::from_status(Status::Warning, &assessment, 0);
+        CheckReport::from_status(Status::Warning, assessment, 0);
     Document { snapshot, status, summary, findings, warnings, notes }
 }
 
 /// Returns the table. If there are more than a few groups, each gets one line.
-pub fn report(step: &Step, shown: Shown, style: Style) -> String {
-    report_with(step, &AlertTable::default(), shown, style)
-}
-
-/// The same with the open alerts applied.
-pub(crate) fn report_with(step: &Step, alerts: &AlertTable, shown: Shown, style: Style) -> String {
-    let assessment = Assessment::new(step, alerts);
-    let report = CheckReport::from_status(Status::Warning, &assessment, 0);
+pub(crate) fn render(assessment: &Assessment<'_>, shown: Shown, style: Style) -> String {
+    let report = CheckReport::from_status(Status::Warning, assessment, 0);
     let mut groups = assessment.ranked();
     groups.retain(|group| shown.includes(group));
     let body = match groups.len() {
@@ -76,10 +69,11 @@ pub(crate) fn report_with(step: &Step, alerts: &AlertTable, shown: Shown, style:
         count if count <= event::GROUPS_NAMED_MAX => {
             groups.iter().map(|group| group_table(group, &report, shown, style) + "\n").collect()
         }
-        _ => overview(&groups, &assessment, style),
+        _ => overview(&groups, assessment, style),
     };
     let (status, summary) = (style.paint(report.status, report.status.as_str()), printable(&report.summary));
-    format!("{status}  {summary}\n\n{body}{}{}", outsiders(&step.view, style), trouble(&step.view, style))
+    let (view, assets) = (&assessment.step.view, assessment.assets.lines());
+    format!("{status}  {summary}\n{assets}\n{body}{}{}", outsiders(view, style), trouble(view, style))
 }
 
 fn group_table(group: &Group<'_>, report: &CheckReport, shown: Shown, style: Style) -> String {

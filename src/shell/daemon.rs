@@ -338,9 +338,9 @@ impl Driver {
                 Next::Publication(report) => self.take_publication(report).map(Input::Wake),
                 Next::Request(request) => {
                     let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
-                    let last = self.daemon.current(self.clock.now());
+                    let last = self.daemon.current_outcome(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
-                    let waits = self.requests.take(request, last, self.daemon.epochs(), alerts);
+                    let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);
                     waits.then_some(Input::Wake(Wake::CheckWanted))
                 }
             };
@@ -360,10 +360,10 @@ impl Driver {
         };
         let election = election.entered();
         if ended.is_some()
-            && let Some(step) = self.daemon.last()
+            && let Some(outcome) = self.daemon.last_outcome()
         {
             let alerts = self.daemon.pipeline().alert_table();
-            self.requests.epoch_ended(step, self.daemon.epochs(), alerts);
+            self.requests.answer_waiting(outcome, self.daemon.epochs(), alerts);
         }
         let news = ended.is_some() || self.daemon.role() != role;
         let (roster, client) = (&self.peers.roster, self.clients.first());

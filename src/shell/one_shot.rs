@@ -10,7 +10,7 @@ pub use crate::compat::shell::one_shot::observe_unless;
 pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::alert::AlertTable;
 use crate::observe::epoch::EpochData;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Outcome, Pipeline, Settings, Step};
 use crate::present::report::settled::{ELECTION, More, Settled};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -48,9 +48,17 @@ pub struct Observation {
     pub epochs: u32,
 }
 
+/// What was seen, with the whole result of the last epoch that saw anything.
+#[derive(Debug)]
+pub(crate) struct Observed {
+    pub(crate) outcome: Outcome,
+    pub(crate) alerts: AlertTable,
+    pub(crate) epochs: u32,
+}
+
 /// The result of a look, with what a command needs to go on from it.
 pub(crate) struct Looked {
-    pub(crate) seen: Observation,
+    pub(crate) seen: Observed,
     pub(crate) pipeline: Pipeline,
     /// For further questions, through the server that the look ended at.
     pub(crate) connection: ConnectConfig,
@@ -83,7 +91,7 @@ pub(crate) struct Look<'a> {
     clock: Clock,
     pipeline: Pipeline,
     /// The result of the last epoch that saw anything.
-    last: Option<Step>,
+    last: Option<Outcome>,
     /// The address that it used.
     server: Option<ServerAddr>,
     epochs: u32,
@@ -142,30 +150,32 @@ impl<'a> Look<'a> {
     }
 
     fn judge(&mut self, gathered: &EpochData) {
-        self.last = Some(self.pipeline.step(gathered));
+        self.last = Some(self.pipeline.run_epoch(gathered));
         self.epochs += 1;
     }
 
     /// Returns what was seen. `done` is `None` if the deadline ended the look.
-    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observation, Failure> {
+    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observed, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
-        let mut step = self.last.take().ok_or_else(|| {
+        let mut outcome = self.last.take().ok_or_else(|| {
             let message = format!("the servers did not answer within the deadline of {deadline}");
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;
         if is_cut_short {
-            step.view
+            outcome
+                .step
+                .view
                 .notes
                 .push(format!("the deadline of {deadline} ended the check: the verdict may not be final"));
         }
-        Ok(Observation { step, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+        Ok(Observed { outcome, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
     /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
     /// Returns whether the answers may change the result of another epoch.
     async fn ask(&mut self, client: &Client) -> bool {
-        let Some(step) = &self.last else { return false };
+        let Some(Outcome { step, .. }) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
         // Each question is asked once. Those that do not fit into one round are asked in the next.
@@ -205,7 +215,9 @@ impl<'a> Look<'a> {
                 None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
                 None => self.judge(&gathered),
             }
-            let (Some(step), ObserveUntil::UntilSettled { progress }) = (&self.last, &mut self.how) else {
+            let (Some(Outcome { step, .. }), ObserveUntil::UntilSettled { progress }) =
+                (&self.last, &mut self.how)
+            else {
                 break;
             };
             let surveys = self.epochs == 1 && self.pipeline.survey_next();

@@ -27,7 +27,7 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::observe::view::SavedRuns;
 use crate::observe::wire::AnnouncementKind;
-use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
 use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
@@ -117,7 +117,7 @@ pub struct Daemon {
     opened: Stamp,
     number: u64,
     /// The result of the last epoch, needed to judge the answers to follow-up questions.
-    last: Option<Box<Step>>,
+    last: Option<Box<Outcome>>,
     asking: bool,
     status: Option<Status>,
     losses: Losses,
@@ -241,6 +241,10 @@ impl Daemon {
 
     /// The result of the last epoch.
     pub fn last(&self) -> Option<&Step> {
+        self.last_outcome().map(|outcome| &outcome.step)
+    }
+
+    pub(crate) fn last_outcome(&self) -> Option<&Outcome> {
         self.last.as_deref()
     }
 
@@ -371,7 +375,8 @@ impl Daemon {
         self.tick(now);
         // Frees the last view before the next one is built.
         self.last = None;
-        let mut step = self.pipeline.step(&gathered);
+        let mut outcome = self.pipeline.run_epoch(&gathered);
+        let step = &mut outcome.step;
         self.log_status(&step.heartbeat, !step.events.is_empty());
         self.count_losses(&gathered);
         self.shown.take(&step.view);
@@ -383,14 +388,14 @@ impl Daemon {
             effects.extend(self.heartbeat(&step.heartbeat, now));
         }
         if !self.asking
-            && let Some(follow_up) = self.pipeline.follow_ups(&step)
+            && let Some(follow_up) = self.pipeline.follow_ups(step)
         {
             self.asking = true;
             effects.push(Effect::Ask(follow_up));
         }
         // If the next epoch was due while this one ran, it opens now, and the interval counts from there.
         let due = self.opened.plus(step.next_in);
-        self.last = Some(Box::new(step));
+        self.last = Some(Box::new(outcome));
         if matches!(self.phase, Phase::Gathering(..)) {
             self.phase = Phase::Resting(if now.has_reached(due) { now } else { due });
         }
@@ -417,8 +422,8 @@ impl Daemon {
         effects: &mut Vec<Effect>,
     ) {
         self.asking = false;
-        let Some(step) = &self.last else { return };
-        let events = self.pipeline.answer(follow_up, replies, step, now);
+        let Some(last) = &self.last else { return };
+        let events = self.pipeline.answer(follow_up, replies, &last.step, now);
         self.losses.add(LossKind::FollowUps, replies.rejected);
         self.changed |= !events.is_empty();
         self.enqueue(events, now, effects);

@@ -14,7 +14,7 @@ pub async fn observe(
     settings: Settings,
     how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
-    observe_within(config, settings, how, None).await.map(|looked| looked.seen)
+    observe_within(config, settings, how, None).await.map(|looked| looked.seen.into_observation())
 }
 
 /// Returns a result from the first epoch alone, if it can.
@@ -34,5 +34,8 @@ pub async fn observe_unless<T>(
         result.is_some()
     };
     let done = look.take(is_enough).await;
-    result.map_or_else(|| look.end(Some(done)).map(Continue), |result| Ok(Break(result)))
+    result.map_or_else(
+        || look.end(Some(done)).map(|seen| Continue(seen.into_observation())),
+        |result| Ok(Break(result)),
+    )
 }

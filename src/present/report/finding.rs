@@ -3,10 +3,10 @@
 use serde::Serialize;
 
 use super::numbers::PeerNumbers;
-use crate::advice::Advice;
 use crate::alert::State;
 use crate::base::code;
 use crate::check::{self, Cause, CauseKind, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
+use crate::decide::advice::{Advice, Circumstances};
 use crate::diagnosis::Diagnosis;
 use crate::event;
 use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
@@ -70,7 +70,13 @@ impl FindingReport {
         let Group { view: group, found, .. } = *group;
         let diagnosis = judged.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
-        let explained = event::explain(finding, group, &assessment.step.view, found, impact, &diagnosis);
+        let assets = assessment.assets.of_group(group.key.as_str()).filter(|_| finding.verdict.is_bad());
+        let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
+        let (view, losses) = (&assessment.step.view, losses.as_deref());
+        let around = Circumstances { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
+        // Most findings are well, and need no judgement.
+        let judgement = finding.verdict.is_bad().then(|| assessment.judgements.of(finding));
+        let explained = judgement.and_then(|judgement| event::explain_judgement(&judgement, around));
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
             Some(explained) => (explained.headline, explained.advice),

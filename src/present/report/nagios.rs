@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::event::GROUPS_NAMED_MAX;
-use crate::name::{printable, shortened};
-use crate::report::{CheckReport, FINDINGS_MAX, GroupNumbers};
+use super::{CheckReport, FINDINGS_MAX, GroupNumbers, Report};
+use crate::base::name::{printable, shortened};
+pub use crate::compat::present::nagios_page as page;
+use crate::publish::event::GROUPS_NAMED_MAX;
 
 /// The largest size of the summary, and of performance data without sums, in bytes: some monitoring systems
 /// keep only 1 kB of a line.
@@ -13,13 +14,14 @@ const LINE_PART_MAX: usize = 500;
 const GROUP_LABELS_MAX: usize = 3_000;
 
 /// Returns the report.
-pub fn page(report: &CheckReport) -> String {
+pub(crate) fn render(Report { check: report, assets }: Report<'_>) -> String {
     let mut text = format!(
         "{} metawatch {} | {}\n",
         report.status.as_str(),
         clean(&shortened(&report.summary, LINE_PART_MAX)),
         performance(report)
     );
+    text.push_str(&assets.lines());
     let mut line = |line: String| text.extend([&clean(&line), "\n"]);
     for finding in report.bad().take(FINDINGS_MAX) {
         line(format!("{} {} {}", finding.check, finding.group, finding.summary));

@@ -8,17 +8,27 @@ use std::time::Duration;
 
 use super::exposition::{Exposition, Family, Format, number};
 use super::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use super::{CheckReport, FindingReport, Report};
 use crate::base::code;
 use crate::check::{CHECKS, Verdict};
-use crate::report::{CheckReport, FindingReport};
+pub use crate::compat::present::prometheus_page as page;
+use crate::decide::impact::AssetReport;
+use crate::present::assets::Assets;
 use crate::wire::Row;
 
 /// Returns the report.
-pub fn page(report: &CheckReport) -> String {
+pub(crate) fn render(Report { check, assets }: Report<'_>) -> String {
     let mut page = Exposition::new(Format::Prometheus);
+    of_check(&mut page, check);
+    of_assets(&mut page, assets, check.groups.iter());
+    page.into_text()
+}
+
+/// Writes the series of a verdict.
+pub(crate) fn of_check(page: &mut Exposition, report: &CheckReport) {
     page.info("metawatch_info", "The version of metawatch.")
         .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
-    status(&mut page, report.code);
+    status(page, report.code);
     let heard = report.epoch.as_ref().map_or(0, |epoch| epoch.heard);
     let epoch = EpochNumbers {
         heard,
@@ -26,12 +36,11 @@ pub fn page(report: &CheckReport) -> String {
         seconds: report.epoch.as_ref().map(|_| report.elapsed.as_secs_f64()),
         closed_ns: report.closed_ns,
     };
-    of_epoch(&mut page, epoch);
+    of_epoch(page, epoch);
     let groups: Vec<&GroupNumbers> = report.groups.iter().collect();
-    of_groups(&mut page, &groups);
-    of_checks(&mut page, &report.checks);
-    of_peers(&mut page, &peers(&report.findings));
-    page.into_text()
+    of_groups(page, &groups);
+    of_checks(page, &report.checks);
+    of_peers(page, &peers(&report.findings));
 }
 
 fn peers(findings: &[FindingReport]) -> Vec<PeerNumbers> {
@@ -185,3 +194,46 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
 fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>) -> Option<T> {
     if peer.leader { Some(of_leader) } else { peer.row.as_ref().and_then(value) }
 }
+
+/// Writes the sums of each group's streams and consumers; `NaN` without an inventory.
+pub(crate) fn of_assets<'a>(
+    page: &mut Exposition,
+    assets: &Assets,
+    groups: impl Iterator<Item = &'a GroupNumbers> + Clone,
+) {
+    for (name, help, value) in ASSET_METRICS {
+        let mut family = page.gauge(name, help);
+        for GroupNumbers { numbers, .. } in groups.clone() {
+            let labels = [("domain", numbers.domain.as_str()), ("group", &numbers.name)];
+            family.sample(&labels, number(assets.of_group(&numbers.name).map(value)));
+        }
+    }
+}
+
+type AssetValue = fn(&AssetReport) -> u64;
+
+const ASSET_METRICS: [(&str, &str, AssetValue); 9] = [
+    ("metawatch_streams_unavailable", "Streams without a quorum.", |of| of.impact.streams.unavailable),
+    ("metawatch_streams_no_margin", "Streams that lack a replica and fail with the next.", |of| {
+        of.impact.streams.no_margin
+    }),
+    ("metawatch_consumers_unavailable", "Consumers without a quorum.", |of| of.impact.consumers.unavailable),
+    ("metawatch_consumers_no_margin", "Consumers that lack a replica and fail with the next.", |of| {
+        of.impact.consumers.no_margin
+    }),
+    ("metawatch_inventory_complete", "Whether all assets are known; if not, more may be hurt.", |of| {
+        of.impact.complete.into()
+    }),
+    ("metawatch_inventory_age_seconds", "The age of the oldest part of the inventory.", |of| {
+        of.impact.age_ms / 1_000
+    }),
+    ("metawatch_catch_up_peers", "Peers that answer, but are not known to have caught up.", |of| {
+        of.catch_up.len() as u64
+    }),
+    ("metawatch_catch_up_streams", "Stream replicas that are behind.", |of| {
+        of.catch_up.values().map(|peer| peer.streams).fold(0, u64::saturating_add)
+    }),
+    ("metawatch_catch_up_messages", "Messages that these replicas lack.", |of| {
+        of.catch_up.values().map(|peer| peer.messages).fold(0, u64::saturating_add)
+    }),
+];

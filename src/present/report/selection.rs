@@ -1,11 +1,12 @@
 //! Selects the part of a system to show: some groups, or only the problems.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use crate::alert::AlertTable;
+pub use crate::compat::present::only_problems;
 use crate::name::{Name, join_some};
-use crate::pipeline::Step;
-use crate::present::assessment::{Assessment, Status, remarks};
+use crate::pipeline::{Outcome, Step};
+use crate::present::assessment::remarks;
 use crate::view::GroupView;
 
 /// How many existing names are suggested for a name that does not exist.
@@ -70,6 +71,15 @@ impl ChosenGroups {
             || self.keys.iter().any(|known| known.as_str() == key)
     }
 
+    /// Returns the part of an outcome that is about the selected groups.
+    pub(crate) fn selected<'a>(&self, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+        let mut outcome = Cow::Borrowed(outcome);
+        if !self.names.is_empty() {
+            self.narrow(&mut outcome.to_mut().step);
+        }
+        outcome
+    }
+
     /// Removes all groups that are not selected, and the findings and remarks about them.
     pub fn narrow(&self, step: &mut Step) {
         if !self.names.is_empty() {
@@ -99,15 +109,8 @@ pub fn only_groups(step: &mut Step, names: &[String]) -> Result<(), UnknownGroup
     Ok(())
 }
 
-/// Removes the groups that have no problem and are fully known.
-pub fn only_problems(step: &mut Step) {
-    let alerts = &AlertTable::default();
-    let groups = Assessment::new(step, alerts).groups.into_iter().filter(|group| group.status != Status::Ok);
-    let wanted: BTreeSet<String> = groups.map(|group| group.view.key.as_str().to_owned()).collect();
-    retain(step, |key| wanted.contains(key));
-}
-
-fn retain(step: &mut Step, wanted: impl Fn(&str) -> bool) {
+/// Removes the groups that are not wanted, with their findings and incidents.
+pub(crate) fn retain(step: &mut Step, wanted: impl Fn(&str) -> bool) {
     step.view.groups.retain(|group| wanted(group.key.as_str()));
     step.findings.retain(|finding| wanted(finding.group.as_str()));
     step.heartbeat.active.retain(|incident| wanted(&incident.group));

@@ -4,7 +4,7 @@ use super::finding::FindingReport;
 use crate::check::Verdict;
 use crate::event;
 use crate::name::{shortened, thousands};
-use crate::present::assessment::{Assessment, Group, Status, reasons};
+use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
 
 /// The longest summary, in bytes.
 const SUMMARY_MAX: usize = 140;
@@ -26,13 +26,13 @@ pub(super) fn of_system(assessment: &Assessment<'_>, findings: &[FindingReport])
 
 /// Returns what gives the system its status, and how many more findings are as bad.
 fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<String> {
-    let Assessment { step, status, groups, incidents, unknown } = assessment;
+    let Assessment { step, status, groups, incidents, unknown, .. } = assessment;
     let mut worst = findings.iter().filter(|finding| finding.is_bad() && finding.status() == *status);
     let text = match (worst.next(), status) {
         (Some(first), _) if first.peer.is_some() && groups.len() > 1 => {
             format!("{}: {}", first.group, first.summary)
         }
-        (Some(first), _) => without_reasons(first).to_owned(),
+        (Some(first), _) => headline(assessment, first).unwrap_or_else(|| first.summary.clone()),
         (None, Status::Ok) => return None,
         // The numbers of a single group already say that there is no complete list.
         (None, Status::Unknown) => {
@@ -52,11 +52,15 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
     Some(shortened(&text, SUMMARY_MAX - more.len()) + &more)
 }
 
-/// The summary of a fault of a whole group goes on with its reasons.
-fn without_reasons(finding: &FindingReport) -> &str {
-    let first = finding.cause.as_ref().and_then(|cause| cause.because.first());
-    let parts = first.and_then(|first| finding.summary.split_once(&format!(": {first}")));
-    parts.filter(|_| finding.held.is_none()).map_or(&finding.summary, |(headline, _)| headline)
+/// Returns the headline of a problem of a whole group, whose own summary goes on with its reasons.
+fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<String> {
+    let group = assessment.groups.iter().find(|group| group.view.key.as_str() == report.group)?;
+    let is_reported =
+        |judged: &Judged<'_>| judged.is_about_the_group() && judged.finding.check == report.check;
+    let judged =
+        group.judged().find(is_reported).filter(|_| report.peer.is_none() && report.held.is_none())?;
+    let judgement = assessment.judgements.of(judged.finding);
+    Some(event::group_headline(report.check, group.view, Some(&judgement), &report.diagnosis))
 }
 
 /// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.
@@ -69,14 +73,14 @@ fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
         group.judged().any(|judged| judged.finding.verdict == Verdict::Fault && judged.is_about_the_group())
     };
     let numbers = |group: &Group<'_>| {
-        let online = event::peers_online(group.view, group.impact());
-        let online = if is_brief { online.split(", ").next().unwrap_or_default() } else { &online };
+        let online = if is_brief { event::peers_online_briefly } else { event::peers_online };
+        let online = online(group.view, group.impact());
         let numbers = match (assessment.status, &group.view.authority) {
             (Status::Ok, Some(leader)) if !is_brief => format!("{online}, led by {}", leader.name),
             (Status::Unknown, Some(leader)) if leader.complete => {
                 format!("according to the leader {}: {online}", leader.name)
             }
-            _ => online.to_owned(),
+            _ => online,
         };
         if groups.len() > 1 { format!("{}: {numbers}", group.view.key) } else { numbers }
     };

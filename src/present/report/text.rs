@@ -1,14 +1,14 @@
 //! The output of `metawatch check` for people: the verdict, the reasons and what to do next.
 
-use super::FINDINGS_MAX;
 use super::style::{Style, Tone};
-use crate::name::printable;
-use crate::report::CheckReport;
+use super::{FINDINGS_MAX, Report};
+use crate::base::name::printable;
+pub use crate::compat::present::text_page as page;
 
 /// Returns the report.
-pub fn page(report: &CheckReport, style: Style) -> String {
+pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style) -> String {
     let status = style.paint(report.status, report.status.as_str());
-    let mut text = format!("{status}  {}\n", printable(&report.summary));
+    let mut text = format!("{status}  {}\n{}", printable(&report.summary), assets.lines());
     for finding in report.bad().take(FINDINGS_MAX) {
         let group =
             if report.groups.len() > 1 { format!(" {}", printable(&finding.group)) } else { String::new() };

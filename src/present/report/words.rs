@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::style::ago;
+pub use crate::compat::present::peer_state as state;
 use crate::name::thousands;
 use crate::view::{Answer, Contact, Opinion, PeerView, Route};
 
@@ -16,13 +17,8 @@ pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     format!("no answer: {}{more}", named.join(", "))
 }
 
-/// Returns what the leader's list says about a peer that was asked, and how the peer answered.
-pub fn state(peer: &PeerView) -> String {
-    state_of(peer, true)
-}
-
 /// Returns what the leader's list says about a peer, and how the peer answered.
-pub(in crate::present) fn state_of(peer: &PeerView, was_asked: bool) -> String {
+pub(crate) fn state_of(peer: &PeerView, was_asked: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
         Some(row) if row.offline => "offline",

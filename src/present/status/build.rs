@@ -40,17 +40,16 @@ pub struct StatusContext<'a> {
 }
 
 impl SystemStatus {
-    /// Returns the status after an epoch for the selected groups. Servers and replies still cover the
-    /// whole system.
-    pub fn of_groups(step: &Step, chosen: &ChosenGroups, context: &StatusContext<'_>) -> Self {
-        if chosen.names().is_empty() {
-            return Self::new(step, None, context);
-        }
-        let mut step = step.clone();
-        chosen.narrow(&mut step);
+    /// Returns the status of the selected groups, to which the assessed epoch was narrowed. Servers and replies
+    /// still cover the whole system.
+    pub(crate) fn of_chosen(
+        assessment: &Assessment<'_>,
+        chosen: &ChosenGroups,
+        context: &StatusContext<'_>,
+    ) -> Self {
         let recent = context.recent.of_groups(|key| chosen.contains(key));
         let context = StatusContext { recent: &recent, ..*context };
-        Self { only: chosen.names().to_vec(), ..Self::new(&step, None, &context) }
+        Self { only: chosen.names().to_vec(), ..Self::of(assessment, None, &context) }
     }
 
     /// Removes the groups that are known to be healthy. They are still counted.
@@ -62,10 +61,13 @@ impl SystemStatus {
     }
 
     /// Returns the status after an epoch.
-    pub fn new(step: &Step, publishing: Option<PublishingStatus>, context: &StatusContext<'_>) -> Self {
-        let Step { view, heartbeat, .. } = step;
-        let StatusContext { alerts, recent, totals, monitor, since, system, limits, .. } = *context;
-        let assessment = Assessment::new(step, alerts);
+    pub(crate) fn of(
+        assessment: &Assessment<'_>,
+        publishing: Option<PublishingStatus>,
+        context: &StatusContext<'_>,
+    ) -> Self {
+        let step @ Step { view, heartbeat, .. } = assessment.step;
+        let StatusContext { recent, totals, monitor, since, system, limits, .. } = *context;
         let (counts, incidents) = (assessment.counts(), assessment.incidents.iter().take(limits.incidents));
         let notes = view.remarks().take(NOTES_MAX).cloned().collect();
         let mut status = Self {
@@ -78,8 +80,8 @@ impl SystemStatus {
             interval_ms: heartbeat.interval_ms,
             epoch: epoch_status(step, monitor),
             counts,
-            groups: groups(&assessment, limits),
-            incidents: incidents.map(|alert| incident(alert, &assessment, context.login)).collect(),
+            groups: groups(assessment, limits),
+            incidents: incidents.map(|alert| incident(alert, assessment, context.login)).collect(),
             recent: recent.iter().cloned().collect(),
             notes,
             left_out: BTreeMap::new(),
@@ -90,7 +92,7 @@ impl SystemStatus {
                 publishing,
             },
         };
-        status.summary = summary(&assessment, &status);
+        status.summary = summary(assessment, &status);
         let lacks = [
             ("groups", counts.groups - status.groups.len() as u64),
             ("incidents", counts.incidents - status.incidents.len() as u64),
@@ -102,7 +104,7 @@ impl SystemStatus {
     }
 }
 
-/// Returns the worst incident, followed by the numbers.
+/// Returns the worst incident, what is hurt, and the numbers.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     let view = &assessment.step.view;
     let counts = status.counts;
@@ -112,6 +114,7 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
         let more = if more > 0 { format!(" (and {more} more)") } else { String::new() };
         parts.push(format!("{}{more}", worst.summary));
     }
+    parts.extend(assessment.assets.headline());
     let several = view.groups.len();
     parts.push(match assessment.groups.as_slice() {
         [] => "no meta group found".to_owned(),

@@ -5,25 +5,23 @@
 //! servers and leaders are in `_info` series. A peer is identified by its id, a group by its name and domain.
 
 use super::numbers::{GroupSeries, Numbers, ROLES, Seen};
+pub use crate::compat::present::metrics_page as page;
 use crate::report::exposition::{Exposition, Format};
 use crate::report::numbers::GroupNumbers;
 use crate::report::prometheus::{self, EpochNumbers};
 
-/// Returns everything except what depends on the time of the scrape, which [`whole`] adds. `numbers` is
-/// `None` before the first connection.
-pub fn page(numbers: Option<&Numbers>, version: &str, format: Format) -> String {
-    let mut page = Exposition::new(format);
+/// Writes the series of the watcher and of what it sees. `numbers` is `None` before the first connection.
+pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &str) {
     page.info("metawatch_build_info", "The version of metawatch.").sample(&[("version", version)], 1);
     if let Some(numbers) = numbers {
-        watcher(&mut page, numbers);
-        epochs(&mut page, numbers);
-        published(&mut page, numbers);
+        watcher(page, numbers);
+        epochs(page, numbers);
+        published(page, numbers);
         if let Some(seen) = &numbers.seen {
-            system(&mut page, seen);
-            groups(&mut page, seen);
+            system(page, seen);
+            groups(page, seen);
         }
     }
-    page.into_open_text()
 }
 
 /// Completes the page with whether the watcher is ready now.

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::build::StatusContext;
 use super::{Counts, PublishingStatus, Totals};
 use crate::alert::{Alert, State};
 use crate::check::{self, CHECKS, Severity, Subject, Verdict};
@@ -98,8 +97,8 @@ pub struct GroupSeries {
 
 impl Seen {
     /// Returns the numbers of an epoch.
-    pub fn new(step: &Step, leaders: &LeaderChanges, context: &StatusContext<'_>) -> Self {
-        let (assessment, view) = (Assessment::new(step, context.alerts), &step.view);
+    pub(crate) fn of(assessment: &Assessment<'_>, leaders: &LeaderChanges) -> Self {
+        let step @ Step { view, .. } = assessment.step;
         let mut shown = assessment.ranked();
         shown.truncate(GROUPS_MAX);
         let peers = shown.iter().flat_map(|group| {

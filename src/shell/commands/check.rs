@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use super::look::{AssetFlags, Depth, assets, observe};
 use super::place::Place;
+use crate::present::assessment::Assessment;
 use crate::present::assets::Assets;
-use crate::present::report::exposition::{Exposition, Format};
 use crate::present::report::style::folded;
-use crate::present::report::{CheckReport, Status, json, nagios, prometheus, selection, text};
-use crate::publish::event::Extended;
+use crate::present::report::{CheckReport, Report, Status, json, nagios, prometheus, selection, text};
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
@@ -44,19 +43,15 @@ pub(super) fn run(args: &CheckArgs, place: &Place<'_>, out: &mut Out) -> Result<
     // Scraped metrics must have the same series every time.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
-    let style = out.style();
+    let (result, style) = (Report { check: &report, assets: &assets }, out.style());
     let text = match format {
-        CheckFormat::Nagios => assets.below_first_line(nagios::page(&report)),
-        CheckFormat::Json => json::document(&Extended { base: &report, more: &assets }, out.is_terminal())?,
-        CheckFormat::Prometheus => {
-            let mut page = Exposition::resume(Format::Prometheus, prometheus::page(&report));
-            assets.metrics(&mut page, report.groups.iter());
-            page.into_text()
-        }
+        CheckFormat::Nagios => nagios::render(result),
+        CheckFormat::Json => json::document(&result, out.is_terminal())?,
+        CheckFormat::Prometheus => prometheus::render(result),
         CheckFormat::Text if out.is_terminal() && flags.outfile.is_none() => {
-            folded(&assets.below_first_line(text::page(&report, style)), out.columns())
+            folded(&text::render(result, style), out.columns())
         }
-        CheckFormat::Text => assets.below_first_line(text::page(&report, style)),
+        CheckFormat::Text => text::render(result, style),
     };
     match &flags.outfile {
         Some(path) => report::write_file(path, &text)?,
@@ -88,18 +83,18 @@ fn check_report(
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
     let (mut observation, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::only_groups(&mut observation.step, &flags.selection.groups)?;
-    let judge = if only_problems { CheckReport::of_problems } else { CheckReport::new };
-    let mut report = judge(&observation.step, observation.epochs.into(), &observation.alerts);
+    selection::only_groups(&mut observation.outcome.step, &flags.selection.groups)?;
+    let assessment = Assessment::new(&observation.outcome, &observation.alerts);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
-    let is_wanted = report.status != Status::Ok || format == CheckFormat::Text;
+    let is_wanted = assessment.status != Status::Ok || format == CheckFormat::Text;
     let left = deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let assets = if is_wanted {
         assets(&observation, &args.assets, connection.as_ref(), left)?
     } else {
         Assets::default()
     };
-    assets.add_to_report(&mut report);
+    let build = if only_problems { CheckReport::brief } else { CheckReport::whole };
+    let report = build(&assessment.with_assets(&assets), observation.epochs.into());
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
     Ok((report, assets))

@@ -13,7 +13,7 @@ use crate::present::report::{json, selection};
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::inventory;
-use crate::shell::one_shot::{self, Looked, Observation, ObserveUntil};
+use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
 use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::ImpactList;
 
@@ -59,9 +59,10 @@ pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Resul
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let Looked { seen: Observation { mut step, alerts, .. }, connection, .. } =
+        let Looked { seen: Observed { mut outcome, alerts, .. }, connection, .. } =
             one_shot::observe_within(&config, settings, how, None).await?;
-        selection::only_groups(&mut step, &flags.group)?;
+        selection::only_groups(&mut outcome.step, &flags.group)?;
+        let step = outcome.step;
         if is_too_large(&step.view) {
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));

@@ -14,7 +14,7 @@ use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
-use crate::shell::one_shot::{self, Looked, Observation, ObserveUntil};
+use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
 use crate::shell::{offline, report};
 
 /// How long the streams and consumers may take. The verdict does not depend on them.
@@ -41,7 +41,7 @@ impl AssetFlags {
 
 /// Asks what is hurt and what still catches up, in the time that is `left`.
 pub(super) fn assets(
-    seen: &Observation,
+    seen: &Observed,
     flags: &AssetFlags,
     connection: Option<&ConnectConfig>,
     left: Option<Duration>,
@@ -52,11 +52,12 @@ pub(super) fn assets(
     };
     block_on(async {
         let reports =
-            tokio::time::timeout(limit, inventory::look(config, &prefix, &seen.step, &seen.alerts)).await;
+            tokio::time::timeout(limit, inventory::look(config, &prefix, &seen.outcome.step, &seen.alerts))
+                .await;
         if reports.is_err() {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
         }
-        Ok(Assets::new(&reports.unwrap_or_default(), &seen.step.view))
+        Ok(Assets::new(&reports.unwrap_or_default(), &seen.outcome.step.view))
     })
 }
 
@@ -75,10 +76,10 @@ pub(super) fn observe(
     flags: &RuleFlags,
     place: &Place<'_>,
     depth: Depth,
-) -> Result<(Observation, Option<ConnectConfig>), Failure> {
+) -> Result<(Observed, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
-        return offline::observe(path, settings, &mut report::warn).map(|seen| (seen, None));
+        return offline::read(path, settings, &mut report::warn).map(|seen| (seen, None));
     }
     let config = place.config()?;
     let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));
@@ -94,7 +95,7 @@ pub(super) fn observe(
     let Looked { mut seen, pipeline, connection } =
         block_on(one_shot::observe_within(&config, settings, how, deadline))?;
     if deadline.is_some() {
-        pipeline.conclude_early(&mut seen.step, SETTLED);
+        pipeline.conclude(&mut seen.outcome, SETTLED);
     }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);

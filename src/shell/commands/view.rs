@@ -5,6 +5,7 @@ use super::place::Place;
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::pipeline::Settings;
+use crate::present::assessment::Assessment;
 use crate::present::report::selection::{self, ChosenGroups};
 use crate::present::report::table::{self, Shown};
 use crate::present::report::{json, lines};
@@ -14,7 +15,6 @@ use crate::publish::event::Extended;
 use crate::shell::cli::{ViewFlags, ViewFormat};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::one_shot::Observation;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
@@ -36,16 +36,14 @@ pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
     let (mut seen, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::only_groups(&mut seen.step, &flags.selection.groups)?;
+    selection::only_groups(&mut seen.outcome.step, &flags.selection.groups)?;
     let assets = assets(&seen, &args.assets, connection.as_ref().filter(|_| !flags.once), None)?;
-    let Observation { step, alerts, .. } = seen;
+    let assessment = Assessment::new(&seen.outcome, &seen.alerts);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {
-        ViewFormat::Table => {
-            out.write(&assets.below_first_line(table::report_with(&step, &alerts, shown, out.style())))
-        }
+        ViewFormat::Table => out.write(&table::render(&assessment.with_assets(&assets), shown, out.style())),
         ViewFormat::Json => {
-            let base = table::document(&step, &alerts, shown);
+            let base = table::document(&assessment, shown);
             let document = json::document(&Extended { base, more: assets }, out.is_terminal())?;
             out.write(&document)
         }

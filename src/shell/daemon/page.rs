@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::daemon::Daemon;
 use crate::election::Role;
+use crate::present::assessment::Assessment;
 use crate::present::assets::Assets;
 use crate::present::served::{More, Relayed, Served, critical_peers};
 use crate::publish::history::Query;
@@ -94,11 +95,10 @@ impl Page {
 
 /// Returns the status that this watcher knows from its own epochs.
 fn own(daemon: &Daemon, roster: &Roster, login: &str, now: Stamp) -> Served {
-    let Some((step, mut status)) = daemon.current(now).zip(daemon.status(login, Limits::PAGE, now)) else {
-        return Served::default();
-    };
-    let assets = Assets::new(daemon.pipeline().assets(), &step.view);
-    assets.add_to_status(&mut status);
+    let Some(outcome) = daemon.current_outcome(now) else { return Served::default() };
+    let assets = Assets::new(&outcome.assets, &outcome.step.view);
+    let assessment = Assessment::new(outcome, daemon.pipeline().alert_table()).with_assets(&assets);
+    let status = daemon.status_of(&assessment, login, Limits::PAGE);
     let (since, bytes) = HISTORY;
     let history =
         daemon.history(&Query { since: Some(since.to_owned()), ..Query::default() }, bytes, now).ok();

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::check::{Subject, Verdict};
 use crate::name::{Name, join_some};
-use crate::pipeline::Step;
+use crate::pipeline::{Outcome, Step};
 use crate::rules::HEARD_LATELY;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::parse_wall_ns;
@@ -114,15 +114,10 @@ impl Look {
 
     /// Takes back what the pipeline concludes from the silence of the followers, because nobody has asked them.
     /// The leader's fresh contact stands in for an answer.
-    pub(super) fn correct(&self, step: &mut Step) {
-        let Step { view, findings, heartbeat, .. } = step;
+    pub(super) fn correct(&self, outcome: &mut Outcome) {
+        let Step { view, findings, heartbeat, .. } = &mut outcome.step;
         let is_heard = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         findings.retain_mut(|finding| {
-            finding.problem.change(|problem| {
-                if let Some(cause) = &mut problem.cause {
-                    cause.because.retain(|reason| !reason.starts_with("it has not answered"));
-                }
-            });
             let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
             let unasked =
                 peer.filter(|peer| peer.answer == Answer::None && finding.verdict == Verdict::Unknown);

@@ -4,21 +4,22 @@ use std::path::Path;
 
 use super::reader::{Played, Purpose, Reader};
 use super::replay::ReplaySink;
-use crate::event::Outgoing;
+pub use crate::compat::present::shell::observe_file as observe;
 use crate::pipeline::Settings;
+use crate::publish::event::Outgoing;
 use crate::shell::failure::Failure;
-use crate::shell::one_shot::Observation;
+use crate::shell::one_shot::Observed;
 
 /// Runs everything in `path` through the pipeline. What cannot be read is reported to `complain`.
-pub fn observe(
+pub(crate) fn read(
     path: &Path,
     settings: Settings,
     complain: &mut dyn FnMut(&str),
-) -> Result<Observation, Failure> {
-    let Played { step, player, counts } =
+) -> Result<Observed, Failure> {
+    let Played { outcome, player, counts } =
         Reader::new(path, Purpose::Verdict, settings, None, &mut Complaints(complain)).read()?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
-    Ok(Observation { step, alerts: player.pipeline().alert_table().clone(), epochs })
+    Ok(Observed { outcome, alerts: player.pipeline().alert_table().clone(), epochs })
 }
 
 /// Passes on the unreadable lines, and drops the events.

@@ -17,7 +17,7 @@ use super::unpack::{self, Content, unreadable};
 use super::values::{VALUE_BYTES_MAX, Window, without_accounts};
 use crate::check::Verdict;
 use crate::event::Outgoing;
-use crate::pipeline::{Settings, Step};
+use crate::pipeline::{Outcome, Settings};
 use crate::recording::items::{Found, NoItem, item_of};
 use crate::recording::{
     self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
@@ -67,7 +67,7 @@ pub(super) enum Purpose {
 
 /// The state after the last epoch of a file.
 pub(super) struct Played {
-    pub(super) step: Step,
+    pub(super) outcome: Outcome,
     pub(super) player: Player,
     pub(super) counts: Replayed,
 }
@@ -89,7 +89,7 @@ pub(super) struct Reader<'a> {
     port_answers: Vec<Box<RawValue>>,
     held_bytes: usize,
     player: Option<Player>,
-    last: Option<Step>,
+    last: Option<Outcome>,
     events: u64,
     bad_lines: BadLines,
 }
@@ -131,21 +131,22 @@ impl<'a> Reader<'a> {
         }
         let look = self.play_port_answers()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
-        let Some((mut step, player)) = self.last.take().zip(self.player.take()) else {
+        let Some((mut outcome, player)) = self.last.take().zip(self.player.take()) else {
             return Err(self.refused("contains no epoch and no reply that can be read"));
         };
-        let is_open = step
+        let is_open = outcome
+            .step
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match look {
-            Some(look) => look.correct(&mut step),
-            None if player.epochs() == 1 && is_open => step.view.notes.push(ONE_MOMENT.to_owned()),
+            Some(look) => look.correct(&mut outcome),
+            None if player.epochs() == 1 && is_open => outcome.step.view.notes.push(ONE_MOMENT.to_owned()),
             None => {}
         }
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
-        Ok(Played { step, player, counts })
+        Ok(Played { outcome, player, counts })
     }
 
     fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
@@ -265,6 +266,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let look = Look::new(&self.port_answers, &self.name)?;
+        self.player = Some(self.new_player().asking_only_leaders());
         self.play_together(&look.leaders)?;
         Ok(Some(look))
     }
@@ -277,13 +279,15 @@ impl<'a> Reader<'a> {
         })
     }
 
+    fn new_player(&self) -> Player {
+        Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns())
+            .with_planned_grace(self.planned_grace)
+    }
+
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
-        let new = || {
-            Player::new(self.settings.clone(), self.interval, Clock::new().now().wall_ns())
-                .with_planned_grace(self.planned_grace)
-        };
-        let step = self.last.insert(self.player.get_or_insert_with(new).play(epoch));
-        for event in &step.events {
+        let player = self.player.take().unwrap_or_else(|| self.new_player());
+        let outcome = self.last.insert(self.player.insert(player).run_epoch(epoch));
+        for event in &outcome.step.events {
             if !self.is_closed {
                 self.events += 1;
                 self.is_closed = !self.sink.event(event)?;

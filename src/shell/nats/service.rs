@@ -24,7 +24,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::alert::AlertTable;
 use crate::event::Monitor;
 use crate::event::heartbeat::{ActiveIncident, Status, worst_first};
-use crate::pipeline::{Settings, Step};
+use crate::pipeline::{Outcome, Settings, Step};
+use crate::present::assessment::Assessment;
 use crate::report::CheckReport;
 use crate::report::table::{self, Shown};
 use crate::shell::clock::Clock;
@@ -135,10 +136,16 @@ impl Requests {
     /// Answers a request with `last`, the result of the last epoch if that is still current. Returns true if
     /// the request needs a new epoch; it then waits until that ends. The number of waiting requests is
     /// limited.
-    pub fn take(&mut self, asked: Request, last: Option<&Step>, epochs: u64, alerts: &AlertTable) -> bool {
+    pub(crate) fn receive(
+        &mut self,
+        asked: Request,
+        last: Option<&Outcome>,
+        epochs: u64,
+        alerts: &AlertTable,
+    ) -> bool {
         let answer = match (asked.topic, last) {
             _ if self.stands_by => refusal(503, STANDS_BY),
-            (topic @ (Topic::View | Topic::Alerts), Some(step)) => self.answer(topic, step, epochs, alerts),
+            (topic @ (Topic::View | Topic::Alerts), Some(last)) => self.answer(topic, last, epochs, alerts),
             _ if self.waiting.len() < WAITING_MAX => {
                 self.waiting.push(asked);
                 return true;
@@ -150,10 +157,10 @@ impl Requests {
     }
 
     /// Answers all requests that waited for an epoch.
-    pub fn epoch_ended(&mut self, step: &Step, epochs: u64, alerts: &AlertTable) {
+    pub(crate) fn answer_waiting(&mut self, outcome: &Outcome, epochs: u64, alerts: &AlertTable) {
         self.answered.clear();
         for asked in std::mem::take(&mut self.waiting) {
-            let answer = self.answer(asked.topic, step, epochs, alerts);
+            let answer = self.answer(asked.topic, outcome, epochs, alerts);
             asked.respond(answer);
         }
     }
@@ -162,15 +169,15 @@ impl Requests {
     fn answer(
         &mut self,
         topic: Topic,
-        step: &Step,
+        outcome: &Outcome,
         epochs: u64,
         alerts: &AlertTable,
     ) -> Result<Bytes, Refusal> {
         let written = || match topic {
-            Topic::View => written(&table::document(step, alerts, Shown::All)),
-            Topic::Alerts => written(&overview(step, alerts)),
+            Topic::View => written(&table::document(&Assessment::new(outcome, alerts), Shown::All)),
+            Topic::Alerts => written(&overview(&outcome.step, alerts)),
             Topic::History => refusal(501, "this watcher keeps no history"),
-            Topic::Check => written(&CheckReport::new(step, epochs, alerts)),
+            Topic::Check => written(&CheckReport::whole(&Assessment::new(outcome, alerts), epochs)),
         };
         self.answered.entry(topic).or_insert_with(written).clone()
     }

@@ -27,7 +27,7 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
     let mut look = Look { clock, ..Look::new(&config, settings, how, None) };
     let done = look.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
-    let observation = look.end(Some(done));
+    let observation = look.end(Some(done)).map(Observed::into_observation);
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 

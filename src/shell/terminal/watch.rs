@@ -14,7 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
 use crate::base::stamp::Stamp;
-use crate::pipeline::{Pipeline, Settings, Step};
+use crate::pipeline::{Outcome, Pipeline, Settings, Step};
+use crate::present::assessment::Assessment;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::Style;
 use crate::present::screen::{Line, Reaction, Viewer, plain_line};
@@ -87,12 +88,12 @@ impl Observer {
             since: clock.now(),
             assets: AssetWatch::default(),
         };
-        let (step, trouble) = observer.epoch().await;
+        let (outcome, trouble) = observer.epoch().await;
         match trouble {
             Some(trouble) => Err(trouble),
             None => {
-                observer.chosen.learn(&step)?;
-                let seen = observer.seen(&step, None);
+                observer.chosen.learn(&outcome.step)?;
+                let seen = observer.seen(&outcome, None);
                 Ok((observer, seen))
             }
         }
@@ -103,21 +104,21 @@ impl Observer {
         self.assets.prefix = prefix;
     }
 
-    async fn epoch(&mut self) -> (Step, Option<Failure>) {
+    async fn epoch(&mut self) -> (Outcome, Option<Failure>) {
         let Polled { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
-        let step = self.pipeline.step(&gathered);
-        self.totals.take(&step.view.epoch);
-        for outgoing in &step.events {
+        let outcome = self.pipeline.run_epoch(&gathered);
+        self.totals.take(&outcome.step.view.epoch);
+        for outgoing in &outcome.step.events {
             self.recent.take(&outgoing.event);
         }
         // Connection events are not shown; their effects are.
         drop(self.poller.collector.take_news());
-        (step, trouble.map(|trouble| self.poller.failure(trouble)))
+        (outcome, trouble.map(|trouble| self.poller.failure(trouble)))
     }
 
-    fn seen(&self, step: &Step, trouble: Option<&Failure>) -> Seen {
+    fn seen(&self, outcome: &Outcome, trouble: Option<&Failure>) -> Seen {
         let context = StatusContext {
             alerts: self.pipeline.alert_table(),
             recent: &self.recent,
@@ -129,10 +130,11 @@ impl Observer {
             login: &self.login,
             limits: Limits::SCREEN,
         };
-        Seen {
-            status: Arc::new(self.assets.added_to(SystemStatus::of_groups(step, &self.chosen, &context))),
-            trouble: trouble.map(ToString::to_string),
-        }
+        let (selected, assets) = (self.chosen.selected(outcome), self.assets.current());
+        let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
+        let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
+        status.notes.extend(assets.notes());
+        Seen { status: Arc::new(status), trouble: trouble.map(ToString::to_string) }
     }
 
     /// Observes until nobody receives the results any more.
@@ -143,19 +145,20 @@ impl Observer {
                 break;
             }
             let opened = self.clock.now();
-            let (step, trouble) = self.epoch().await;
+            let (outcome, trouble) = self.epoch().await;
+            let step = &outcome.step;
             // If a known group is missing now, the status shows that nobody answers for it.
-            self.chosen.learn(&step).ok();
+            self.chosen.learn(step).ok();
             if self.follow_ups.is_free()
-                && let Some(follow_up) = self.pipeline.follow_ups(&step)
+                && let Some(follow_up) = self.pipeline.follow_ups(step)
             {
                 self.follow_ups.ask(follow_up);
             }
-            self.assets.update(&step, self.pipeline.alert_table(), &self.chosen, &self.config);
-            results.send_replace(self.seen(&step, trouble.as_ref()));
+            self.assets.update(&outcome, self.pipeline.alert_table(), &self.chosen, &self.config);
+            results.send_replace(self.seen(&outcome, trouble.as_ref()));
             due = opened.plus(step.next_in);
             // The answers of the servers to further questions are in the next status.
-            self.rest_with_answers(&step, opened, &mut due, &results).await;
+            self.rest_with_answers(step, opened, &mut due, &results).await;
         }
         drop(timeout(CLOSE_MAX, self.poller.collector.close()).await);
     }

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::{Item, RecordedEpoch, RecordingClock};
 use crate::diagnosis::Replies;
 use crate::event::Outgoing;
-use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
+use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
 use crate::stamp::{Stamp, parse_wall_ns};
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
@@ -208,6 +208,13 @@ impl Player {
         self
     }
 
+    /// Tells the checks that the followers were not asked.
+    #[cfg(feature = "shell")]
+    pub(crate) fn asking_only_leaders(mut self) -> Self {
+        self.pipeline.asks_only_leaders = true;
+        self
+    }
+
     /// Returns the pipeline in its state after the last epoch.
     pub fn pipeline(&self) -> &Pipeline {
         &self.pipeline
@@ -220,6 +227,11 @@ impl Player {
 
     /// Plays one epoch, after the answers to follow-up questions that were recorded with it.
     pub fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Step {
+        self.run_epoch(epoch).step
+    }
+
+    /// Does the same as [`Self::play`], and returns the whole result.
+    pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> Outcome {
         let diagnosed = self.answer(epoch).unwrap_or_default();
         self.epochs += 1;
         // A recording can hold several runs, and captures have no numbers. So each epoch gets its own number.
@@ -229,10 +241,10 @@ impl Player {
         let pipeline = &self.pipeline;
         let plan = |opened| pipeline.plan(number, opened, PATIENCE);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
-        let mut step = self.pipeline.step(&gathered);
-        self.ask(&step);
-        step.events.splice(..0, diagnosed);
-        step
+        let mut outcome = self.pipeline.run_epoch(&gathered);
+        self.ask(&outcome.step);
+        outcome.step.events.splice(..0, diagnosed);
+        outcome
     }
 
     /// Keeps one follow-up open at a time, as a watcher does.

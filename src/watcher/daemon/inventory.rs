@@ -28,7 +28,7 @@ impl Daemon {
 
     fn due_refresh(&mut self, now: Stamp) -> Option<Survey> {
         self.current(now).filter(|_| self.is_active(now))?;
-        self.pipeline.keeper().due(&self.last.as_ref()?.view, now)
+        self.pipeline.keeper().due(&self.last.as_ref()?.step.view, now)
     }
 
     pub(super) fn take_refresh(&mut self, surveyed: Surveyed, now: Stamp) {

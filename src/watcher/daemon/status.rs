@@ -8,7 +8,8 @@ use super::losses::LossKind;
 use crate::election::Role;
 use crate::event::Heartbeat;
 use crate::event::heartbeat::Status;
-use crate::pipeline::Step;
+use crate::pipeline::{Outcome, Step};
+use crate::present::assessment::Assessment;
 use crate::stamp::Stamp;
 use crate::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::status::vitals::Vitals;
@@ -79,14 +80,26 @@ impl Daemon {
     /// watcher collects none: what it saw earlier must not be shown as the present. `login` holds the login
     /// flags of the `nats` CLI for the suggested commands.
     pub fn status(&self, login: &str, limits: Limits, now: Stamp) -> Option<SystemStatus> {
-        let context = self.status_context(login, limits);
-        Some(SystemStatus::new(self.current(now)?, Some(self.publishing()), &context))
+        Some(self.status_of(&self.assessment(now)?, login, limits))
+    }
+
+    fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
+        Some(Assessment::new(self.current_outcome(now)?, self.pipeline.alert_table()))
+    }
+
+    /// Returns the status of the assessed system and of this watcher.
+    pub(crate) fn status_of(&self, assessment: &Assessment<'_>, login: &str, limits: Limits) -> SystemStatus {
+        SystemStatus::of(assessment, Some(self.publishing()), &self.status_context(login, limits))
     }
 
     /// Returns the result of the last epoch, unless that is outdated or this watcher collects none any more.
     pub fn current(&self, now: Stamp) -> Option<&Step> {
+        self.current_outcome(now).map(|outcome| &outcome.step)
+    }
+
+    pub(crate) fn current_outcome(&self, now: Stamp) -> Option<&Outcome> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
-        let last = self.last().filter(|last| now.since(last.view.epoch.closed) <= limit);
+        let last = self.last_outcome().filter(|last| now.since(last.step.view.epoch.closed) <= limit);
         last.filter(|_| self.coordinator.collects(now))
     }
 
@@ -94,7 +107,6 @@ impl Daemon {
     pub fn numbers(&self, reconnects: u64, now: Stamp) -> Numbers {
         let settings = self.pipeline.settings();
         let interval = settings.rules.interval;
-        let context = self.status_context("", Limits::PAGE);
         let publishing = self.publishing();
         Numbers {
             monitor: settings.monitor.clone(),
@@ -108,7 +120,7 @@ impl Daemon {
             reconnects,
             publishing,
             losses: LossKind::ALL.map(|kind| (kind.as_str(), self.losses.total(kind))).to_vec(),
-            seen: self.current(now).map(|last| Seen::new(last, &self.shown.leaders, &context)),
+            seen: self.assessment(now).map(|assessment| Seen::of(&assessment, &self.shown.leaders)),
         }
     }
 

@@ -5,13 +5,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use crate::alert::AlertTable;
-use crate::pipeline::Step;
+use crate::pipeline::Outcome;
 use crate::present::assets::Assets;
 use crate::report::selection::ChosenGroups;
 use crate::shell::config::ConnectConfig;
 use crate::shell::nats::inventory;
 use crate::stamp::Stamp;
-use crate::status::SystemStatus;
 
 /// The time between two looks while something is hurt or behind, and otherwise.
 const EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
@@ -31,7 +30,7 @@ impl AssetWatch {
     /// Takes the result of the last look, and begins another one if that is due.
     pub(super) fn update(
         &mut self,
-        step: &Step,
+        outcome: &Outcome,
         alerts: &AlertTable,
         chosen: &ChosenGroups,
         config: &ConnectConfig,
@@ -40,6 +39,7 @@ impl AssetWatch {
         if let Some(Ok(assets)) = self.looking.try_join_next() {
             self.known = assets;
         }
+        let step = &outcome.step;
         let (state, now) = ((step.view.epoch.heard, step.heartbeat.incidents), step.view.epoch.closed);
         let is_outdated = self.last.is_none_or(|(last, _)| last != state);
         self.is_current = !is_outdated;
@@ -49,19 +49,16 @@ impl AssetWatch {
                 self.known = Assets::default();
             }
             self.last = Some((state, now));
-            let (mut step, alerts, config) = (step.clone(), alerts.clone(), config.clone());
-            chosen.narrow(&mut step);
+            let (step, alerts, config) =
+                (chosen.selected(outcome).into_owned().step, alerts.clone(), config.clone());
             self.looking.spawn(async move {
                 Assets::new(&inventory::look(&config, &prefix, &step, &alerts).await, &step.view)
             });
         }
     }
 
-    pub(super) fn added_to(&self, mut status: SystemStatus) -> SystemStatus {
-        if self.is_current {
-            self.known.add_to_status(&mut status);
-            status.notes.extend(self.known.notes());
-        }
-        status
+    /// Returns the result of the last look, unless the system has changed since.
+    pub(super) fn current(&self) -> &Assets {
+        if self.is_current { &self.known } else { Assets::NONE }
     }
 }

@@ -1,0 +1,119 @@
+//! Released outputs that take a bare [`Step`] or [`CheckReport`], where the program has more.
+
+use std::collections::BTreeSet;
+
+use super::pipeline::judgement::judgements_of;
+use crate::decide::alert::AlertTable;
+use crate::observe::epoch::EpochData;
+use crate::observe::view::PeerView;
+use crate::pipeline::{Pipeline, Settings, Step};
+use crate::present::assessment::{Assessment, Status};
+use crate::present::assets::Assets;
+use crate::present::report::exposition::{Exposition, Format};
+use crate::present::report::selection::{self, ChosenGroups};
+use crate::present::report::style::Style;
+use crate::present::report::{CheckReport, Report, nagios, prometheus, text, words};
+use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
+use crate::present::status::{PublishingStatus, StatusContext, SystemStatus, metrics};
+use crate::present::table::{self, Shown};
+use crate::publish::event::GROUPS_NAMED_MAX;
+
+#[cfg(feature = "shell")]
+pub(crate) mod shell;
+
+/// Lends the assessment of a step, with what else its epoch most likely had.
+fn assessed<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
+    let judgements = judgements_of(&step.findings, Some(&step.view));
+    make(&Assessment::of_parts(step, &judgements, alerts))
+}
+
+impl CheckReport {
+    /// Creates the report for the last of `epochs` epochs. `alerts` has the answers to follow-up questions.
+    pub fn new(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
+        assessed(step, alerts, |assessment| Self::whole(assessment, epochs))
+    }
+
+    /// Creates the same report without healthy findings and [`Self::checks`], which are most of a large system.
+    pub fn of_problems(step: &Step, epochs: u64, alerts: &AlertTable) -> Self {
+        assessed(step, alerts, |assessment| Self::brief(assessment, epochs))
+    }
+
+    /// Returns the same as [`Self::of_problems`] after this first epoch, if there are many groups and nothing
+    /// is to be said about any of them.
+    #[deprecated(since = "0.2.0", note = "use `of_problems`")]
+    pub fn of_healthy(gathered: &EpochData, settings: &Settings) -> Option<Self> {
+        let mut pipeline = Pipeline::new(settings.clone());
+        let step = pipeline.step(gathered);
+        let report = Self::of_problems(&step, 1, pipeline.alert_table());
+        let is_plain = report.status == Status::Ok && step.view.remarks().next().is_none();
+        (is_plain && report.groups.len() > GROUPS_NAMED_MAX).then_some(report)
+    }
+}
+
+impl SystemStatus {
+    /// Returns the status after an epoch.
+    pub fn new(step: &Step, publishing: Option<PublishingStatus>, context: &StatusContext<'_>) -> Self {
+        assessed(step, context.alerts, |assessment| Self::of(assessment, publishing, context))
+    }
+
+    /// Returns the status after an epoch for the selected groups. Servers and replies still cover the
+    /// whole system.
+    pub fn of_groups(step: &Step, chosen: &ChosenGroups, context: &StatusContext<'_>) -> Self {
+        if chosen.names().is_empty() {
+            return Self::new(step, None, context);
+        }
+        let mut step = step.clone();
+        chosen.narrow(&mut step);
+        assessed(&step, context.alerts, |assessment| Self::of_chosen(assessment, chosen, context))
+    }
+}
+
+impl Seen {
+    /// Returns the numbers of an epoch.
+    pub fn new(step: &Step, leaders: &LeaderChanges, context: &StatusContext<'_>) -> Self {
+        assessed(step, context.alerts, |assessment| Self::of(assessment, leaders))
+    }
+}
+
+/// Removes the groups that have no problem and are fully known.
+pub fn only_problems(step: &mut Step) {
+    let wanted: BTreeSet<String> = assessed(step, &AlertTable::default(), |all| {
+        all.not_ok().map(|key| key.as_str().to_owned()).collect()
+    });
+    selection::retain(step, |key| wanted.contains(key));
+}
+
+/// Returns the report as a Nagios plugin prints it.
+pub fn nagios_page(report: &CheckReport) -> String {
+    nagios::render(Report { check: report, assets: Assets::NONE })
+}
+
+/// Returns the report for people.
+pub fn text_page(report: &CheckReport, style: Style) -> String {
+    text::render(Report { check: report, assets: Assets::NONE }, style)
+}
+
+/// Returns the report for the textfile collector of Prometheus.
+pub fn prometheus_page(report: &CheckReport) -> String {
+    let mut page = Exposition::new(Format::Prometheus);
+    prometheus::of_check(&mut page, report);
+    page.into_text()
+}
+
+/// Returns the table. If there are more than a few groups, each gets one line.
+pub fn table_report(step: &Step, shown: Shown, style: Style) -> String {
+    assessed(step, &AlertTable::default(), |assessment| table::render(assessment, shown, style))
+}
+
+/// Returns everything except what depends on the time of the scrape, which [`metrics::whole`] adds. `numbers`
+/// is `None` before the first connection.
+pub fn metrics_page(numbers: Option<&Numbers>, version: &str, format: Format) -> String {
+    let mut page = Exposition::new(format);
+    metrics::write(&mut page, numbers, version);
+    page.into_open_text()
+}
+
+/// Returns what the leader's list says about a peer, and how the peer answered.
+pub fn peer_state(peer: &PeerView) -> String {
+    words::state_of(peer, true)
+}

@@ -1,0 +1,46 @@
+//! Released items of the shell that take or return a bare [`Step`].
+
+use std::sync::Arc;
+
+use crate::compat::pipeline::judgement::judgements_of;
+use crate::decide::alert::AlertTable;
+use crate::decide::impact::AssetReports;
+use crate::pipeline::{Outcome, Step};
+use crate::shell::one_shot::{Observation, Observed};
+use crate::shell::service::{Request, Requests};
+
+/// Returns the outcome that a step most likely came from.
+fn outcome_of(step: &Step) -> Outcome {
+    let judgements = Arc::new(judgements_of(&step.findings, Some(&step.view)));
+    Outcome { step: step.clone(), judgements, assets: AssetReports::new() }
+}
+
+impl Requests {
+    /// Answers a request with `last`, the result of the last epoch if that is still current. Returns true if
+    /// the request needs a new epoch; it then waits until that ends. The number of waiting requests is
+    /// limited.
+    pub fn take(&mut self, asked: Request, last: Option<&Step>, epochs: u64, alerts: &AlertTable) -> bool {
+        self.receive(asked, last.map(outcome_of).as_ref(), epochs, alerts)
+    }
+
+    /// Answers all requests that waited for an epoch.
+    pub fn epoch_ended(&mut self, step: &Step, epochs: u64, alerts: &AlertTable) {
+        self.answer_waiting(&outcome_of(step), epochs, alerts);
+    }
+}
+
+impl Observed {
+    pub(crate) fn into_observation(self) -> Observation {
+        Observation { step: self.outcome.step, alerts: self.alerts, epochs: self.epochs }
+    }
+}
+
+/// Runs everything in `path` through the pipeline. What cannot be read is reported to `complain`.
+#[cfg(feature = "cli")]
+pub fn observe_file(
+    path: &std::path::Path,
+    settings: crate::pipeline::Settings,
+    complain: &mut dyn FnMut(&str),
+) -> Result<Observation, crate::shell::failure::Failure> {
+    crate::shell::offline::read(path, settings, complain).map(Observed::into_observation)
+}
