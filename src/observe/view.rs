@@ -20,6 +20,7 @@ mod mesh;
 mod notes;
 mod opinions;
 mod peer;
+mod remarks;
 mod reply_index;
 mod restarts;
 mod settled;
@@ -29,13 +30,10 @@ mod streak;
 mod trackers;
 mod types;
 
-use crate::epoch::EpochData;
-use crate::name::Name;
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::wire::{Advisory, AdvisoryKind};
-use inconsistencies::{INCONSISTENT_MAX, Inconsistencies};
-use notes::NAMED_MAX;
+use crate::base::name::Name;
+use crate::base::rules::Rules;
+use crate::observe::epoch::EpochData;
+use inconsistencies::Inconsistencies;
 
 pub use ages::HistoryTimes;
 pub use contact::TermLength;
@@ -44,6 +42,7 @@ pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub(crate) use history::{SavedRuns, is_possible_size};
 pub use load::{Growth, Load, Restart, Run};
 pub(crate) use mesh::MESH_MAX;
+pub(crate) use remarks::{RemarkKind, Remarks, Scope};
 pub(crate) use restarts::{LOOP_WINDOW, Loop, Restarts};
 pub(crate) use stores::Stored;
 pub use streak::Streak;
@@ -53,68 +52,49 @@ pub use types::{
     Removed, Route, ServerView, Shrunk, Symptoms, UnagreedRemoval,
 };
 
+/// At most this many missing servers and bad replies are listed.
+const NAMED_MAX: usize = 32;
+
 /// Merges what an epoch gathered with what is remembered from earlier epochs.
 pub fn merge(gathered: &EpochData, history: &mut History, rules: &Rules) -> ClusterView {
+    merge_with_remarks(gathered, history, rules).0
+}
+
+/// Returns the view, and its remarks with what each is about.
+pub(crate) fn merge_with_remarks(
+    gathered: &EpochData,
+    history: &mut History,
+    rules: &Rules,
+) -> (ClusterView, Remarks) {
     let gathered = &*history.follow_domains(gathered);
-    let mut inconsistent = Inconsistencies::default();
-    gathered.conflicts.iter().for_each(|conflict| inconsistent.warn(conflict.to_string()));
+    let mut remarks = Remarks::default();
+    inconsistencies::conflicts(gathered, &mut remarks);
     history.begin(gathered, rules);
-    let links = grouping::link(gathered, history, &mut inconsistent);
-    let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut inconsistent);
+    let links = grouping::link(gathered, history, &mut remarks);
+    let (groups, superseded) = group::merge_all(gathered, links, history, rules, &mut remarks);
     history.end(gathered);
-    groups.iter().for_each(|group| inconsistent.sizes_of(group));
-    note_strange_elections(gathered, &groups, &mut inconsistent);
-    note_flaws(gathered, &mut inconsistent);
-    let Inconsistencies { all, warnings, .. } = inconsistent;
+    groups.iter().for_each(|group| inconsistencies::sizes(group, &mut remarks));
+    inconsistencies::strange_elections(gathered, &groups, &mut remarks);
+    inconsistencies::flaws(gathered, &mut remarks);
+    notes::of_epoch(gathered, &groups, rules, &mut remarks);
+    for (key, text) in history.notes_on_domains() {
+        remarks.add(RemarkKind::Caveat, Scope::Group(key.clone()), text);
+    }
     let (servers, smallest_run) = servers(gathered);
-    let epoch = facts(gathered, history);
-    let mut notes = notes::of_epoch(gathered, &groups, &vec![false; groups.len()], rules);
-    notes.extend(history.notes_on_domains());
-    let answering_groups = groups.iter().filter(|group| group.answering > 0).count();
-    let inconsistent = all;
-    let view = ClusterView {
-        epoch,
+    let mut view = ClusterView {
+        epoch: facts(gathered, history),
+        answering_groups: groups.iter().filter(|group| group.answering > 0).count(),
         groups,
-        answering_groups,
         superseded,
         servers,
         smallest_run,
-        inconsistent,
-        warnings,
-        notes,
+        inconsistent: Vec::new(),
+        warnings: Vec::new(),
+        notes: Vec::new(),
     };
+    remarks.list_in(&mut view);
     history.stores.update(&view);
-    view
-}
-
-/// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
-fn note_strange_elections(gathered: &EpochData, groups: &[GroupView], inconsistent: &mut Inconsistencies) {
-    let strange = |(_, advisory): &&(Stamp, Advisory)| {
-        let mut known =
-            groups.iter().filter(|group| group.had_list && group.domain == advisory.domain).peekable();
-        advisory.kind == AdvisoryKind::Elected
-            && known.peek().is_some()
-            && known.all(|group| group.peer(advisory.peer).is_none())
-    };
-    let count = gathered.advisories.iter().filter(strange).count();
-    if count > 0 {
-        inconsistent.note(format!("{count} elections were reported for leaders that are in no group"));
-    }
-}
-
-/// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
-fn note_flaws(gathered: &EpochData, inconsistent: &mut Inconsistencies) {
-    let dropped = gathered.counts.announcements_dropped;
-    if dropped > 0 {
-        inconsistent.note(format!(
-            "{dropped} announcements of stopping servers were ignored, because there were too many"
-        ));
-    }
-    let replies = gathered.replies.iter().map(|reply| (&reply.server.name, &reply.flaws));
-    let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server.name, &statsz.flaws));
-    for (name, flaws) in replies.chain(statsz).filter(|(_, flaws)| !flaws.is_empty()).take(INCONSISTENT_MAX) {
-        flaws.iter().for_each(|flaw| inconsistent.note(format!("{name}: {flaw}")));
-    }
+    (view, remarks)
 }
 
 /// Returns the facts and numbers of an epoch.

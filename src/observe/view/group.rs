@@ -19,7 +19,7 @@ use super::peer::PeerEvidence;
 use super::reply_index::ReplyIndex;
 use super::settled::is_settled;
 use super::sighting::Sighting;
-use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
+use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Remarks, Streak};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rules::Rules;
@@ -36,7 +36,7 @@ pub(super) fn merge_all(
     mut links: BTreeMap<Name, GroupReplies<'_>>,
     history: &mut History,
     rules: &Rules,
-    inconsistent: &mut Inconsistencies,
+    remarks: &mut Remarks,
 ) -> (Vec<GroupView>, BTreeSet<Name>) {
     for (key, group) in history.groups() {
         let replies = links.entry(key.clone()).or_default();
@@ -55,9 +55,10 @@ pub(super) fn merge_all(
             let moved = moved_away(&key, &group, replies.members.is_empty(), history);
             group.members.retain(|peer| !moved.contains(peer));
             let merge = Merge { gathered, reply_index: &reply_index, rules, history, moved };
-            let reported = inconsistent.reported;
-            let (view, gone) = merge.group(&key, replies, &mut group, inconsistent);
-            group.settled = inconsistent.reported == reported && is_settled(&view, &group, gathered);
+            let mut inconsistent = Inconsistencies::default();
+            let (view, gone) = merge.group(&key, replies, &mut group, &mut inconsistent);
+            group.settled = inconsistent.is_empty() && is_settled(&view, &group, gathered);
+            inconsistent.file_under(&key, remarks);
             for peer in gone {
                 history.forget_peer(&ServerKey { peer, domain: group.domain.clone() }, &key);
             }

@@ -8,9 +8,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Inconsistencies;
 use super::history::{History, ServerHistory};
 use super::leader::{claims, complete};
+use super::remarks::{RemarkKind, Remarks, Scope};
 use crate::epoch::{EpochData, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::wire::{JetStream, Meta, Reply};
@@ -64,9 +64,9 @@ impl<'a> Component<'a> {
 pub(super) fn link<'a>(
     gathered: &'a EpochData,
     history: &History,
-    inconsistent: &mut Inconsistencies,
+    remarks: &mut Remarks,
 ) -> BTreeMap<Name, GroupReplies<'a>> {
-    let mut components = components(gathered, history, inconsistent);
+    let mut components = components(gathered, history, remarks);
     // The order in which keys are assigned must not depend on the order of the replies.
     components.sort_by_cached_key(|component| {
         let overlap = component.remembered().map(|(_, hits)| hits);
@@ -163,11 +163,7 @@ fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name
     Name::new(&format!("{}-{first}", base.as_str()))
 }
 
-fn components<'a>(
-    gathered: &'a EpochData,
-    history: &History,
-    inconsistent: &mut Inconsistencies,
-) -> Vec<Component<'a>> {
+fn components<'a>(gathered: &'a EpochData, history: &History, remarks: &mut Remarks) -> Vec<Component<'a>> {
     let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), Sets::default());
     for reply in &gathered.replies {
         let JetStream::Member(meta) = &reply.jetstream else { continue };
@@ -184,7 +180,7 @@ fn components<'a>(
         }
         nodes.push(Node { own, leader, lists_all: claims(reply, meta) && complete(meta) });
     }
-    join_across_domains(&members, &nodes, &mut sets, history, inconsistent);
+    join_across_domains(&members, &nodes, &mut sets, history, remarks);
     let mut components: Vec<Component<'a>> = Vec::new();
     // The component that belongs to each root.
     let mut places = vec![None; sets.parent.len()];
@@ -234,7 +230,7 @@ fn join_across_domains(
     nodes: &[Node],
     sets: &mut Sets<'_>,
     history: &History,
-    inconsistent: &mut Inconsistencies,
+    remarks: &mut Remarks,
 ) {
     let mut answered = vec![false; sets.parent.len()];
     nodes.iter().for_each(|node| answered[node.own] = true);
@@ -258,10 +254,11 @@ fn join_across_domains(
             };
             if lists_it && !is_taken() {
                 sets.join(node.own, *leader_node);
-                inconsistent.note(format!(
+                let says = format!(
                     "{} answers with the domain `{}`, its leader {} with `{}`",
                     server.name, server.domain, leader.server.name, leader.server.domain
-                ));
+                );
+                remarks.add(RemarkKind::Contradiction, Scope::of(server), says);
                 break;
             }
         }

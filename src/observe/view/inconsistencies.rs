@@ -3,59 +3,90 @@
 use std::collections::BTreeMap;
 
 use super::GroupView;
-use crate::name::join_some;
-use crate::rules::SIZES_DIFFER_MIN;
+use super::remarks::{RemarkKind, Remarks, Scope};
+use crate::base::name::{Name, join_some};
+use crate::base::rules::SIZES_DIFFER_MIN;
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::{Advisory, AdvisoryKind};
 
-/// At most this many contradictions are listed.
-pub(super) const INCONSISTENT_MAX: usize = 32;
-
-/// The contradictions between the replies of an epoch, in words.
+/// The contradictions between the replies of one group, found while it is merged.
 #[derive(Default)]
-pub(super) struct Inconsistencies {
-    pub(super) all: Vec<String>,
-    /// The contradictions that a person should look at.
-    pub(super) warnings: Vec<String>,
-    /// How many contradictions there were, including those that are not listed.
-    pub(super) reported: usize,
-}
+pub(super) struct Inconsistencies(Vec<(RemarkKind, String)>);
 
 impl Inconsistencies {
     /// Adds a contradiction from which nothing is concluded.
     pub(super) fn note(&mut self, says: String) {
-        self.reported += 1;
-        if self.all.len() < INCONSISTENT_MAX {
-            self.all.push(says);
-        }
+        self.0.push((RemarkKind::Contradiction, says));
     }
 
     /// Adds a contradiction that shows a fault of the system itself.
     pub(super) fn warn(&mut self, says: String) {
-        self.reported += 1;
-        if self.warnings.len() < INCONSISTENT_MAX {
-            self.warnings.push(says.clone());
-            self.all.insert(self.warnings.len() - 1, says);
-            self.all.truncate(INCONSISTENT_MAX);
-        }
+        self.0.push((RemarkKind::Warning, says));
     }
 
-    /// Members that report different sizes do not agree on who is in the group. A change that is under way
-    /// ends within a few epochs.
-    pub(super) fn sizes_of(&mut self, group: &GroupView) {
-        let Some((streak, reported)) = &group.sizes else { return };
-        let mut by_size: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for (name, size) in reported {
-            by_size.entry(*size).or_default().push(name.to_string());
-        }
-        let reported = by_size.into_iter().map(|(size, names)| format!("{size} by {}", join_some(names)));
-        let says = format!(
-            "the members of meta group {} report different sizes: {}",
-            group.key,
-            join_some(reported)
-        );
-        if streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN {
-            self.warn(says);
-        } else {
-            self.note(says);
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn file_under(self, group: &Name, remarks: &mut Remarks) {
+        self.0.into_iter().for_each(|(kind, says)| remarks.add(kind, Scope::Group(group.clone()), says));
+    }
+}
+
+/// Warns of the servers under whose names someone else answers.
+pub(super) fn conflicts(gathered: &EpochData, remarks: &mut Remarks) {
+    for conflict in &gathered.conflicts {
+        let ServerKey { domain, peer } = conflict.server.clone();
+        let run = conflict.ids.first().cloned().unwrap_or_default();
+        remarks.add(RemarkKind::Warning, Scope::Server { domain, peer, run }, conflict.to_string());
+    }
+}
+
+/// Members that report different sizes do not agree on who is in the group. A change that is under way ends
+/// within a few epochs.
+pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
+    let Some((streak, reported)) = &group.sizes else { return };
+    let mut by_size: BTreeMap<i64, Vec<String>> = BTreeMap::new();
+    for (name, size) in reported {
+        by_size.entry(*size).or_default().push(name.to_string());
+    }
+    let reported = by_size.into_iter().map(|(size, names)| format!("{size} by {}", join_some(names)));
+    let says =
+        format!("the members of meta group {} report different sizes: {}", group.key, join_some(reported));
+    let is_fault = streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN;
+    let kind = if is_fault { RemarkKind::Warning } else { RemarkKind::Contradiction };
+    remarks.add(kind, Scope::Group(group.key.clone()), says);
+}
+
+/// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
+pub(super) fn strange_elections(gathered: &EpochData, groups: &[GroupView], remarks: &mut Remarks) {
+    let is_strange = |advisory: &&Advisory| {
+        let mut known =
+            groups.iter().filter(|group| group.had_list && group.domain == advisory.domain).peekable();
+        advisory.kind == AdvisoryKind::Elected
+            && known.peek().is_some()
+            && known.all(|group| group.peer(advisory.peer).is_none())
+    };
+    let count = gathered.advisories.iter().map(|(_, advisory)| advisory).filter(is_strange).count();
+    if count > 0 {
+        let says = format!("{count} elections were reported for leaders that are in no group");
+        remarks.add(RemarkKind::Contradiction, Scope::System, says);
+    }
+}
+
+/// Notes the flaws of answers that were used in part, and the announcements that exceeded their limit.
+pub(super) fn flaws(gathered: &EpochData, remarks: &mut Remarks) {
+    let dropped = gathered.counts.announcements_dropped;
+    if dropped > 0 {
+        let says =
+            format!("{dropped} announcements of stopping servers were ignored, because there were too many");
+        remarks.add(RemarkKind::Contradiction, Scope::System, says);
+    }
+    let replies = gathered.replies.iter().map(|reply| (&reply.server, &reply.flaws));
+    let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server, &statsz.flaws));
+    for (server, flaws) in replies.chain(statsz) {
+        for flaw in flaws {
+            remarks.add(RemarkKind::Contradiction, Scope::of(server), format!("{}: {flaw}", server.name));
         }
     }
 }

@@ -3,34 +3,35 @@
 
 use std::time::Duration;
 
+use super::remarks::{RemarkKind, Remarks, Scope};
 use super::{GroupView, PeerView};
-use crate::epoch::EpochData;
-use crate::name::{bytes, printable};
-use crate::rules::{Rules, STORAGE_BELIEVED_MAX};
-use crate::stamp::human_duration;
-use crate::wire::{Advisory, AdvisoryKind};
+use crate::base::name::{bytes, printable};
+use crate::base::rules::{Rules, STORAGE_BELIEVED_MAX};
+use crate::base::stamp::human_duration;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::{Advisory, AdvisoryKind};
 
-/// At most this many missing servers, bad replies and notes are listed.
-pub(super) const NAMED_MAX: usize = 32;
-
-/// Returns the notes about an epoch. `unchanged` tells for each group whether it is the same as in the last
-/// epoch.
-pub(super) fn of_epoch(
-    gathered: &EpochData,
-    groups: &[GroupView],
-    unchanged: &[bool],
-    rules: &Rules,
-) -> Vec<String> {
-    // Anyone can publish an advisory under a name that no peer has.
-    let of_a_peer = |advisory: &&Advisory| groups.iter().any(|group| group.peer(advisory.peer).is_some());
-    let reports =
-        gathered.advisories.iter().map(|(_, advisory)| advisory).filter(of_a_peer).filter_map(in_words);
-    // An unchanged group has no peer that is behind, and none whose storage is nearly full.
-    let changed = groups.iter().zip(unchanged).filter(|(_, unchanged)| !**unchanged);
-    let of_peers = changed
-        .flat_map(|(group, _)| &group.peers)
-        .flat_map(|peer| behind(peer, rules.limits.behind).into_iter().chain(overfull(peer)));
-    reports.chain(groups.iter().filter_map(rescued)).chain(of_peers).take(NAMED_MAX).collect()
+/// Adds the notes about an epoch.
+pub(super) fn of_epoch(gathered: &EpochData, groups: &[GroupView], rules: &Rules, remarks: &mut Remarks) {
+    for (_, advisory) in &gathered.advisories {
+        // Anyone can publish an advisory under a name that no peer has.
+        if groups.iter().any(|group| group.peer(advisory.peer).is_some())
+            && let Some(text) = in_words(advisory)
+        {
+            let Advisory { domain, peer, id, .. } = advisory;
+            let scope = Scope::Server { domain: domain.clone(), peer: *peer, run: id.clone() };
+            remarks.add(RemarkKind::Note, scope, text);
+        }
+    }
+    let mut add =
+        |group: &GroupView, text| remarks.add(RemarkKind::Note, Scope::Group(group.key.clone()), text);
+    for group in groups {
+        rescued(group).into_iter().for_each(|text| add(group, text));
+    }
+    for group in groups {
+        let of_peer = |peer| behind(peer, rules.limits.behind).into_iter().chain(overfull(peer));
+        group.peers.iter().flat_map(of_peer).for_each(|text| add(group, text));
+    }
 }
 
 /// Describes what a server reported about itself. It is only a note: an operator may have done it on purpose.

@@ -164,10 +164,11 @@ impl History {
     }
 
     /// Returns a note about each moving group.
-    pub(crate) fn notes_on_domains(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn notes_on_domains(&self) -> impl Iterator<Item = (&Name, String)> {
         self.moves.0.iter().map(|(key, Move { new, moved, members, .. })| {
             let domain = if new.is_empty() { "no domain".to_owned() } else { format!("the domain `{new}`") };
-            format!("{} of {} members of meta group {key} answer with {domain}", moved.len(), members.len())
+            let (moved, members) = (moved.len(), members.len());
+            (key, format!("{moved} of {members} members of meta group {key} answer with {domain}"))
         })
     }
 }

@@ -1,0 +1,136 @@
+//! What is said beside the verdicts, and which groups it is about.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ClusterView, GroupView};
+use crate::base::name::{Name, PeerId};
+use crate::observe::wire::Server;
+
+/// At most this many entries are in each list of a view, besides the caveats.
+const LISTED_MAX: usize = 32;
+
+/// What a remark means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RemarkKind {
+    /// A contradiction that shows a fault of the system itself.
+    Warning,
+    /// A contradiction from which nothing is concluded.
+    Contradiction,
+    /// Something that is no fault yet.
+    Note,
+    /// A note that tells how to read the verdicts, and is therefore never left out.
+    Caveat,
+}
+
+/// What a remark is about.
+#[derive(Clone, Debug)]
+pub(crate) enum Scope {
+    System,
+    Domain(Name),
+    Group(Name),
+    /// `run` is the server's id, and may be empty.
+    Server {
+        domain: Name,
+        peer: PeerId,
+        run: Name,
+    },
+}
+
+impl Scope {
+    pub(super) fn of(server: &Server) -> Self {
+        Self::Server { domain: server.domain.clone(), peer: server.peer, run: server.id.clone() }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Remark {
+    kind: RemarkKind,
+    scope: Scope,
+    text: String,
+}
+
+/// All remarks of an epoch. The lists of a view are cut from them, so that no group's remarks crowd out
+/// those of a group that is selected later.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Remarks(Vec<Remark>);
+
+impl Remarks {
+    pub(crate) fn add(&mut self, kind: RemarkKind, scope: Scope, text: String) {
+        self.0.push(Remark { kind, scope, text });
+    }
+
+    /// Writes the lists of the view.
+    pub(crate) fn list_in(&self, view: &mut ClusterView) {
+        let all = |kind| self.0.iter().filter(move |it| it.kind == kind).map(|it| it.text.clone());
+        view.warnings = all(RemarkKind::Warning).take(LISTED_MAX).collect();
+        view.inconsistent =
+            all(RemarkKind::Warning).chain(all(RemarkKind::Contradiction)).take(LISTED_MAX).collect();
+        view.notes = all(RemarkKind::Note).take(LISTED_MAX).chain(all(RemarkKind::Caveat)).collect();
+    }
+
+    /// Returns the keys of the groups that have a warning about themselves or about one of their peers.
+    pub(crate) fn warned<'a>(&'a self, view: &'a ClusterView) -> BTreeSet<&'a Name> {
+        let index = Index::new(view);
+        let warnings = self.0.iter().filter(|remark| remark.kind == RemarkKind::Warning);
+        warnings.flat_map(|warning| index.groups_of(&warning.scope)).collect()
+    }
+
+    /// Drops the remarks that concern only groups that are not selected. One that concerns no group stays:
+    /// no selection would show it otherwise.
+    pub(crate) fn select(&mut self, view: &ClusterView, is_selected: impl Fn(&Name) -> bool) {
+        let index = Index::new(view);
+        self.0.retain(|Remark { scope, .. }| {
+            let mut groups = index.groups_of(scope);
+            if let (true, Scope::Domain(domain) | Scope::Server { domain, .. }) = (groups.is_empty(), scope) {
+                groups.extend(index.in_domain(domain).iter().map(|group| &group.key));
+            }
+            groups.is_empty() || groups.into_iter().any(&is_selected)
+        });
+    }
+}
+
+/// Finds the groups of a scope. Its tables are made on first use, because most epochs have no remarks.
+struct Index<'a> {
+    groups: &'a [GroupView],
+    by_domain: OnceCell<BTreeMap<&'a Name, Vec<&'a GroupView>>>,
+    by_run: OnceCell<BTreeMap<(PeerId, &'a Name), &'a Name>>,
+}
+
+impl<'a> Index<'a> {
+    fn new(view: &'a ClusterView) -> Self {
+        Self { groups: &view.groups, by_domain: OnceCell::new(), by_run: OnceCell::new() }
+    }
+
+    /// Returns the keys of the group, or of the groups that have the server as a peer.
+    fn groups_of<'s>(&self, scope: &'s Scope) -> Vec<&'s Name>
+    where
+        'a: 's,
+    {
+        match scope {
+            Scope::System | Scope::Domain(_) => Vec::new(),
+            Scope::Group(key) => vec![key],
+            Scope::Server { domain, peer, run } => {
+                let own = self.in_domain(domain).iter().filter(|group| group.peer(*peer).is_some());
+                let own: Vec<&Name> = own.map(|group| &group.key).collect();
+                // A member may answer with another domain than its group.
+                if own.is_empty() { self.of_run(*peer, run).into_iter().collect() } else { own }
+            }
+        }
+    }
+
+    fn in_domain(&self, domain: &Name) -> &[&'a GroupView] {
+        let by_domain = self.by_domain.get_or_init(|| {
+            let mut by_domain: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            self.groups.iter().for_each(|group| by_domain.entry(&group.domain).or_default().push(group));
+            by_domain
+        });
+        by_domain.get(domain).map_or(&[], Vec::as_slice)
+    }
+
+    fn of_run(&self, peer: PeerId, run: &Name) -> Option<&'a Name> {
+        let runs = |group: &'a GroupView| group.peers.iter().map(|it| ((it.id, &it.server_id), &group.key));
+        let by_run = self.by_run.get_or_init(|| self.groups.iter().flat_map(runs).collect());
+        by_run.get(&(peer, run)).copied().filter(|_| !run.is_empty())
+    }
+}
