@@ -25,7 +25,9 @@ use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 
 use super::{number, seeds};
+use crate::decide::impact::InventoryOptions;
 use crate::support::Random;
+use crate::watcher::daemon::{Annex, Config, Input, Output};
 
 const START: i64 = 1_795_380_222_000;
 const INTERVAL: i64 = 1_000;
@@ -37,6 +39,18 @@ const AT_ONCE_MAX: usize = 5_000;
 
 fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
+}
+
+/// Starts a watcher whose annex files are empty. `sidecars` tests their contents, and the inventory.
+fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon {
+    let inventory = InventoryOptions { every: None, names: true };
+    let files = Annex::ALL.into_iter().filter(|_| options.persistent).map(|annex| (annex, None)).collect();
+    Daemon::start(
+        Config { options: options.clone(), planned_grace: None, inventory },
+        saved,
+        files,
+        stamp(now),
+    )
 }
 
 struct Gathering {
@@ -55,8 +69,8 @@ struct Schedule {
     /// Whether it is killed and started again now and then. Its disk is then reliable.
     mortal: bool,
     now: i64,
-    /// The coming wakes, ordered by time. Wakes at the same time are in the order of their creation.
-    queue: BTreeMap<(i64, u64), Wake>,
+    /// The coming inputs, ordered by time. Those at the same time are in the order of their creation.
+    queue: BTreeMap<(i64, u64), Input>,
     made: u64,
     /// The servers that are down.
     down: BTreeSet<usize>,
@@ -102,7 +116,7 @@ impl Schedule {
         Self {
             seed,
             random,
-            daemon: Daemon::new(options.clone(), None, stamp(0)),
+            daemon: start(&options, None, 0),
             options,
             mortal,
             now: 0,
@@ -132,8 +146,12 @@ impl Schedule {
     }
 
     fn later(&mut self, after: i64, wake: Wake) {
+        self.input_later(after, Input::Wake(wake));
+    }
+
+    fn input_later(&mut self, after: i64, input: Input) {
         self.made += 1;
-        self.queue.insert((self.now + after, self.made), wake);
+        self.queue.insert((self.now + after, self.made), input);
     }
 
     fn within(&mut self, limit: i64) -> i64 {
@@ -141,8 +159,12 @@ impl Schedule {
     }
 
     fn wake(&mut self, wake: Wake) {
-        let effects = self.daemon.handle(wake, stamp(self.now));
-        let opens = effects.iter().any(|effect| matches!(effect, Effect::OpenEpoch(_)));
+        self.process(Input::Wake(wake));
+    }
+
+    fn process(&mut self, input: Input) {
+        let outputs = self.daemon.process(input, stamp(self.now));
+        let opens = outputs.iter().any(|output| matches!(output, Output::Effect(Effect::OpenEpoch(_))));
         let due = self.gathering.is_none() && self.now - self.opened >= INTERVAL && !self.leaving;
         assert!(
             !due || opens,
@@ -151,8 +173,14 @@ impl Schedule {
             self.now,
             self.daemon.role()
         );
-        for effect in effects {
-            self.carry_out(effect);
+        for output in outputs {
+            match output {
+                Output::Effect(effect) => self.carry_out(effect),
+                Output::SaveAnnex(annex, _) => {
+                    self.input_later((self.hangs_until - self.now).max(10), Input::AnnexSaved(annex, Ok(())));
+                }
+                Output::RefreshAssets(_) | Output::ServeInventories(_) => panic!("the inventory is off"),
+            }
         }
         assert!(self.daemon.outbox().iter().count() <= 10_000);
     }
@@ -298,7 +326,7 @@ impl Schedule {
         self.under_way.clear();
         self.news.clear();
         (self.gathering, self.said, self.opened) = (None, None, self.now);
-        self.daemon = Daemon::new(self.options.clone(), Some(saved), stamp(self.now));
+        self.daemon = start(&self.options, Some(saved), self.now);
         self.connect();
         self.restarts += 1;
         self.dropped_before += dropped;
@@ -329,9 +357,9 @@ impl Schedule {
             if self.mortal && self.now < TROUBLE && self.random.one_in(100) {
                 self.restart();
             } else if first.is_some_and(|due| due <= self.now)
-                && let Some((_, wake)) = self.queue.pop_first()
+                && let Some((_, input)) = self.queue.pop_first()
             {
-                self.wake(wake);
+                self.process(input);
             } else if ends.is_some_and(|ends| ends <= self.now)
                 && let Some(gathering) = self.gathering.take()
             {

@@ -3,12 +3,16 @@
 //! any moment. Every fault is published, in order and in one incident, whichever watcher is active.
 //!
 //! The watchers are real [`metawatch::daemon::Daemon`]s, which make all decisions. Everything that carries
-//! out their effects is simulated: the disk, the connections, the messages between watchers, the clocks and
+//! out their effects is simulated: the files, the connections, the messages between watchers, the clocks and
 //! the servers.
 
+mod assets;
+mod files;
 mod leader;
 mod many;
 mod node;
+mod outages;
+mod promises;
 mod published;
 mod reserves;
 mod routes;

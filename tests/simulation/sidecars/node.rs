@@ -1,6 +1,7 @@
 //! One watcher: the real daemon, and the simulation that carries out its effects.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use metawatch::alert::AlertRules;
@@ -13,9 +14,14 @@ use metawatch::pipeline::Settings;
 use metawatch::replicated_state::{ReplicatedState, StateVersion};
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
+use serde_json::value::RawValue;
 
+use super::files::AnnexFiles;
 use super::{INTERVAL, START};
+use crate::decide::impact::InventoryOptions;
+use crate::observe::inventory::Survey;
 use crate::simulation::model::World;
+use crate::watcher::daemon::{Annex, Config};
 
 /// What the tasks of a watcher are about to do.
 pub(super) enum Pending {
@@ -23,6 +29,10 @@ pub(super) enum Pending {
     Connect,
     Epoch(Box<Plan>, Stamp),
     Write(ReplicatedState),
+    WriteAnnex(Annex, Arc<RawValue>),
+    RefreshAssets(Box<Survey>),
+    /// The subject and the payload of what a server announces.
+    Announcement(String, String),
     Say(Box<PeerMessage>),
     Tell(Vec<PeerMessage>),
     HearAll(bool),
@@ -38,6 +48,8 @@ pub(super) struct Way {
     /// Whether alerts use the observing connection.
     pub(super) shared: bool,
     pub(super) flap_window: Duration,
+    pub(super) planned_grace: Option<Duration>,
+    pub(super) has_inventory: bool,
 }
 
 pub(super) struct Node {
@@ -66,6 +78,11 @@ pub(super) struct Node {
     pub(super) generation: u64,
     /// The state that a restart finds.
     pub(super) disk: ReplicatedState,
+    pub(super) files: AnnexFiles,
+    /// The server that it is connected to while that runs.
+    pub(super) server: Option<String>,
+    /// What servers have announced since the last epoch.
+    pub(super) announcements: Vec<(Stamp, String, String)>,
     /// The disk does not answer before this time.
     pub(super) disk_hangs_until: i64,
     /// When to wake it if nothing else happens.
@@ -75,12 +92,20 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(name: &str, run: u64, now: i64, skew: i64, disk: ReplicatedState, way: Way) -> Self {
+    pub(super) fn new(
+        name: &str,
+        run: u64,
+        now: i64,
+        skew: i64,
+        disk: ReplicatedState,
+        files: AnnexFiles,
+        way: Way,
+    ) -> Self {
         let life = AlertRules { flap_window: way.flap_window, ..AlertRules::default() };
         let rules = Rules { interval: Duration::from_millis(INTERVAL as u64), ..Rules::default() };
         let monitor = Monitor { name: name.into(), version: "0".into(), instance: format!("{name}run{run}") };
         let settings = Settings { rules, life, monitor, prefix: PREFIX.into() };
-        let Way { mode, shared, .. } = way;
+        let Way { mode, shared, planned_grace, has_inventory, .. } = way;
         let options = Options {
             settings,
             mode,
@@ -90,7 +115,10 @@ impl Node {
             system: None,
             peer_limit: 1 << 14,
         };
-        let daemon = Daemon::new(options, Some(disk.clone()), stamp(now, skew));
+        let usual = InventoryOptions::default();
+        let inventory = InventoryOptions { every: usual.every.filter(|_| has_inventory), ..usual };
+        let config = Config { options, planned_grace, inventory };
+        let daemon = Daemon::start(config, Some(disk.clone()), files.contents.clone(), stamp(now, skew));
         let tasks = BTreeMap::from([((now, 0), Pending::Connect)]);
         Self {
             name: name.to_owned(),
@@ -109,6 +137,9 @@ impl Node {
             tasks,
             generation: 1,
             disk,
+            files,
+            server: None,
+            announcements: Vec::new(),
             disk_hangs_until: 0,
             wake_at: stamp(now, skew),
             subscribes_to_all: false,
@@ -127,12 +158,20 @@ impl Node {
         self.moves() && !self.blind && sees && newest.is_some() && self.daemon.version() == newest
     }
 
-    pub(super) fn gathered(&self, world: &World, plan: Plan, opened: Stamp, now: Stamp) -> EpochData {
+    pub(super) fn gathered(&mut self, world: &World, plan: Plan, opened: Stamp, now: Stamp) -> EpochData {
         let (number, ask_statsz) = (plan.number, plan.ask_statsz);
         let mut epoch = Epoch::open(plan, opened);
+        let announcements = std::mem::take(&mut self.announcements);
         if self.blind {
             epoch.receive(now, EpochInput::Disconnected);
         } else {
+            if let Some(own) = &self.server {
+                let runs = world.groups[0].servers.iter().any(|server| server.name == *own && !server.cut);
+                epoch.receive(opened, EpochInput::ConnectedTo(if runs { own } else { "s0" }));
+            }
+            for (at, subject, payload) in &announcements {
+                epoch.receive(now, EpochInput::Event { at: *at, subject, payload: payload.as_bytes() });
+            }
             for reply in world.jsz() {
                 epoch.receive(now, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
             }

@@ -16,14 +16,14 @@ const TAKEOVER: i64 = 3 * INTERVAL + 250 + INTERVAL + 300;
 
 impl Story {
     /// Ends the process of a server. Its routes are closed, and no server reports it as offline.
-    fn crash(&mut self, name: &str) {
+    pub(super) fn crash(&mut self, name: &str) {
         let group = &mut self.world.groups[0];
         let known = group.server(name).expect("a server");
         (known.answers, known.cut) = (Answers::Not, true);
     }
 
     /// Updates what the leader reports about a server that crashed at this time.
-    fn age(&mut self, name: &str, crashed: i64) {
+    pub(super) fn age(&mut self, name: &str, crashed: i64) {
         let now = self.now;
         let group = &mut self.world.groups[0];
         let leader = group.leader.clone().expect("a leader");

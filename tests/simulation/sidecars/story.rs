@@ -10,10 +10,13 @@ use metawatch::outbox::Dispatched;
 use metawatch::replicated_state::{ReplicatedState, StateVersion};
 use metawatch::stamp::Stamp;
 
+use super::assets::Stream;
+use super::files::AnnexFiles;
 use super::node::{Node, Pending, Way, stamp};
-use super::{SERVERS, TICK};
+use super::{SERVERS, TICK, promises};
 use crate::simulation::model::{Answers, Group, Said, World, server};
 use crate::support::Random;
+use crate::watcher::daemon::{Input, Output};
 
 /// A fault of a server: when it went down and when it came back.
 #[derive(Debug)]
@@ -26,9 +29,12 @@ pub(super) struct Fault {
 pub(super) struct Story {
     pub(super) seed: u64,
     pub(super) random: Random,
+    /// Decides how long annex writes and asset refreshes take.
+    pub(super) delays: Random,
     pub(super) now: i64,
     pub(super) order: u64,
     pub(super) world: World,
+    pub(super) streams: Vec<Stream>,
     pub(super) nodes: Vec<Node>,
     pub(super) faults: Vec<Fault>,
     /// The events that subscribers received: when, from which watcher.
@@ -64,6 +70,10 @@ impl Story {
 
     /// A fault that returns within this time after its end continues the same incident.
     pub(super) fn with_flap_window(seed: u64, watchers: usize, flap_window: Duration) -> Self {
+        Self::with_way(seed, watchers, |usual| Way { flap_window, ..usual })
+    }
+
+    pub(super) fn with_way(seed: u64, watchers: usize, way: impl FnOnce(Way) -> Way) -> Self {
         let mut random = Random::new(seed);
         let mut group = Group::default();
         for index in 0..SERVERS {
@@ -73,7 +83,8 @@ impl Story {
         group.leader = Some("s0".into());
         let (mode, shared) =
             [(Mode::Core, true), (Mode::Core, false), (Mode::JetStream, false)][seed as usize % 3];
-        let way = Way { mode, shared, flap_window };
+        let way =
+            way(Way { mode, shared, flap_window: Duration::ZERO, planned_grace: None, has_inventory: false });
         let nodes = (0..watchers)
             .map(|at| {
                 let skew = random.below(4_000) as i64 - 2_000;
@@ -83,6 +94,7 @@ impl Story {
                     random.below(200) as i64,
                     skew,
                     ReplicatedState::default(),
+                    AnnexFiles::default(),
                     way,
                 )
             })
@@ -90,9 +102,11 @@ impl Story {
         Self {
             seed,
             random,
+            delays: Random::new(!seed),
             now: 0,
             order: 1,
             world: World { groups: vec![group], ..World::default() },
+            streams: Vec::new(),
             nodes,
             faults: Vec::new(),
             arrived: Vec::new(),
@@ -190,8 +204,16 @@ impl Story {
     pub(super) fn start_again(&mut self, who: usize) {
         self.runs += 1;
         let node = &mut self.nodes[who];
-        let fresh = Node::new(&node.name, self.runs, self.now, node.skew, node.disk.clone(), node.way);
-        *node = Node { side: node.side, ..fresh };
+        let fresh = Node::new(
+            &node.name,
+            self.runs,
+            self.now,
+            node.skew,
+            node.disk.clone(),
+            node.files.clone(),
+            node.way,
+        );
+        *node = Node { side: node.side, server: node.server.take(), ..fresh };
     }
 
     /// Makes a disk hang, breaks a connection, or sends a flood.
@@ -234,15 +256,27 @@ impl Story {
     }
 
     pub(super) fn wake(&mut self, who: usize, wake: Wake) {
+        self.process(who, Input::Wake(wake));
+    }
+
+    pub(super) fn process(&mut self, who: usize, input: Input) {
         let node = &mut self.nodes[who];
         if !node.moves() {
             return;
         }
         let now = stamp(self.now, node.skew);
-        let effects = node.daemon.handle(wake, now);
+        let outputs = node.daemon.process(input, now);
         node.wake_at = node.daemon.next_wake(now);
-        for effect in effects {
-            self.carry_out(who, effect, now);
+        for output in outputs {
+            match output {
+                Output::Effect(effect) => self.carry_out(who, effect, now),
+                Output::SaveAnnex(annex, content) => self.start_annex_write(who, annex, content),
+                Output::RefreshAssets(survey) => {
+                    let after = self.delays.below(800) as i64;
+                    self.later(who, after, Pending::RefreshAssets(Box::new(survey)));
+                }
+                Output::ServeInventories(_) => {}
+            }
         }
     }
 
@@ -310,6 +344,12 @@ impl Story {
             Pending::Write(state) => {
                 node.disk = state;
                 Wake::Saved(Ok(()))
+            }
+            Pending::WriteAnnex(annex, content) => return self.end_annex_write(who, annex, content),
+            Pending::RefreshAssets(survey) => return self.refresh_assets(who, *survey),
+            Pending::Announcement(subject, payload) => {
+                node.announcements.push((now, subject, payload));
+                Wake::Urgent
             }
             Pending::Say(message) => return self.send(who, vec![*message]),
             Pending::Tell(messages) => {
@@ -505,5 +545,6 @@ impl Story {
             assert_eq!(node.daemon.outbox().dropped(), 0, "seed {seed}: {} has dropped events", node.name);
             assert_eq!(&node.disk, node.daemon.kept(), "seed {seed}: {} has saved all it knows", node.name);
         }
+        assert_eq!(promises::history(self, &[]), Ok(()), "seed {seed}");
     }
 }

@@ -1,0 +1,56 @@
+//! The streams of the simulated servers, and how these list them.
+
+use metawatch::name::PeerId;
+use serde_json::{Value, json};
+
+use super::node::stamp;
+use super::story::Story;
+use crate::observe::census::{Reply, Target};
+use crate::observe::inventory::Survey;
+use crate::watcher::daemon::Input;
+
+pub(super) struct Stream {
+    pub(super) created: i64,
+    pub(super) members: Vec<String>,
+}
+
+impl Story {
+    pub(super) fn create_stream(&mut self, members: &[&str]) {
+        let members = members.iter().map(|member| (*member).to_owned()).collect();
+        self.streams.push(Stream { created: self.now, members });
+        for server in &mut self.world.groups[0].servers {
+            let held = self.streams.iter().filter(|stream| stream.members.contains(&server.name)).count();
+            server.tells.extend([("streams".into(), json!(held)), ("consumers".into(), json!(0))]);
+        }
+    }
+
+    fn list_assets(&self, target: &Target) -> Result<Reply, String> {
+        let group = &self.world.groups[0];
+        let server = group.servers.iter().find(|server| server.name == target.name.as_str()).unwrap();
+        let mut reply: Value = serde_json::from_str(&group.jsz(server).ok_or("no reply")?).unwrap();
+        let detail = |(number, stream): (usize, &Stream)| {
+            let others = stream.members.iter().filter(|member| **member != server.name);
+            let rows: Value =
+                others.map(|name| json!({"peer": PeerId::of_server(name), "active": 1})).collect();
+            json!({"name": format!("S{number}"), "state": {"last_seq": 9, "messages": 9},
+                "cluster": {"leader": stream.members[0], "replicas": rows}})
+        };
+        let own = self.streams.iter().enumerate().filter(|(_, stream)| stream.members.contains(&server.name));
+        let streams: Value = own.map(detail).collect();
+        reply["data"]["account_details"] = json!([{"id": "APP", "name": "APP", "stream_detail": streams}]);
+        let reply = Reply::read(reply.to_string().as_bytes())?;
+        if reply.is_from(target) { Ok(reply) } else { Err("another run replied".to_owned()) }
+    }
+
+    pub(super) fn refresh_assets(&mut self, who: usize, survey: Survey) {
+        let node = &self.nodes[who];
+        let mut snapshot = survey.begin(stamp(self.now, node.skew));
+        for target in &survey.targets {
+            snapshot.add(
+                target,
+                if node.blind { Err("no connection".to_owned()) } else { self.list_assets(target) },
+            );
+        }
+        self.process(who, Input::AssetsRefreshed(survey.finish(&snapshot, &snapshot)));
+    }
+}

@@ -1,0 +1,203 @@
+//! Planned stops and crashes of servers, seen by one to five watchers with a planned grace and an inventory.
+//!
+//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their annex writes fail, hang
+//! or are lost. [`super::promises`] judges the result.
+
+mod cases;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::node::{Pending, Way};
+use super::story::Story;
+use super::{SERVERS, TICK, promises, seeds};
+use crate::simulation::model::{Said, announcement};
+
+pub(super) const GRACE: i64 = 30_000;
+/// How long after the end of its trouble a disk has all that it missed. A reserve tries again every 10 s.
+const REWRITTEN_WITHIN: i64 = 11_000;
+
+/// A time in which one server was down.
+#[derive(Clone, Debug)]
+pub(super) struct Outage {
+    pub(super) server: String,
+    pub(super) is_announced: bool,
+    pub(super) time: Range<i64>,
+}
+
+/// A story with outages.
+pub(super) struct Trial {
+    pub(super) story: Story,
+    pub(super) outages: Vec<Outage>,
+    /// The times in which no watcher ran.
+    pub(super) blackouts: Vec<Range<i64>>,
+    /// Whether watchers and their files have random trouble.
+    is_rough: bool,
+}
+
+impl Trial {
+    /// Returns a calm system whose watchers have found each other and listed its streams.
+    fn new(seed: u64, watchers: usize) -> Self {
+        let planned_grace = Some(Duration::from_millis(GRACE as u64));
+        let mut story =
+            Story::with_way(seed, watchers, |way| Way { planned_grace, has_inventory: true, ..way });
+        (story.rough, story.whoever) = (false, true);
+        for (at, node) in story.nodes.iter_mut().enumerate() {
+            node.server = Some(format!("s{}", (at + 1) % SERVERS));
+        }
+        for members in [&["s1"][..], &["s2"], &["s1", "s2"], &["s0", "s1", "s3"], &["s2", "s3", "s4"]] {
+            story.create_stream(members);
+        }
+        story.calm(6_000);
+        Self { story, outages: Vec::new(), blackouts: Vec::new(), is_rough: false }
+    }
+
+    fn down(&mut self, server: &str, is_announced: bool) {
+        let story = &mut self.story;
+        story.crash(server);
+        if is_announced {
+            let group = &mut story.world.groups[0];
+            group.say("s0", server, |said| said.offline = true);
+            let (subject, payload) = announcement(group.server(server).unwrap(), "SHUTDOWN");
+            for who in 0..story.nodes.len() {
+                story.later(who, 0, Pending::Announcement(subject.clone(), payload.clone()));
+            }
+        }
+        self.outages.push(Outage { server: server.to_owned(), is_announced, time: story.now..i64::MAX });
+    }
+
+    fn up(&mut self) {
+        let outage = self.outages.last_mut().unwrap();
+        outage.time.end = self.story.now;
+        self.story.set_down(&outage.server, false);
+        let group = &mut self.story.world.groups[0];
+        group.said.retain(|_, said| *said != Said::WELL);
+        group.server(&outage.server).unwrap().run += 1;
+    }
+
+    fn outage(&mut self, server: &str, is_announced: bool, lasts: i64) {
+        self.down(server, is_announced);
+        self.pass(lasts);
+        self.up();
+    }
+
+    fn pass(&mut self, millis: i64) {
+        let until = self.story.now + millis;
+        while self.story.now < until {
+            if self.is_rough {
+                self.trouble(until - self.story.now);
+            }
+            self.tick();
+        }
+    }
+
+    fn tick(&mut self) {
+        if let Some(outage) = self.outages.last().filter(|outage| outage.time.contains(&self.story.now)) {
+            self.story.age(&outage.server, outage.time.start);
+        }
+        self.story.tick();
+    }
+
+    /// `left` is how long the servers stay as they are.
+    fn trouble(&mut self, left: i64) {
+        let story = &mut self.story;
+        story.trouble_watchers();
+        if story.random.one_in(900) {
+            story.trouble_files();
+        }
+        // What is on no disk when all watchers die is lost, whatever they do.
+        let mut files = story.nodes.iter().map(|node| node.files.full_until.max(node.files.hangs_until));
+        let are_saved = files.all(|until| story.now > until + REWRITTEN_WITHIN);
+        let has_rested = self.blackouts.last().is_none_or(|last| story.now > last.end + 8_000);
+        if are_saved && has_rested && left > 3_000 && story.random.one_in(500) {
+            let lasts = story.random.below(3_000) as i64;
+            self.blackout(|trial| (0..lasts / TICK).for_each(|_| trial.tick()));
+        }
+    }
+
+    /// Kills all watchers, and starts them again after `meanwhile`.
+    fn blackout(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+        let start = self.story.now;
+        self.story.nodes.iter_mut().for_each(|node| node.running = false);
+        meanwhile(self);
+        (0..self.story.nodes.len()).for_each(|who| self.story.start_again(who));
+        self.blackouts.push(start..self.story.now);
+    }
+
+    /// Lets all watchers run again, and catch up.
+    fn settle(&mut self) {
+        self.is_rough = false;
+        for who in 0..self.story.nodes.len() {
+            let node = &mut self.story.nodes[who];
+            (node.frozen, node.blind) = (false, false);
+            if !node.running {
+                self.story.start_again(who);
+            }
+        }
+        self.pass(12_000);
+    }
+
+    /// Returns the broken promises.
+    fn broken(&self) -> Vec<String> {
+        let history = promises::history(&self.story, &self.blackouts);
+        let verdicts = [promises::pages(self), promises::impact(self), promises::crash_loop(self), history];
+        verdicts.into_iter().filter_map(Result::err).collect()
+    }
+
+    fn report(&self) -> String {
+        let Self { story, outages, blackouts, .. } = self;
+        let events = story.arrived.iter().map(|(at, who, outgoing)| {
+            let event = &outgoing.event;
+            format!(
+                "{at} ms w{who}: {} {:?} {:?}: {}\n",
+                event.id, event.state, event.severity, event.summary
+            )
+        });
+        let (broken, events) = (self.broken().join("\n"), events.collect::<String>());
+        format!(
+            "seed {}: {broken}\n{outages:?}\nblackouts: {blackouts:?}\n{events}{}",
+            story.seed,
+            story.roles()
+        )
+    }
+
+    #[track_caller]
+    fn keeps_all_promises(&mut self) {
+        self.settle();
+        assert!(self.broken().is_empty(), "{}", self.report());
+    }
+}
+
+/// Most outages hit the same server, so that a stop that counts as a crash soon makes a loop.
+fn random_trial(seed: u64) -> Trial {
+    let mut trial = Trial::new(seed, 1 + seed as usize % 5);
+    trial.is_rough = true;
+    for _ in 0..4 {
+        let random = &mut trial.story.random;
+        let server = if random.one_in(6) { "s2" } else { "s1" };
+        let (is_announced, lasts) = match random.below(5) {
+            0 => (true, GRACE + 16_000),
+            1 | 2 => (true, 8_000 + random.below(6_000) as i64),
+            _ => (false, 16_000),
+        };
+        trial.outage(server, is_announced, lasts);
+        trial.pass(4_000);
+        if trial.story.random.one_in(3) {
+            trial.story.create_stream(&[server]);
+        }
+        trial.pass(12_000);
+        // In a crash loop, the alert about the peer stays open between its outages.
+        if trial.outages.iter().filter(|outage| !outage.is_announced).count() == 3 {
+            break;
+        }
+    }
+    trial.settle();
+    trial
+}
+
+#[test]
+fn pages_impact_history_and_crash_loops_are_true_whatever_happens_to_the_watchers() {
+    let broken = seeds(5, 40).map(random_trial).filter(|trial| !trial.broken().is_empty());
+    let reports: Vec<String> = broken.map(|trial| trial.report()).collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n\n"));
+}

@@ -1,0 +1,157 @@
+//! Single outages. The first tests also harm the watchers in a way that they cannot bear, to show that each
+//! judge notices.
+
+use super::{GRACE, Trial};
+use crate::watcher::daemon::Annex;
+
+impl Trial {
+    fn kill_active(&mut self) {
+        let active = self.story.active()[0];
+        self.story.nodes[active].running = false;
+    }
+
+    fn delete(&mut self, annex: Annex) {
+        for node in &mut self.story.nodes {
+            node.files.contents.insert(annex, None);
+        }
+    }
+
+    fn set_grace(&mut self, millis: i64) {
+        let grace = Some(std::time::Duration::from_millis(millis as u64));
+        self.blackout(|trial| trial.story.nodes.iter_mut().for_each(|node| node.way.planned_grace = grace));
+        self.pass(4_000);
+    }
+
+    #[track_caller]
+    fn breaks(&mut self, promise: &str) {
+        self.settle();
+        assert!(self.broken().iter().any(|broken| broken.starts_with(promise)), "{}", self.report());
+    }
+}
+
+/// Plays a story twice: as it is, and with `harm` at the place that the story chooses.
+#[track_caller]
+fn needs(promise: &str, harm: fn(&mut Trial), story: impl Fn(fn(&mut Trial)) -> Trial) {
+    story(|_| ()).keeps_all_promises();
+    story(harm).breaks(promise);
+}
+
+#[test]
+fn a_stop_that_ends_in_time_pages_nobody_across_a_takeover() {
+    needs(
+        "pages",
+        |trial| trial.set_grace(5_000),
+        |harm| {
+            let mut trial = Trial::new(1, 2);
+            harm(&mut trial);
+            trial.down("s1", true);
+            trial.pass(5_000);
+            trial.kill_active();
+            trial.pass(10_000);
+            trial.up();
+            trial
+        },
+    );
+}
+
+#[test]
+fn a_takeover_does_not_extend_the_grace() {
+    needs(
+        "pages",
+        |trial| trial.set_grace(GRACE + 20_000),
+        |harm| {
+            let mut trial = Trial::new(2, 2);
+            harm(&mut trial);
+            trial.down("s1", true);
+            trial.pass(20_000);
+            trial.kill_active();
+            trial.pass(GRACE + 5_000);
+            trial.up();
+            trial
+        },
+    );
+}
+
+#[test]
+fn the_impact_on_a_server_that_died_with_the_watcher_comes_from_its_file() {
+    needs(
+        "impact",
+        |trial| trial.delete(Annex::Inventory),
+        |harm| {
+            let mut trial = Trial::new(3, 1);
+            trial.blackout(|trial| {
+                trial.down("s1", false);
+                harm(trial);
+            });
+            trial.pass(12_000);
+            trial.up();
+            trial
+        },
+    );
+}
+
+#[test]
+fn the_history_outlives_all_watchers() {
+    needs(
+        "history",
+        |trial| trial.delete(Annex::Incidents),
+        |harm| {
+            let mut trial = Trial::new(4, 2);
+            trial.outage("s1", true, 4_000);
+            trial.pass(5_000);
+            trial.blackout(harm);
+            trial
+        },
+    );
+}
+
+#[test]
+fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
+    needs(
+        "crash loop",
+        |trial| trial.delete(Annex::Runs),
+        |harm| {
+            let mut trial = Trial::new(5, 1);
+            for _ in 0..3 {
+                trial.blackout(|trial| {
+                    trial.outage("s1", false, 2_000);
+                    harm(trial);
+                });
+                trial.pass(6_000);
+            }
+            trial
+        },
+    );
+}
+
+/// A stop that nobody hears looks like a crash to a watcher that was killed with its server.
+#[test]
+fn a_watcher_that_stops_with_its_server_sees_no_crash_loop() {
+    let kill = |trial: &mut Trial| trial.kill_active();
+    needs("crash loop", kill, |harm| {
+        let mut trial = Trial::new(6, 1);
+        for _ in 0..3 {
+            harm(&mut trial);
+            trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+            trial.pass(1_600);
+            trial.blackout(|trial| trial.outage("s1", true, 2_000));
+            trial.pass(6_000);
+        }
+        trial
+    });
+}
+
+#[test]
+fn stops_that_only_other_watchers_heard_are_no_crashes() {
+    let mut trial = Trial::new(8, 3);
+    for _ in 0..3 {
+        trial.story.nodes[0].running = false;
+        trial.pass(4_000);
+        trial.outage("s1", true, 4_000);
+        trial.story.start_again(0);
+        trial.pass(6_000);
+    }
+    trial.story.nodes[1..].iter_mut().for_each(|node| node.running = false);
+    trial.pass(8_000);
+    trial.keeps_all_promises();
+}

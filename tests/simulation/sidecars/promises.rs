@@ -1,0 +1,136 @@
+//! The judges of outages. Each compares what the watchers told with what happened, and returns the first
+//! difference.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use metawatch::alert::State;
+use metawatch::check::Severity;
+use metawatch::event::Outgoing;
+
+use super::node::stamp;
+use super::outages::{GRACE, Outage, Trial};
+use super::story::Story;
+use crate::decide::impact::Counts;
+use crate::publish::history::Query;
+
+/// The clocks of two watchers differ by up to this much.
+const SKEW: i64 = 4_000;
+/// The longest time without an active watcher: a blackout, and the election after it.
+const GAP: i64 = 8_000;
+/// From the silence of a server to the epoch that confirms it.
+const DETECTION: i64 = 4_000;
+/// After this long, the inventory has a new stream, even if a takeover came between.
+const LISTED_WITHIN: i64 = 20_000;
+/// An annex write takes less than this on a healthy disk.
+const WRITTEN_WITHIN: i64 = 200;
+
+type Verdict = Result<(), String>;
+
+fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
+    if holds { Ok(()) } else { Err(otherwise()) }
+}
+
+/// Returns the META_001 events of an outage in order, each with the time of its first arrival.
+fn events_of<'a>(trial: &'a Trial, outage: &Outage) -> Vec<(i64, &'a Outgoing)> {
+    let mut starts = trial.outages.iter().map(|other| other.time.start);
+    let time = outage.time.start..starts.find(|start| *start > outage.time.start).unwrap_or(i64::MAX);
+    let mut seen = BTreeSet::new();
+    let first = trial.story.arrived.iter().filter(|(_, _, outgoing)| seen.insert(&outgoing.event.id));
+    let own = first.filter(|(at, _, Outgoing { event, .. })| {
+        let name = event.peer.as_ref().and_then(|peer| peer.name.as_ref());
+        time.contains(at) && event.check == "META_001" && name == Some(&outage.server)
+    });
+    own.map(|(at, _, outgoing)| (*at, outgoing)).collect()
+}
+
+fn is_unwatched(trial: &Trial, time: &Range<i64>) -> bool {
+    trial.blackouts.iter().any(|blackout| blackout.start <= time.start && time.end <= blackout.end)
+}
+
+/// A stop that ends in time pages nobody. An overdue one pages once, when its grace ends, and a crash at once.
+pub(super) fn pages(trial: &Trial) -> Verdict {
+    for outage in trial.outages.iter().filter(|outage| !is_unwatched(trial, &outage.time)) {
+        let (mut pages, mut is_paging, mut has_fired) = (Vec::new(), false, false);
+        for (at, Outgoing { event, .. }) in events_of(trial, outage) {
+            let is_critical = event.state == State::Firing && event.severity == Severity::Critical;
+            pages.extend((is_critical && !is_paging).then_some(at - outage.time.start));
+            is_paging = is_critical;
+            has_fired |= event.state == State::Firing;
+        }
+        let lasted = outage.time.end - outage.time.start;
+        let is_right = match (outage.is_announced, &pages[..]) {
+            (true, []) => lasted < GRACE && (has_fired || lasted <= GAP + DETECTION),
+            (true, [after]) => lasted >= GRACE && (GRACE - SKEW..=GRACE + SKEW + GAP).contains(after),
+            (false, [after]) => *after <= GAP + 2 * DETECTION,
+            _ => false,
+        };
+        ensure(is_right, || format!("pages: {outage:?} paged after {pages:?} ms"))?;
+    }
+    Ok(())
+}
+
+/// An impact that is called complete is true, and a lasting outage gets one.
+pub(super) fn impact(trial: &Trial) -> Verdict {
+    for outage in &trial.outages {
+        let streams = trial.story.streams.iter();
+        let held =
+            streams.filter(|it| it.members.contains(&outage.server) && it.created <= outage.time.start);
+        let count =
+            |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.members.len())).count() as u64;
+        let truth = Counts { unavailable: count(1..3), no_margin: count(3..4) };
+        let is_listed =
+            held.clone().all(|it| it.created == 0 || it.created + LISTED_WITHIN < outage.time.start);
+        let mut events = events_of(trial, outage);
+        events.retain(|(at, outgoing)| outage.time.contains(at) && outgoing.event.state == State::Firing);
+        for (at, outgoing) in events {
+            let told =
+                outgoing.details().impact.filter(|impact| impact.complete).map(|impact| impact.streams);
+            let is_right = told.map_or(!is_listed, |told| told == truth);
+            ensure(is_right, || format!("impact: {told:?} at {at} ms, but it is {truth:?}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// There is a crash loop if and only if there were three crashes. Trials are shorter than its window, and have
+/// only two servers that fail.
+pub(super) fn crash_loop(trial: &Trial) -> Verdict {
+    let third =
+        trial.outages.iter().filter(|outage| !outage.is_announced).nth(2).map(|outage| outage.time.end);
+    let told = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
+    let told = told.map(|(at, ..)| *at);
+    let is_right = told.zip(third).map_or(told == third, |(told, third)| told >= third);
+    ensure(is_right, || format!("crash loop: told at {told:?}, and the third crash ended at {third:?}"))
+}
+
+/// Every watcher lists each incident once, up to its last event. Only an event whose write a blackout cut short
+/// may be missing.
+pub(super) fn history(story: &Story, blackouts: &[Range<i64>]) -> Verdict {
+    let (mut last, mut merged) = (BTreeMap::new(), BTreeSet::new());
+    for (at, _, Outgoing { event, .. }) in &story.arrived {
+        let known = last.entry(event.incident.as_str()).or_insert((0, *at));
+        if event.seq > known.0 {
+            *known = (event.seq, *at);
+        }
+        merged.extend(event.merged.iter().map(String::as_str));
+    }
+    for node in story.nodes.iter().filter(|node| node.running) {
+        let listed = node.daemon.history(&Query::default(), usize::MAX, stamp(story.now, node.skew)).unwrap();
+        for (id, (seq, at)) in &last {
+            let listed: Vec<u64> =
+                listed.incidents.iter().filter(|it| it.incident == *id).map(|it| it.seq).collect();
+            let was_cut_short =
+                blackouts.iter().any(|time| (*at..=at + WRITTEN_WITHIN).contains(&time.start));
+            let is_right = listed == [*seq] || (listed.len() <= 1 && (was_cut_short || merged.contains(id)));
+            ensure(is_right, || {
+                format!("history: {} has {listed:?} of the {seq} events of {id}", node.name)
+            })?;
+        }
+        let unknown = listed.incidents.iter().find(|it| !last.contains_key(it.incident.as_str()));
+        ensure(unknown.is_none(), || {
+            format!("history: {} lists what nobody was told: {unknown:?}", node.name)
+        })?;
+    }
+    Ok(())
+}
