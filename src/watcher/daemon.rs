@@ -264,12 +264,12 @@ impl Daemon {
         match input {
             Input::Wake(wake) => self.take(wake, now, &mut effects),
             Input::AssetsRefreshed(result) => self.take_refresh(result, now),
-            Input::AnnexSaved(annex, result) => self.annex_saved(annex, result),
+            Input::AnnexSaved(annex, result) => self.annex_saved(annex, result, now),
         }
         self.advance(now, &mut effects);
         let mut outputs = Vec::new();
         self.advance_inventory(now, &mut outputs);
-        self.save_annexes(&mut outputs);
+        self.save_annexes(now, &mut outputs);
         outputs.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)).map(Output::Effect));
         outputs
     }
@@ -538,7 +538,8 @@ impl Daemon {
             effects.push(Effect::SendToPeers(vec![self.coordinator.farewell(now)]));
             return;
         }
-        let saved = self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_annexes());
+        let saved =
+            self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_annexes(now));
         let done = self.farewell && self.coordinator.is_quiet() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{Annex, Daemon, Line, Output};
+use super::{Annex, Daemon, GOODBYE_MAX, Line, Output, Phase};
+use crate::base::stamp::Stamp;
 use crate::watcher::election::ANNEX_BYTES_MAX;
 
 /// The annexes that have a file, and what each holds at the start.
@@ -16,16 +18,28 @@ pub(crate) type AnnexContents = BTreeMap<Annex, Option<Arc<RawValue>>>;
 /// The annexes that have a file, and how far each is written.
 pub(super) type AnnexWrites = BTreeMap<Annex, Write>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Write {
-    Idle,
-    Running,
+/// The pause after a failed write.
+const BACKOFF: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Write {
+    is_running: bool,
+    /// When the last write failed, unless one has succeeded since.
+    failed: Option<Stamp>,
+}
+
+impl Write {
+    /// A shutdown ends the backoff, for one last attempt.
+    fn may_start(self, phase: Phase, now: Stamp) -> bool {
+        let precedes_shutdown = |at| matches!(phase, Phase::Leaving(until) if until.since(at) > GOODBYE_MAX);
+        !self.is_running && self.failed.is_none_or(|at| now.since(at) >= BACKOFF || precedes_shutdown(at))
+    }
 }
 
 impl Daemon {
     pub(super) fn restore_annexes(&mut self, contents: AnnexContents) {
         for (annex, content) in contents {
-            self.annex_writes.insert(annex, Write::Idle);
+            self.annex_writes.insert(annex, Write::default());
             if let Some(content) = content {
                 self.coordinator.annexes().restore(annex, content);
             }
@@ -54,25 +68,33 @@ impl Daemon {
         read.ok()
     }
 
-    pub(super) fn save_annexes(&mut self, outputs: &mut Vec<Output>) {
-        for (annex, write) in self.annex_writes.iter_mut().filter(|(_, write)| **write == Write::Idle) {
+    pub(super) fn save_annexes(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
+        for (annex, write) in
+            self.annex_writes.iter_mut().filter(|(_, write)| write.may_start(self.phase, now))
+        {
             if let Some(content) = self.coordinator.annexes().take_unsaved(*annex) {
-                *write = Write::Running;
+                write.is_running = true;
                 outputs.push(Output::SaveAnnex(*annex, content));
             }
         }
     }
 
-    pub(super) fn annex_saved(&mut self, annex: Annex, result: Result<(), String>) {
-        self.annex_writes.insert(annex, Write::Idle);
+    pub(super) fn annex_saved(&mut self, annex: Annex, result: Result<(), String>, now: Stamp) {
+        let write = Write { is_running: false, failed: result.is_err().then_some(now) };
+        let before = self.annex_writes.insert(annex, write).unwrap_or_default();
         if let Err(why) = result {
-            self.lines.push(Line::warn(format!("cannot save the {}: {why}", annex.name())));
+            self.coordinator.annexes().mark_unsaved(annex);
+            if before.failed.is_none() {
+                self.lines.push(Line::warn(format!("cannot save the {}: {why}", annex.name())));
+            }
         }
     }
 
     /// Whether no write is running or due.
-    pub(super) fn has_saved_annexes(&mut self) -> bool {
+    pub(super) fn has_saved_annexes(&mut self, now: Stamp) -> bool {
         let annexes = self.coordinator.annexes();
-        self.annex_writes.iter().all(|(annex, write)| *write == Write::Idle && !annexes.is_unsaved(*annex))
+        self.annex_writes.iter().all(|(annex, write)| {
+            !(write.is_running || (write.may_start(self.phase, now) && annexes.is_unsaved(*annex)))
+        })
     }
 }

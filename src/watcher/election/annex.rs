@@ -109,6 +109,11 @@ impl Annexes {
         self.unsaved.remove(&annex)
     }
 
+    /// Records that a write has failed.
+    pub(crate) fn mark_unsaved(&mut self, annex: Annex) {
+        self.unsaved.extend(self.held.get(&annex).map(|(_, content)| (annex, content.clone())));
+    }
+
     pub(crate) fn is_unsaved(&self, annex: Annex) -> bool {
         self.unsaved.contains_key(&annex)
     }

@@ -14,8 +14,8 @@ use super::{SERVERS, TICK, promises, seeds};
 use crate::simulation::model::{Said, announcement};
 
 pub(super) const GRACE: i64 = 30_000;
-/// How long after the end of its trouble a disk has all that it missed. A reserve tries again every 10 s.
-const REWRITTEN_WITHIN: i64 = 11_000;
+/// How long after the end of its trouble a disk has all that it missed. A failed write is repeated after 5 s.
+const REWRITTEN_WITHIN: i64 = 6_500;
 
 /// A time in which one server was down.
 #[derive(Clone, Debug)]

@@ -155,3 +155,22 @@ fn stops_that_only_other_watchers_heard_are_no_crashes() {
     trial.pass(8_000);
     trial.keeps_all_promises();
 }
+
+#[test]
+fn a_failed_annex_write_is_repeated_after_a_while_and_at_a_shutdown() {
+    for is_stopped in [false, true] {
+        let mut trial = Trial::new(7, 1);
+        trial.story.nodes[0].files.full_until = trial.story.now + 12_000;
+        trial.outage("s1", true, 4_000);
+        trial.pass(8_000);
+        if is_stopped {
+            trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+        }
+        trial.pass(if is_stopped { 500 } else { 6_000 });
+        trial.blackout(|_| ());
+        trial.keeps_all_promises();
+        let warnings =
+            trial.story.lines.iter().filter(|(_, line)| line.contains("cannot save the incidents"));
+        assert_eq!(warnings.count(), 1);
+    }
+}
