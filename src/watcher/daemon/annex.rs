@@ -40,8 +40,9 @@ impl Daemon {
     pub(super) fn restore_annexes(&mut self, contents: AnnexContents) {
         for (annex, content) in contents {
             self.annex_writes.insert(annex, Write::default());
-            if let Some(content) = content {
-                self.coordinator.annexes().restore(annex, content);
+            match content {
+                Some(content) => self.coordinator.annexes().restore(annex, content),
+                None => self.coordinator.annexes().has_lost_file = true,
             }
         }
     }

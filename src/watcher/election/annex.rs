@@ -73,6 +73,8 @@ pub(crate) struct Annexes {
     unsaved: BTreeMap<Annex, Arc<RawValue>>,
     unsent: BTreeMap<Annex, Arc<RawValue>>,
     lacking: bool,
+    /// Whether a file was missing or damaged at the start, and no other watcher has sent its annexes since.
+    pub(crate) has_lost_file: bool,
 }
 
 impl Annexes {
@@ -161,7 +163,7 @@ impl Annexes {
 
     /// Takes in the offers of the active watcher. Annexes of later versions are ignored.
     pub(super) fn receive(&mut self, mut offers: Offers) {
-        self.lacking = false;
+        (self.lacking, self.has_lost_file) = (false, false);
         for annex in Annex::ALL {
             let Some(Offer { digest, content }) = offers.annexes.remove(annex.name()) else { continue };
             if self.holds(annex, &digest) || self.received.get(&annex) == Some(&digest) {

@@ -145,7 +145,7 @@ impl Election {
                 known.includes(version) || (known.term, known.revision) >= (version.term, version.revision)
             })
         };
-        let lacks = self.replication.version().is_some_and(|version| !knows(version));
+        let lacks = self.replication.version().is_some_and(|version| !knows(version) || message.lacks_state);
         self.candidates.insert(message.instance.clone(), (message.clone(), now));
         if lacks && self.role != Role::Active {
             let among = if self.role == Role::Reserve { ANSWER_WINDOW } else { Duration::ZERO };

@@ -177,7 +177,7 @@ impl Replication {
             }
         }
         self.renew();
-        (self.asking, self.asked) = (None, false);
+        (self.asking, self.asked, self.annexes.has_lost_file) = (None, false, false);
         let unmerged = std::mem::take(&mut self.unmerged);
         let versions = unmerged.iter().flat_map(|state| state.merged_versions.iter().chain(&state.version));
         versions.cloned().collect::<Vec<_>>().into_iter().for_each(|version| self.learn(version));
@@ -289,7 +289,13 @@ impl Replication {
         StateUpdate::Nothing
     }
 
-    /// Requests a state that the sender of this message holds and that is not part of ours, one at a time.
+    /// Whether a watcher with the same state may have annexes that this one has lost.
+    pub(super) fn wants_annexes(&self) -> bool {
+        self.annexes.has_lost_file && self.version().is_some()
+    }
+
+    /// Requests a state that the sender of this message holds and that is not part of ours, one at a time. Our
+    /// own version is requested only for the annexes that come with it.
     pub(super) fn request_missing_state(&mut self, message: &PeerMessage, now: Stamp) {
         if self.asking.is_some() {
             return;
@@ -297,8 +303,10 @@ impl Replication {
         let held = message.unmerged.iter().chain(&message.version);
         let is_kept = |version: &StateVersion| self.unmerged.iter().any(|state| state.includes(version));
         let is_in_vain = |version: &StateVersion| self.in_vain.iter().any(|(vain, _)| vain == version);
-        let missing =
-            held.filter(|version| !self.state.includes(version) && !is_kept(version) && !is_in_vain(version));
+        let is_wanted = |version: &StateVersion| {
+            !self.state.includes(version) || (self.wants_annexes() && self.version() == Some(version))
+        };
+        let missing = held.filter(|version| is_wanted(version) && !is_kept(version) && !is_in_vain(version));
         let has_room = self.unmerged.len() < UNMERGED_MAX;
         if let Some(version) = missing.max().filter(|_| has_room) {
             let request = StateRequest { holder: message.instance.clone(), version: version.clone() };

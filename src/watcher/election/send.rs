@@ -45,7 +45,8 @@ impl Election {
             term: if active { self.term_of_own() } else { self.term },
             version: self.replication.version().cloned(),
             unmerged: self.replication.unmerged().cloned(),
-            lacks_state: follows && leader().is_some_and(|leader| lacks(&leader.message.version)),
+            lacks_state: (follows && leader().is_some_and(|leader| lacks(&leader.message.version)))
+                || (self.role == Role::Candidate && self.replication.wants_annexes()),
             resigns: self.resigned,
             leaving: false,
             standbys: if active || self.leader_in_earshot(now).is_some() {

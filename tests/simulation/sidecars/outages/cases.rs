@@ -174,3 +174,19 @@ fn a_failed_annex_write_is_repeated_after_a_while_and_at_a_shutdown() {
         assert_eq!(warnings.count(), 1);
     }
 }
+
+#[test]
+fn whichever_watcher_has_lost_its_files_the_others_supply_theirs() {
+    for who in 0..2 {
+        let mut trial = Trial::new(9, 2);
+        trial.outage("s2", true, 4_000);
+        trial.pass(5_000);
+        trial.blackout(|trial| {
+            trial.story.nodes[who].files = Default::default();
+            trial.down("s1", false);
+        });
+        trial.pass(12_000);
+        trial.up();
+        trial.keeps_all_promises();
+    }
+}
