@@ -187,9 +187,28 @@ impl Restarts {
         saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
     }
 
+    /// Takes back the crashes of runs whose stop another watcher has heard.
+    fn retract(&mut self, stopped: &VecDeque<Name>) {
+        let counted = self.recent.len() as u64;
+        self.recent.retain(|crash| !stopped.contains(&crash.run));
+        let retracted = counted - self.recent.len() as u64;
+        match self.last_loop {
+            _ if retracted == 0 => {}
+            // It has more restarts than are remembered, so it stays a loop.
+            Some(found) if found.restarts > counted => {
+                self.last_loop = Some(Loop { restarts: found.restarts - retracted, ..found });
+            }
+            Some(_) | None => {
+                self.last_loop = None;
+                std::mem::take(&mut self.recent).into_iter().for_each(|crash| self.on_crash(crash));
+            }
+        }
+    }
+
     /// Adds the restarts that another watcher has counted.
     pub(super) fn add(&mut self, other: Self, now: Stamp) {
         other.stopped.iter().for_each(|run| self.on_stop(run));
+        self.retract(&other.stopped);
         for crash in other.recent {
             // What we had to forget is counted already.
             let is_forgotten = self.recent.len() == KEPT_MAX && crash.at <= self.recent[0].at;

@@ -190,3 +190,26 @@ fn whichever_watcher_has_lost_its_files_the_others_supply_theirs() {
         trial.keeps_all_promises();
     }
 }
+
+#[test]
+fn a_stop_that_a_watcher_learns_of_late_does_not_complete_a_crash_loop() {
+    for crashes_before in [0, 2] {
+        let mut trial = Trial::new(8, 2);
+        let crash = |trial: &mut Trial| {
+            trial.outage("s1", false, 5_000);
+            trial.pass(4_000);
+        };
+        (0..crashes_before).for_each(|_| crash(&mut trial));
+        trial.story.nodes[0].running = false;
+        trial.pass(4_000);
+        trial.outage("s1", true, 4_000);
+        trial.pass(3_000);
+        // Its first epoch comes before the other one is active and can tell it.
+        trial.blackout(|_| ());
+        trial.pass(6_000);
+        (crashes_before..2).for_each(|_| crash(&mut trial));
+        trial.story.nodes[1].running = false;
+        trial.pass(6_000);
+        trial.keeps_all_promises();
+    }
+}
