@@ -51,6 +51,14 @@ impl Election {
         }
     }
 
+    /// A newer state has raised our rank. Other candidates must hear that in time, or each thinks itself the best.
+    pub(super) fn announce_new_rank(&mut self, now: Stamp) {
+        self.next_message = Some(now);
+        if !self.candidates.is_empty() {
+            self.candidate_since = Some(now);
+        }
+    }
+
     /// Gives the candidate that was `heard` then the time to take over.
     fn defer_to_candidate(&mut self, heard: Stamp) {
         let after = self.timing.candidacy() + self.chance.part_of(self.timing.unit / 4);

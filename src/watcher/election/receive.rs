@@ -71,9 +71,13 @@ impl Election {
     fn receive_chunk(&mut self, message: &PeerMessage, chunk: Chunk, now: Stamp) -> StateUpdate {
         let sender = message.instance.as_str();
         if matches!(self.role, Role::Active | Role::Candidate) {
+            let before = self.replication.version().cloned();
             let (update, readable) =
                 self.replication.receive_requested(sender, chunk, self.role == Role::Active, now);
             self.refused += u64::from(!readable);
+            if self.role == Role::Candidate && self.replication.version() != before.as_ref() {
+                self.announce_new_rank(now);
+            }
             return update;
         }
         let leader = self.claims.leader(self.timing, self.interval, now);

@@ -423,6 +423,23 @@ fn a_newcomer_that_takes_over_before_the_standby_gets_the_annexes() {
     }
 }
 
+#[test]
+fn a_candidate_that_overtakes_another_with_a_requested_state_says_so_before_it_takes_over() {
+    let mut first = election("a", 0);
+    let stood = (0..).step_by(50).find(|now| pass(&mut first, *now, *now) == Role::Candidate).unwrap();
+    let holder = PeerMessage { role: Role::Joining, ..beat("c", 1) };
+    first.receive(holder.clone(), at(stood));
+    pass(&mut first, stood + 50, stood + 50);
+    // The rival has the newer state, too, and was started later.
+    let rival = PeerMessage { role: Role::Candidate, instance: "b".into(), started_ns: 1, ..holder.clone() };
+    first.receive(rival, at(stood + 100));
+    first.receive(PeerMessage { chunk: chunk(version(1, 1, "c"), &[]), ..holder }, at(stood + 100));
+    let told = first.due_message(at(stood + 100)).and_then(|message| message.version);
+    assert_eq!(told, Some(version(1, 1, "c")));
+    assert_eq!(pass(&mut first, stood + 100, stood + 350), Role::Candidate);
+    assert_eq!(pass(&mut first, stood + 400, stood + 400), Role::Active);
+}
+
 proptest::proptest! {
     /// Whatever numbers another watcher sends, this one reaches a decision, and its own terms and revisions
     /// keep counting.
