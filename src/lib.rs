@@ -32,10 +32,10 @@
 //!
 //! # From decision to delivery
 //!
-//! [`daemon::Daemon`] is one watcher: a state machine that takes a [`daemon::Wake`], returns
-//! [`daemon::Effect`]s, and never waits. `shell::daemon` carries out each effect in a task of its own and
-//! reports the result with another wake. Every alert event is put into the [`outbox::Outbox`] as soon as it
-//! is decided, and stays there until it is delivered.
+//! [`daemon::Daemon`] is one watcher: a state machine whose `process` takes an `Input`, returns `Output`s, and
+//! never waits. Nothing else changes it. `shell::daemon` carries out each output in a task of its own and
+//! reports the result with another input; `tests/simulation/sidecars` does the same in virtual time. Every alert
+//! event is put into the [`outbox::Outbox`] as soon as it is decided, and stays there until it is delivered.
 //!
 //! Any number of watchers can run for one system. [`election::Election`] decides which one is active and
 //! which are standbys. What must survive the loss of a watcher is a [`replicated_state::ReplicatedState`]:
@@ -127,6 +127,8 @@
 //! | a field of an event | `publish/event/details.rs` |
 //! | a visible value | `present/assessment.rs`, then the outputs that show it |
 //! | a flag or a command | one file in `shell/commands`, one row in `shell/commands.rs` |
+//! | work of a watcher that waits | an `Output` and an `Input` in `watcher/daemon/effect.rs`, for the shell and the simulation |
+//! | a setting of a watcher | a field of `watcher::daemon::Config` |
 //! | an HTTP path | a row of `shell::http::answer` |
 
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports, reason = "only the commands use all"))]

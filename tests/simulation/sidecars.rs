@@ -72,7 +72,7 @@ fn check_story(seed: u64) -> i64 {
 
 #[test]
 fn every_fault_is_told_once_whichever_watcher_dies_freezes_or_goes_blind() {
-    let longest = seeds(3, 24).map(check_story).max().expect("a story");
+    let longest = seeds(2, 24).map(check_story).max().expect("a story");
     // Two missed beats, the settling, and the epoch. It is never more than three intervals.
     assert!(longest <= 3 * INTERVAL, "nobody spoke for {longest} ms");
 }

@@ -93,15 +93,15 @@ fn check_many(seed: u64, links: Links) {
 
 #[test]
 fn every_fault_is_told_once_though_the_active_watcher_and_all_standbys_are_lost_together() {
-    seeds(2, 8).for_each(|seed| check_many(seed, Links::Good));
+    seeds(1, 8).for_each(|seed| check_many(seed, Links::Good));
 }
 
 #[test]
 fn of_up_to_thirty_watchers_on_two_sides_each_side_speaks_and_every_incident_ends() {
-    seeds(2, 8).for_each(|seed| check_many(seed, Links::Cut));
+    seeds(1, 8).for_each(|seed| check_many(seed, Links::Cut));
 }
 
 #[test]
 fn every_incident_ends_though_messages_between_watchers_are_slow_and_some_are_lost() {
-    seeds(2, 8).for_each(|seed| check_many(seed, Links::Bad));
+    seeds(1, 8).for_each(|seed| check_many(seed, Links::Bad));
 }

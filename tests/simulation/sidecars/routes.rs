@@ -32,7 +32,7 @@ fn pass(story: &mut Story, millis: i64) -> BTreeSet<usize> {
 
 #[test]
 fn where_two_watchers_do_not_hear_each_other_one_that_hears_both_takes_over() {
-    for seed in seeds(2, 8) {
+    for seed in seeds(1, 8) {
         let (mut story, active, other) = with_a_fault(seed, 3 + seed as usize % 4);
         story.unrouted = Some([active, other]);
         assert!(!pass(&mut story, 12_000).contains(&other), "seed {seed}: {}", story.roles());
@@ -49,7 +49,7 @@ fn where_two_watchers_do_not_hear_each_other_one_that_hears_both_takes_over() {
 
 #[test]
 fn a_partition_that_heals_but_for_one_route_leaves_one_watcher_active() {
-    for seed in seeds(2, 4) {
+    for seed in seeds(1, 4) {
         let (mut story, active, other) = with_a_fault(seed, 3);
         story.nodes[other].side = 1;
         assert_eq!(pass(&mut story, 6_000).len(), 2, "seed {seed}");
@@ -61,7 +61,7 @@ fn a_partition_that_heals_but_for_one_route_leaves_one_watcher_active() {
 
 #[test]
 fn an_end_has_one_id_though_the_sidecar_of_a_server_that_catches_up_becomes_active() {
-    for seed in seeds(3, 12) {
+    for seed in seeds(2, 12) {
         let (mut story, _, other) = with_a_fault(seed, 3);
         story.lagging = Some((other, 3_000 + story.random.below(2_000) as i64));
         // It sees the recovery as late as it hears the others.
