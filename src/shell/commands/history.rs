@@ -126,8 +126,7 @@ fn paragraph(record: &Record) -> String {
         lines.push(format!("    {}", worst.summary));
     }
     let impact = record.impact.as_ref().and_then(|impact| impact.words());
-    let is_news = |impact: &String| !record.worst.summary.contains(impact);
-    lines.extend(impact.filter(is_news).map(|impact| format!("    at worst, {impact}")));
+    lines.extend(impact.map(|impact| format!("    at worst, {impact}")));
     if record.flaps > 0 {
         lines.push(format!("    it happened {} times in a row", u64::from(record.flaps) + 1));
     }
