@@ -115,7 +115,10 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
     let has_other_cause = judgement.cause().is_some_and(|cause| match state {
         _ if cause == CauseKind::Stopping => false,
         PlannedStop::Overdue(_) => true,
-        _ => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
+        PlannedStop::InGrace(_)
+        | PlannedStop::FailedAfterRestart
+        | PlannedStop::QuorumLost
+        | PlannedStop::NotAlone(_) => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
     });
     let rest = match state {
         PlannedStop::InGrace(grace) => format!("planned for up to {}", human_duration(grace)),

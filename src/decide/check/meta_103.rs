@@ -57,6 +57,6 @@ fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found
     finding.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
     costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
     finding.rule = Some(CHECK.event);
-    finding.occurrence = Some(count.into());
+    finding.occurrence = Some(count);
     fault(finding, Situation::CrashLoop, words, costs).since(Some(found.since))
 }

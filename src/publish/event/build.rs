@@ -11,9 +11,9 @@ use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, Circumstances};
 use crate::decide::alert::Transition;
-use crate::decide::check::{self, Finding, Impact, Judgement};
+use crate::decide::check::{self, Check, Finding, Impact, Judgement};
 use crate::decide::impact::AssetReports;
-use crate::observe::view::{Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
+use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
 /// What all events of one epoch have in common.
 pub struct EventContext<'a> {
@@ -56,18 +56,7 @@ pub(crate) fn build(
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     // A group that no server shows has no numbers.
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
-    let name = alert.identity.peer.map(|id| match peer {
-        Some(peer) => peer.label(),
-        None => crate::view::label(Some(&alert.subject_name), id),
-    });
-    let subject = || name.clone().unwrap_or_else(|| format!("meta group {}", group.key));
     let condition = check.about == check::Subject::Condition;
-    let mut summary = match &name {
-        _ if condition => summary::of_condition(alert, transition.reason, finding, check, &subject(), now),
-        Some(name) => summary::of_peer(alert, transition.reason, finding, name, group, impact, now),
-        None => summary::of_group(alert, transition.reason, finding, check, group, impact, now),
-    };
-    summary += &summary::diagnosis(&alert.diagnosis);
     let over = !alert.is_open();
     let reported = finding.filter(|finding| finding.verdict.is_bad() && !over);
     let advise = |judgement: &Judgement| {
@@ -91,7 +80,7 @@ pub(crate) fn build(
         since: alert.since.to_string(),
         flaps: alert.flaps,
         merged: alert.merged.clone(),
-        summary,
+        summary: summary_of(transition, finding, check, group, impact, now),
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if over { None } else { alert.grounds.filter(|_| alert.fired) },
@@ -116,6 +105,30 @@ pub(crate) fn build(
         outgoing.update_details(|details| details.rule = Some(rule.to_owned()));
     }
     Some(outgoing)
+}
+
+fn summary_of(
+    transition: &Transition,
+    finding: Option<&Judgement>,
+    check: &Check,
+    group: &GroupView,
+    impact: Impact,
+    now: Stamp,
+) -> String {
+    let Transition { alert, reason, .. } = transition;
+    let name = alert.identity.peer.map(|id| match group.peer(id) {
+        Some(peer) => peer.label(),
+        None => view::label(Some(&alert.subject_name), id),
+    });
+    let summary = match name {
+        name if check.about == check::Subject::Condition => {
+            let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
+            summary::of_condition(alert, *reason, finding, check, &subject, now)
+        }
+        Some(name) => summary::of_peer(alert, *reason, finding, &name, group, impact, now),
+        None => summary::of_group(alert, *reason, finding, check, group, impact, now),
+    };
+    summary + &summary::diagnosis(&alert.diagnosis)
 }
 
 fn text(name: &Name) -> String {
