@@ -14,6 +14,7 @@ use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
 use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
 use crate::name::Name;
+use crate::observe::view::{RemarkKind, Remarks, Scope};
 use crate::replicated_state::ReplicatedState;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
@@ -74,8 +75,18 @@ pub(crate) struct Outcome {
     pub(crate) step: Step,
     /// What the checks know beyond the findings of the step.
     pub(crate) judgements: Arc<Judgements>,
+    /// The remarks of the view, with what each is about.
+    pub(crate) remarks: Remarks,
     /// What the epoch means for streams and consumers.
     pub(crate) assets: AssetReports,
+}
+
+impl Outcome {
+    /// Adds a remark about the whole system.
+    pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
+        self.remarks.add(kind, Scope::System, text);
+        self.remarks.list_in(&mut self.step.view);
+    }
 }
 
 /// The public part of the result of one epoch.
@@ -291,7 +302,7 @@ impl Pipeline {
     pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> Outcome {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
-        let view = view::merge(gathered, &mut self.history, rules);
+        let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         let (findings, judgements) = self.judge(&view);
         self.judgements = Arc::new(judgements);
         self.keeper.follow(&view, &findings, &self.alert_table);
@@ -305,7 +316,7 @@ impl Pipeline {
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
         let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
-        Outcome { step, judgements: Arc::clone(&self.judgements), assets: self.assets().clone() }
+        Outcome { step, judgements: Arc::clone(&self.judgements), remarks, assets: self.assets().clone() }
     }
 
     /// See [`check::conclude_early`].

@@ -18,13 +18,14 @@ use crate::present::status::{PublishingStatus, StatusContext, SystemStatus, metr
 use crate::present::table::{self, Shown};
 use crate::publish::event::GROUPS_NAMED_MAX;
 
+pub(crate) mod remarks;
 #[cfg(feature = "shell")]
 pub(crate) mod shell;
 
 /// Lends the assessment of a step, with what else its epoch most likely had.
 fn assessed<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
     let judgements = judgements_of(&step.findings, Some(&step.view));
-    make(&Assessment::of_parts(step, &judgements, alerts))
+    make(&Assessment::of_parts(step, &judgements, &remarks::warnings_of(&step.view), alerts))
 }
 
 impl CheckReport {

@@ -3,7 +3,6 @@
 //! **Invariant:** every output copies from an [`Assessment`] and judges nothing itself, so all say the same.
 
 pub(super) mod reasons;
-pub(super) mod remarks;
 mod status;
 
 use std::cmp::Reverse;
@@ -16,8 +15,8 @@ use crate::alert::{Alert, AlertTable, Identity, State};
 use crate::check::{self, Finding, Impact, Judgements, Severity, Subject, Verdict};
 use crate::event::heartbeat::worst_first;
 use crate::name::Name;
+use crate::observe::view::{EpochFacts, GroupView, Part, PeerView, Remarks};
 use crate::pipeline::{Outcome, Step};
-use crate::view::{EpochFacts, GroupView, Part, PeerView};
 pub use status::Status;
 
 /// The assessment of a system.
@@ -86,10 +85,15 @@ pub struct Counts {
 
 impl<'a> Assessment<'a> {
     pub(crate) fn new(outcome: &'a Outcome, alerts: &'a AlertTable) -> Self {
-        Self::of_parts(&outcome.step, &outcome.judgements, alerts)
+        Self::of_parts(&outcome.step, &outcome.judgements, &outcome.remarks, alerts)
     }
 
-    pub(crate) fn of_parts(step: &'a Step, judgements: &'a Judgements, alerts: &'a AlertTable) -> Self {
+    pub(crate) fn of_parts(
+        step: &'a Step,
+        judgements: &'a Judgements,
+        remarks: &Remarks,
+        alerts: &'a AlertTable,
+    ) -> Self {
         let Step { view, findings, heartbeat, .. } = step;
         let mut incidents = worst_first(alerts);
         // A selection removes groups from the view and from the heartbeat, but not from the alerts.
@@ -97,8 +101,7 @@ impl<'a> Assessment<'a> {
             view.group(group).is_some() || heartbeat.active.iter().any(|open| open.group == group.as_str())
         });
         let alerted: BTreeSet<&Name> = incidents.iter().map(|alert| &alert.identity.group).collect();
-        let warned: BTreeSet<&Name> =
-            view.warnings.iter().flat_map(|text| remarks::groups_of(text, view)).collect();
+        let warned = remarks.warned(view);
         let groups = check::by_group(view, findings).map(|(group, found)| {
             // If the list lacks a row, the missing peer may be offline.
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);

@@ -10,6 +10,7 @@ pub use crate::compat::shell::one_shot::observe_unless;
 pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::alert::AlertTable;
 use crate::observe::epoch::EpochData;
+use crate::observe::view::RemarkKind;
 use crate::pipeline::{Outcome, Pipeline, Settings, Step};
 use crate::present::report::settled::{ELECTION, More, Settled};
 use crate::shell::clock::Clock;
@@ -163,11 +164,8 @@ impl<'a> Look<'a> {
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;
         if is_cut_short {
-            outcome
-                .step
-                .view
-                .notes
-                .push(format!("the deadline of {deadline} ended the check: the verdict may not be final"));
+            let text = format!("the deadline of {deadline} ended the check: the verdict may not be final");
+            outcome.remark(RemarkKind::Caveat, text);
         }
         Ok(Observed { outcome, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }

@@ -5,6 +5,7 @@ pub(crate) mod contradictions;
 pub(crate) mod deploy;
 mod files;
 mod formats;
+mod groups;
 pub(crate) mod http;
 pub(crate) mod mutations;
 mod planned;

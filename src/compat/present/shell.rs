@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::remarks::warnings_of;
 use crate::compat::pipeline::judgement::judgements_of;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::AssetReports;
@@ -12,7 +13,7 @@ use crate::shell::service::{Request, Requests};
 /// Returns the outcome that a step most likely came from.
 fn outcome_of(step: &Step) -> Outcome {
     let judgements = Arc::new(judgements_of(&step.findings, Some(&step.view)));
-    Outcome { step: step.clone(), judgements, assets: AssetReports::new() }
+    Outcome { step: step.clone(), judgements, remarks: warnings_of(&step.view), assets: AssetReports::new() }
 }
 
 impl Requests {

@@ -67,10 +67,14 @@ pub(super) fn strange_elections(gathered: &EpochData, groups: &[GroupView], rema
             && known.peek().is_some()
             && known.all(|group| group.peer(advisory.peer).is_none())
     };
-    let count = gathered.advisories.iter().map(|(_, advisory)| advisory).filter(is_strange).count();
-    if count > 0 {
-        let says = format!("{count} elections were reported for leaders that are in no group");
-        remarks.add(RemarkKind::Contradiction, Scope::System, says);
+    let mut counts: BTreeMap<&Name, usize> = BTreeMap::new();
+    for advisory in gathered.advisories.iter().map(|(_, advisory)| advisory).filter(is_strange) {
+        *counts.entry(&advisory.domain).or_default() += 1;
+    }
+    for (domain, count) in counts {
+        let of = if domain.is_empty() { String::new() } else { format!(" of domain {domain}") };
+        let says = format!("{count} elections were reported for leaders that are in no group{of}");
+        remarks.add(RemarkKind::Contradiction, Scope::Domain(domain.clone()), says);
     }
 }
 

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 pub use crate::compat::present::only_problems;
+pub use crate::compat::present::remarks::only_groups;
 use crate::name::{Name, join_some};
 use crate::pipeline::{Outcome, Step};
-use crate::present::assessment::remarks;
 use crate::view::GroupView;
 
 /// How many existing names are suggested for a name that does not exist.
@@ -75,37 +75,27 @@ impl ChosenGroups {
     pub(crate) fn selected<'a>(&self, outcome: &'a Outcome) -> Cow<'a, Outcome> {
         let mut outcome = Cow::Borrowed(outcome);
         if !self.names.is_empty() {
-            self.narrow(&mut outcome.to_mut().step);
+            self.select(outcome.to_mut());
         }
         outcome
     }
 
     /// Removes all groups that are not selected, and the findings and remarks about them.
-    pub fn narrow(&self, step: &mut Step) {
-        if !self.names.is_empty() {
-            let view = &mut step.view;
-            let is_meant = |remark: &&String| {
-                let groups = remarks::groups_of(remark, view);
-                groups.is_empty() || groups.iter().any(|key| self.contains(key.as_str()))
-            };
-            [view.warnings, view.inconsistent, view.notes] =
-                [&view.warnings, &view.inconsistent, &view.notes]
-                    .map(|all| all.iter().filter(is_meant).cloned().collect());
-            retain(step, |key| self.contains(key));
-        }
+    fn select(&self, Outcome { step, remarks, .. }: &mut Outcome) {
+        remarks.select(&step.view, |key| self.contains(key.as_str()));
+        remarks.list_in(&mut step.view);
+        retain(step, |key| self.contains(key));
     }
 }
 
-/// Removes all groups except those with these names or domains, and the findings about them. Without any
-/// name, nothing is removed.
-///
-/// # Errors
-///
-/// If a name matches no group and no domain.
-pub fn only_groups(step: &mut Step, names: &[String]) -> Result<(), UnknownGroup> {
-    let mut chosen = ChosenGroups::new(names);
-    chosen.learn(step)?;
-    chosen.narrow(step);
+/// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
+/// name matches nothing.
+pub(crate) fn select_groups(outcome: &mut Outcome, names: &[String]) -> Result<(), UnknownGroup> {
+    if !names.is_empty() {
+        let mut chosen = ChosenGroups::new(names);
+        chosen.learn(&outcome.step)?;
+        chosen.select(outcome);
+    }
     Ok(())
 }
 

@@ -83,7 +83,7 @@ fn check_report(
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
     let (mut observation, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::only_groups(&mut observation.outcome.step, &flags.selection.groups)?;
+    selection::select_groups(&mut observation.outcome, &flags.selection.groups)?;
     let assessment = Assessment::new(&observation.outcome, &observation.alerts);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
     let is_wanted = assessment.status != Status::Ok || format == CheckFormat::Text;

@@ -61,7 +61,7 @@ pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Resul
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
         let Looked { seen: Observed { mut outcome, alerts, .. }, connection, .. } =
             one_shot::observe_within(&config, settings, how, None).await?;
-        selection::only_groups(&mut outcome.step, &flags.group)?;
+        selection::select_groups(&mut outcome, &flags.group)?;
         let step = outcome.step;
         if is_too_large(&step.view) {
             let message = format!("an inventory covers at most {PEERS_MAX} peers");

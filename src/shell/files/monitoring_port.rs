@@ -9,11 +9,11 @@ use serde_json::value::RawValue;
 
 use crate::check::{Subject, Verdict};
 use crate::name::{Name, join_some};
+use crate::observe::view::{Answer, RemarkKind, Scope, label};
 use crate::pipeline::{Outcome, Step};
 use crate::rules::HEARD_LATELY;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::parse_wall_ns;
-use crate::view::{Answer, label};
 use crate::wire::{JetStream, Reply, Row, decode_jsz};
 
 /// Answers that are this much older than the latest one belong to an earlier look, in nanoseconds.
@@ -82,8 +82,8 @@ impl<'a> Report<'a> {
 pub(super) struct Look {
     /// Those of leaders, as replies.
     pub(super) leaders: Vec<Box<RawValue>>,
-    /// The members that follow none of these leaders, in words.
-    dissenters: String,
+    /// The members that follow none of these leaders, in words, by domain.
+    dissenters: BTreeMap<Name, String>,
 }
 
 impl Look {
@@ -107,8 +107,11 @@ impl Look {
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
         let members = latest.values().filter(|report| report.reply.jetstream.meta().is_some());
-        let dissenters = members.filter(|report| !leaders.contains_key(&key(report)));
-        let dissenters = join_some(dissenters.map(|report| report.in_words()));
+        let mut dissenters: BTreeMap<Name, Vec<String>> = BTreeMap::new();
+        for report in members.filter(|report| !leaders.contains_key(&key(report))) {
+            dissenters.entry(report.reply.server.domain.clone()).or_default().push(report.in_words());
+        }
+        let dissenters = dissenters.into_iter().map(|(domain, words)| (domain, join_some(words))).collect();
         Ok(Self { leaders: leaders.into_values().collect(), dissenters })
     }
 
@@ -129,15 +132,13 @@ impl Look {
         });
         (view.epoch.expected, view.epoch.missing) = (view.epoch.heard, Vec::new());
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
-        view.notes.push(
-            "/jsz shows only the leader's view at one moment: not whether the other servers answer, their load \
-             or their routes"
-                .to_owned(),
-        );
-        if !self.dissenters.is_empty() {
-            let warning = format!("the file also holds the /jsz of {}", self.dissenters);
-            view.inconsistent.push(warning.clone());
-            view.warnings.push(warning);
+        let limits = "/jsz shows only the leader's view at one moment: not whether the other servers answer, their \
+                      load or their routes";
+        outcome.remarks.add(RemarkKind::Caveat, Scope::System, limits.to_owned());
+        for (domain, dissenters) in &self.dissenters {
+            let warning = format!("the file also holds the /jsz of {dissenters}");
+            outcome.remarks.add(RemarkKind::Warning, Scope::Domain(domain.clone()), warning);
         }
+        outcome.remarks.list_in(&mut outcome.step.view);
     }
 }

@@ -17,6 +17,7 @@ use super::unpack::{self, Content, unreadable};
 use super::values::{VALUE_BYTES_MAX, Window, without_accounts};
 use crate::check::Verdict;
 use crate::event::Outgoing;
+use crate::observe::view::RemarkKind;
 use crate::pipeline::{Outcome, Settings};
 use crate::recording::items::{Found, NoItem, item_of};
 use crate::recording::{
@@ -141,7 +142,9 @@ impl<'a> Reader<'a> {
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match look {
             Some(look) => look.correct(&mut outcome),
-            None if player.epochs() == 1 && is_open => outcome.step.view.notes.push(ONE_MOMENT.to_owned()),
+            None if player.epochs() == 1 && is_open => {
+                outcome.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
+            }
             None => {}
         }
         let counts =
