@@ -16,7 +16,6 @@ use super::catch_up::{between, counted};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
 
-use crate::advice::Advice;
 use crate::alert::{Alert, AlertTable, Identity};
 use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId, printable, shortened};
@@ -182,14 +181,6 @@ impl AssetReport {
         }
         assets.sort_unstable();
         assets
-    }
-
-    /// Adds to each advice to remove this peer what has no replica anywhere else.
-    pub(crate) fn name_losses(&self, peer: PeerId, advice: &mut [Advice]) {
-        let removes = |command: &str| command.contains("peer-remove") || command.contains("SERVER.REMOVE");
-        for advice in advice.iter_mut().filter(|advice| advice.command.as_deref().is_some_and(removes)) {
-            advice.action = format!("{}; {}", advice.action, self.losses(peer));
-        }
     }
 
     /// Returns what a removal of this peer would cost.

@@ -2,7 +2,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::advice::Advice;
 use crate::alert::AlertRules;
 use crate::decide::impact::{AssetReport, Harm};
 use crate::event::Monitor;
@@ -79,10 +78,7 @@ impl Watcher {
     }
 
     fn removal(&self) -> String {
-        let command = Some("nats server cluster peer-remove s3".to_owned());
-        let mut advice = [Advice { action: "remove".to_owned(), command }];
-        self.report().name_losses(PeerId::of_server("s3"), &mut advice);
-        advice[0].action.clone()
+        self.report().losses(PeerId::of_server("s3"))
     }
 }
 
@@ -100,7 +96,7 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
     assert!(
         watcher
             .removal()
-            .contains("; 1 stream and 2 consumers with no other replica online would be lost (APP/R1,")
+            .starts_with("1 stream and 2 consumers with no other replica online would be lost (APP/R1,")
     );
     watcher.run(40);
     watcher.world.dead.insert(4);
@@ -124,7 +120,7 @@ fn without_an_earlier_inventory_an_update_says_at_least() {
     let mut watcher = Watcher::new(World { dead: [3].into(), ..world() });
     let events = watcher.run(2);
     assert_says(events.last().unwrap(), "; at least 1 stream unavailable");
-    assert_eq!(watcher.removal(), "remove; what it holds is not known");
+    assert_eq!(watcher.removal(), "what it holds is not known");
 }
 
 #[test]
