@@ -42,6 +42,8 @@ struct Alone {
     announced: Vec<AlertEvent>,
     lines: Vec<(Level, String)>,
     stopped: Option<i64>,
+    /// All effects with their times, except log lines.
+    trace: String,
     /// The duration of the longest call.
     longest: Duration,
 }
@@ -64,6 +66,24 @@ fn options(instance: &str, system: Option<SystemId>) -> Options {
         persistent: true,
         peer_limit: 1 << 20,
     }
+}
+
+/// Returns what an effect asks for, without any wording.
+fn outline(effect: &Effect) -> Option<String> {
+    Some(match effect {
+        Effect::OpenEpoch(plan) => format!("epoch {}", plan.number),
+        Effect::Save(state) => format!("save {:?}", state.version.as_ref().map(|version| version.revision)),
+        Effect::SendLatestToPeers(message) => format!("say {:?}", message.role),
+        Effect::SendToPeers(messages) => format!("send {}, leaving: {}", messages.len(), messages[0].leaving),
+        Effect::SubscribeToAllPeers(all) => format!("subscribe {all}"),
+        Effect::Deliver(Order::Publish { batch, .. }) => format!("publish {}", batch.len()),
+        Effect::Deliver(Order::Heartbeat(heartbeat)) => format!("heartbeat {:?}", heartbeat.status),
+        Effect::Deliver(order) => format!("{order:?}"),
+        Effect::Ask(follow_up) => format!("ask {}", follow_up.questions.len()),
+        Effect::Announce(event) => format!("announce {} {:?} {:?}", event.id, event.state, event.severity),
+        Effect::Log(_) => return None,
+        Effect::Stop => "stop".to_owned(),
+    })
 }
 
 impl Alone {
@@ -93,6 +113,7 @@ impl Alone {
             announced: Vec::new(),
             lines: Vec::new(),
             stopped: None,
+            trace: String::new(),
             longest: Duration::ZERO,
         }
     }
@@ -120,6 +141,7 @@ impl Alone {
         self.longest = self.longest.max(begin.elapsed());
         self.wake_at = self.daemon.next_wake(stamp(self.now));
         for effect in effects {
+            self.trace.extend(outline(&effect).map(|effect| format!("{} {effect}\n", self.now)));
             self.carry_out(effect);
         }
     }
@@ -227,6 +249,22 @@ impl Alone {
     fn longest_quiet(&self) -> i64 {
         self.heartbeats.windows(2).map(|two| two[1].0 - two[0].0).max().unwrap_or(0)
     }
+}
+
+/// Release 0.2.0 has written the file, so `UPDATE` does not.
+#[test]
+fn handle_returns_the_effects_of_the_release() {
+    let mut alone = Alone::new(5);
+    let standby =
+        PeerMessage { instance: "other".into(), role: Role::Standby, ..alone.said.clone().unwrap() };
+    alone.wake(Wake::Peers(vec![standby]));
+    alone.fail(1);
+    alone.pass(3_000);
+    alone.list[0].1 = false;
+    alone.pass(3_000);
+    alone.wake(Wake::Shutdown);
+    alone.pass_until(1_500, |alone| alone.stopped.is_some());
+    assert_eq!(alone.trace, include_str!("../data/releases/7cbc2ad/effects.txt"));
 }
 
 #[test]
