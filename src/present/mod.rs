@@ -10,4 +10,6 @@ pub mod screen;
 pub(crate) mod served;
 pub mod status;
 pub mod table;
+#[cfg(test)]
+mod tests;
 mod text;

@@ -1,0 +1,82 @@
+//! What only the program's own outputs have: the assets, and remarks that know their group.
+
+use std::time::Duration;
+
+use super::assessment::Assessment;
+use super::assets::Assets;
+use super::report::selection::ChosenGroups;
+use super::report::style::Style;
+use super::report::{CheckReport, Report, nagios, prometheus, text};
+use super::status::{Limits, StatusContext, SystemStatus};
+use super::table::{self, Shown};
+use crate::base::name::Name;
+use crate::observe::census::fixture::World;
+use crate::observe::view::{RemarkKind, Scope};
+use crate::pipeline::{Outcome, Pipeline, Settings};
+use crate::publish::event::Monitor;
+
+const HURT: &str = "1 stream unavailable";
+
+/// Returns the state after `s3` has been dead for this long. It held the only replica of a stream.
+fn outage(lasts: Duration) -> (Pipeline, Outcome) {
+    let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
+    let settings =
+        Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "m".into() };
+    let (mut world, mut pipeline) = (World::new(3, &[("R1", &[3])]), Pipeline::new(settings));
+    let end = world.now.plus(lasts);
+    loop {
+        let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let (outcome, now) = (pipeline.run_epoch(&gathered), world.now);
+        if now.has_reached(end) {
+            return (pipeline, outcome);
+        }
+        if let Some(survey) = pipeline.keeper().due(&outcome.step.view, now) {
+            let census = world.census(survey.begin(now), &survey.targets);
+            pipeline.keeper().surveyed(survey.finish(&census, &census), now);
+        }
+        world.dead.insert(3);
+    }
+}
+
+fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroups) -> SystemStatus {
+    let (recent, totals) = &Default::default();
+    let (alerts, monitor) = (pipeline.alert_table(), &pipeline.settings().monitor);
+    let (since, limits) = (assessment.step.view.epoch.opened, Limits::SCREEN);
+    let context = StatusContext { alerts, recent, totals, monitor, since, system: None, login: "", limits };
+    SystemStatus::of_chosen(assessment, chosen, &context)
+}
+
+#[test]
+fn every_output_has_the_impact_right_after_its_verdict() {
+    let (pipeline, outcome) = outage(Duration::from_secs(10));
+    let (assets, plain) = (&Assets::new(&outcome.assets, &outcome.step.view), Style::new(false));
+    let assessment = Assessment::new(&outcome, pipeline.alert_table()).with_assets(assets);
+    let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
+    for page in
+        [nagios::render(report), text::render(report, plain), table::render(&assessment, Shown::All, plain)]
+    {
+        let lines: Vec<&str> = page.lines().collect();
+        assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  worst   APP/R1"), "{page}");
+        assert_eq!(lines[1], format!("  impact  {HURT}"));
+    }
+    let series = "\nmetawatch_streams_unavailable{domain=\"\",group=\"default\"} 1\n";
+    assert!(prometheus::render(report).contains(series));
+    let json = serde_json::json!(report);
+    assert_eq!((&json["status"], &json["assets"][0]["summary"]), (&"CRITICAL".into(), &HURT.into()));
+    let status = status(&pipeline, &assessment, &ChosenGroups::default());
+    let start = format!("{}; {HURT}; 2 of 3", status.incidents[0].summary);
+    assert!(status.summary.starts_with(&start), "{}", status.summary);
+}
+
+#[test]
+fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
+    let (pipeline, mut outcome) = outage(Duration::ZERO);
+    for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
+        outcome.remarks.add(RemarkKind::Note, Scope::Group(Name::new(group)), says.to_owned());
+    }
+    outcome.remark(RemarkKind::Caveat, "about everything".to_owned());
+    let chosen = ChosenGroups::new(&["default".to_owned()]);
+    let selected = chosen.selected(&outcome);
+    let status = status(&pipeline, &Assessment::new(&selected, pipeline.alert_table()), &chosen);
+    assert_eq!(status.notes, ["meta group other", "about everything"]);
+}
