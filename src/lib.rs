@@ -18,7 +18,11 @@
 //!
 //! A pure core makes all decisions. A thin asynchronous [`shell`] sends the requests and delivers the events.
 //! Each stage is one module with one main type, and takes the output of the stage before it.
-//! [`pipeline::Pipeline::step`] runs the whole path in one function: start reading there.
+//! `Pipeline::run_epoch` runs the whole path in one function: start reading there.
+//!
+//! The public types cannot grow, so the program works with private ones that contain them. A `Judgement` is a
+//! finding with its rule, its `Situation` and the state of a planned stop. An `Outcome` is a
+//! [`pipeline::Step`] with the judgements, the assets and the remarks. Text is made last, from these values.
 //!
 //! One path leads back. When the cause of an alert leaves a question open, [`pipeline::Pipeline::follow_ups`]
 //! asks the servers after the alert has been published, and [`pipeline::Pipeline::answer`] turns the replies
@@ -57,8 +61,7 @@
 //! - An epoch is a value that is created and consumed. No state of a poll is kept anywhere else ([`epoch`]).
 //! - The result does not depend on the order of the replies or on duplicates ([`view`]).
 //! - Caches save work and never change the result: a reply that repeats the last one is decoded to the same
-//!   value except for its times, and a group whose members all repeat themselves would be merged to the same
-//!   view ([`wire::Template`], [`view::merge_after`]).
+//!   value except for its times ([`wire::Template`]). Every group is merged and judged in every epoch.
 //! - Every list of servers is ordered by domain first, so one pass matches two of them ([`epoch::ServerKey`]).
 //!
 //! **Evidence**
@@ -113,7 +116,7 @@
 //! | `watcher` | the daemon and the election |
 //! | `tools` | forwarding, the doctor, recordings |
 //! | `shell` | NATS, HTTP, files, the terminal, the command line |
-//! | `compat.rs` | deprecated paths of earlier releases |
+//! | `compat` | released items, as adapters to the private types. Other folders only re-export them |
 //!
 //! # Where to add things
 //!
@@ -121,12 +124,14 @@
 //!
 //! | to add | change |
 //! |---|---|
-//! | a check | one file in `decide/check`, one row in [`check::CHECKS`], one scenario |
+//! | a check | one file in `decide/check`, its name in `checks!` in `decide/check.rs`, one scenario |
 //! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
+//! | a cause | a `Situation` in `decide/check/situation.rs`, with its headline and its advice |
 //! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
 //! | a field of an event | `publish/event/details.rs` |
 //! | a visible value | `present/assessment.rs`, then the outputs that show it |
-//! | a flag or a command | one file in `shell/commands`, one row in `shell/commands.rs` |
+//! | a flag | a field of the command's arguments in `shell/commands`; for `run`, of `WatcherFlags` |
+//! | a command | one file in `shell/commands`, one `Action` in `shell/commands.rs`; it polls with `shell/nats/poller.rs` |
 //! | work of a watcher that waits | an `Output` and an `Input` in `watcher/daemon/effect.rs`, for the shell and the simulation |
 //! | a setting of a watcher | a field of `watcher::daemon::Config` |
 //! | an HTTP path | a row of `shell::http::answer` |
