@@ -1,8 +1,8 @@
 //! Gives the program its version: that of the package, and the commit it is built from where that is known.
 //!
 //! The commit comes from `METAWATCH_COMMIT`, else from the file that `cargo package` writes, else, in a
-//! release build, from the working tree. A debug build ignores the working tree, because each commit would
-//! rebuild everything.
+//! release build, from the working tree. It is read again only when a source changes, so a commit alone
+//! rebuilds nothing. A debug build ignores the working tree.
 
 #![allow(clippy::disallowed_macros, reason = "this is how a build script speaks")]
 
@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 
 /// How many digits of the commit are shown.
 const DIGITS: usize = 10;
+/// What the program is made from.
+const SOURCES: [&str; 5] = ["src", "examples/deploy", "examples/consumers", "Cargo.toml", "Cargo.lock"];
 
 fn main() {
     println!("cargo:rerun-if-env-changed=METAWATCH_COMMIT");
@@ -37,6 +39,9 @@ fn packaged(root: &Path) -> Option<String> {
 /// Returns the commit of the working tree. It is read from the files of git, because git may be missing or
 /// may not trust the owner of the directory.
 fn checked_out(root: &Path) -> Option<String> {
+    for source in SOURCES {
+        println!("cargo:rerun-if-changed={source}");
+    }
     let git = root.join(".git");
     let folder = if git.is_file() {
         // An additional working tree of a repository.
@@ -44,9 +49,6 @@ fn checked_out(root: &Path) -> Option<String> {
     } else {
         git
     };
-    // This log grows with every commit and every change of branch. Watching it makes cargo run this script
-    // again.
-    read(&folder.join("logs/HEAD"));
     let head = read(&folder.join("HEAD"))?;
     let Some(name) = head.trim().strip_prefix("ref: ") else { return commit_in(&head) };
     let common =
@@ -59,12 +61,8 @@ fn checked_out(root: &Path) -> Option<String> {
     commit_in(&loose.or_else(packed)?)
 }
 
-/// Returns the text of a file, and lets cargo watch that file from now on. A missing file is not watched: it
-/// would make every build run this script again.
 fn read(path: &Path) -> Option<String> {
-    let text = fs::read_to_string(path).ok()?;
-    println!("cargo:rerun-if-changed={}", path.display());
-    Some(text)
+    fs::read_to_string(path).ok()
 }
 
 /// Returns the first digits of a commit.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
@@ -40,7 +41,11 @@ fn watcher() -> ConnectOptions {
 
 /// Returns the configurations that the manual shows.
 fn blocks() -> impl Iterator<Item = &'static str> {
-    include_str!("../../../docs/permissions.md").split("```").filter_map(|block| block.strip_prefix("text\n"))
+    // Read at run time, so that a change to the manual rebuilds no test.
+    static MANUAL: LazyLock<String> = LazyLock::new(|| {
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/permissions.md")).unwrap()
+    });
+    MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
 }
 
 async fn follow(before: &str, after: &str) {
