@@ -18,7 +18,7 @@ use crate::core::recordings::{Line, lines};
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
 
-/// How many random histories are played. Each is a case with a few damages.
+/// How many random histories CI plays. Each is a case with a few damages.
 const HISTORIES: u64 = 800;
 /// Inputs with more epochs are skipped here. Other tests play them once.
 const EPOCHS_MAX: usize = 40;
@@ -135,7 +135,7 @@ fn a_damaged_history_of_an_outage_is_never_health() {
     let inputs = of_cases();
     let seeds = match std::env::var("MUTATION").ok().and_then(|seed| seed.parse().ok()) {
         Some(seed) => seed..seed + 1,
-        None => 0..HISTORIES,
+        None => 0..crate::support::tries(HISTORIES / 8, HISTORIES),
     };
     let mut wrong = Vec::new();
     for seed in seeds {

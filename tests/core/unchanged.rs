@@ -331,12 +331,13 @@ fn check_history(seed: u64) -> usize {
 /// `SEEDS=2000` tests more histories.
 #[test]
 fn random_histories_lead_to_the_same_with_and_without_a_memory() {
-    let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
+    let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;
     for seed in 0..seeds {
         unchanged += check_history(seed);
     }
-    assert!(unchanged > 1_000, "hardly anything was unchanged: {unchanged}");
+    assert!(unchanged as u64 > 125 * seeds.min(8), "hardly anything was unchanged: {unchanged}");
 }
 
 /// Returns enough groups for several parts, each in its own domain and all with the same names.

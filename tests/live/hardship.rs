@@ -8,7 +8,6 @@ use futures_util::StreamExt;
 use metawatch::alert::State;
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
-use metawatch::name::PeerId;
 
 use super::three;
 use crate::cluster::disk::Disk;
@@ -19,7 +18,10 @@ use crate::support::skipped;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-fn watcher(cluster: &Cluster, more: &[&str]) -> Sidecar {
+/// Held by the tests that keep a core busy. Side by side, they would starve each other's watchers.
+static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+pub(super) fn watcher(cluster: &Cluster, more: &[&str]) -> Sidecar {
     Sidecar::start(cluster, Path::new(BINARY), "alone", &cluster.urls(), more).unwrap()
 }
 
@@ -124,6 +126,7 @@ fn announced(log: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn floods_of_requests_and_of_foreign_messages_hold_up_no_epoch_and_take_no_memory() {
+    let _alone = BUSY.lock().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecar = watcher(&cluster, &[]);
@@ -205,6 +208,7 @@ async fn events_are_shortened_for_a_server_that_takes_little_and_counted_where_t
 
 #[tokio::test]
 async fn a_watcher_keeps_its_place_though_strangers_flood_the_subject_of_the_watchers() {
+    let _alone = BUSY.lock().await;
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecar = watcher(&cluster, &["--state", "none"]);
@@ -235,55 +239,4 @@ async fn a_watcher_keeps_its_place_though_strangers_flood_the_subject_of_the_wat
         1,
         "{log}"
     );
-}
-
-/// Returns the reply of an unknown server that leads its own group and reports its peers as dead.
-fn invented(number: usize, peers: usize) -> String {
-    let id = PeerId::of_server(&format!("x{number}"));
-    let rows: Vec<String> = (0..peers)
-        .map(|peer| {
-            let name = format!("x{number}-{peer}");
-            let id = PeerId::of_server(&name);
-            format!(
-                r#"{{"name":"{name}","current":false,"offline":true,"active":99000000000,"peer":"{id}"}}"#
-            )
-        })
-        .collect();
-    let size = peers + 1;
-    format!(
-        r#"{{"server":{{"name":"x{number}","id":"NX{number}","cluster":"x{number}","domain":"d{number}","ver":"2.12.1"}},"data":{{"meta_cluster":{{"name":"x{number}","leader":"x{number}","peer":"{id}","cluster_size":{size},"replicas":[{}]}}}}}}"#,
-        rows.join(",")
-    )
-}
-
-#[tokio::test]
-async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_dead_peers() {
-    let mut cluster = three().await;
-    let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    // Later, the stranger would answer this question, too.
-    let follower = cluster.follower("").await.unwrap();
-    // Without optimisation, such an epoch takes seconds. A shorter interval leaves no time to publish.
-    let sidecar = watcher(&cluster, &["--state", "none", "--interval", "10s"]);
-    watch.expect_status(Status::Ok).await;
-    let stranger = cluster.admin().await.unwrap();
-    let mut questions = stranger.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
-    // One reply lists 10,000 peers, and a hundred others list 30 each.
-    let replies: Vec<String> =
-        std::iter::once(invented(0, 10_000)).chain((1..=100).map(|number| invented(number, 30))).collect();
-    let answering = tokio::spawn(async move {
-        while let Some(question) = questions.next().await {
-            let Some(inbox) = question.reply else { continue };
-            for reply in &replies {
-                stranger.publish(inbox.clone(), reply.clone().into()).await.ok();
-            }
-        }
-    });
-    watch.expect_heartbeat("hundreds of invented alerts", |beat| beat.incidents > 400).await;
-    cluster.stop(&follower).await.unwrap();
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    assert_eq!(firing.event.group.name, "default", "{:?}", firing.event);
-    answering.abort();
-    let beat = watch.expect_heartbeat("the next one", |_| true).await;
-    assert_eq!(beat.undelivered, 0, "{beat:?}");
-    drop(sidecar);
 }

@@ -34,6 +34,7 @@ mod systemd;
 mod systems;
 mod tls;
 mod upgrade;
+mod worst_case;
 
 use crate::cluster::{Cluster, Layout, tested_version};
 

@@ -14,8 +14,13 @@ pub(crate) fn path(below: &str) -> PathBuf {
 }
 
 /// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
+///
+/// A test that goes through a whole directory computes for long, and must not starve those that run in real
+/// time. So this also gives its thread the lowest priority. Only Linux has one for each thread.
 #[track_caller]
 pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
+    #[cfg(all(target_os = "linux", feature = "shell"))]
+    rustix::process::setpriority_process(None, 19).ok();
     let mut found = Vec::new();
     let mut directories = vec![path(below)];
     while let Some(directory) = directories.pop() {
@@ -36,6 +41,12 @@ pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
 /// Whether golden files are to be rewritten.
 pub(crate) fn updating() -> bool {
     std::env::var_os("UPDATE").is_some()
+}
+
+/// Returns how many random inputs a test tries: `few`, or `in_ci` with `CI=true`.
+#[allow(dead_code, reason = "the simulations choose their own seeds")]
+pub(crate) fn tries(few: u64, in_ci: u64) -> u64 {
+    if std::env::var_os("CI").is_some_and(|value| value == "true") { in_ci } else { few }
 }
 
 /// Compares the text with a golden file, or rewrites the file.
