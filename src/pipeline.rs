@@ -342,7 +342,7 @@ impl Pipeline {
             for group in &view.groups {
                 let mut judged = context.judge(group);
                 if let Some(grace) = self.planned_grace {
-                    self.alert_table.grant_grace(grace, group, context.now, &mut judged);
+                    self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut judged);
                 }
                 for judgement in judged {
                     if judgement.verdict.is_bad() || context.is_open(&judgement) {

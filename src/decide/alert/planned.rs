@@ -11,7 +11,7 @@ use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
     self, CauseKind, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Verdict, Witness,
 };
-use crate::observe::view::{Answer, GroupView, PeerView, Route};
+use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
 /// A server's last answer can arrive this long after its announcement.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -30,11 +30,12 @@ impl AlertTable {
         &self,
         grace: Duration,
         group: &GroupView,
+        history: &History,
         now: Stamp,
         judged: &mut [Judgement],
     ) {
         for index in 0..judged.len() {
-            let Some(stop) = self.stop(&judged[index], group) else { continue };
+            let Some(stop) = self.stop(&judged[index], group, history) else { continue };
             let state = self.state_of(&stop, grace, now, judged);
             let judgement = &mut judged[index];
             let words = headline(state, &stop, judgement);
@@ -72,7 +73,7 @@ impl AlertTable {
     }
 
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
-    fn stop<'a>(&'a self, finding: &Finding, group: &'a GroupView) -> Option<Stop<'a>> {
+    fn stop<'a>(&'a self, finding: &Finding, group: &'a GroupView, history: &'a History) -> Option<Stop<'a>> {
         if finding.verdict.is_well() || finding.check != code::META_001 {
             return None;
         }
@@ -80,7 +81,7 @@ impl AlertTable {
         let open = self.get(&Identity::of(finding)).filter(|alert| alert.is_open());
         let since = open.map(|alert| alert.since).or(finding.problem.since)?;
         let planned = open.filter(|alert| alert.is_planned_stop());
-        let stop = Stop { group, peer, since, planned, is_fault: finding.verdict == Verdict::Fault };
+        let stop = Stop { group, history, peer, since, planned, is_fault: finding.verdict == Verdict::Fault };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
             && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
@@ -95,7 +96,7 @@ impl AlertTable {
         let is_second = |other: &&Judgement| {
             other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
-                && !self.stop(other, stop.group).is_some_and(|other| other.is_back())
+                && !self.stop(other, stop.group, stop.history).is_some_and(|other| other.is_back())
         };
         let second = faults.clone().find(is_second).and_then(|other| other.peer);
         let needs_all = stop.group.size.zip(stop.group.quorum).is_some_and(|(size, quorum)| size <= quorum);
@@ -140,6 +141,7 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
 
 struct Stop<'a> {
     group: &'a GroupView,
+    history: &'a History,
     peer: &'a PeerView,
     since: Stamp,
     /// Its alert as of the last epoch, once that is a planned stop.
@@ -161,7 +163,12 @@ impl Stop<'_> {
         // because list and routes are not read at the same moment.
         let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
             && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
+        // The time of an answer that another watcher heard is only known roughly, so it proves no new run.
         let has_answered = self.planned.is_some()
+            && self
+                .history
+                .run_first_heard(&self.group.domain, self.peer.id)
+                .is_some_and(|at| at > self.since)
             && self.peer.symptoms.announced.is_none()
             && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_ANSWER_MAX);
         let is_gone = self.is_fault && self.peer.answer == Answer::None && !self.is_back();

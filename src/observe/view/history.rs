@@ -193,6 +193,12 @@ impl History {
         self.servers.get(key).map(Box::as_ref)
     }
 
+    /// Returns when this watcher itself first heard the present run of a peer.
+    pub(crate) fn run_first_heard(&self, domain: &Name, peer: PeerId) -> Option<Stamp> {
+        let server = self.server(&ServerKey { peer, domain: domain.clone() })?;
+        server.runs.new_run().map(|new| new.at).or(server.first_heard)
+    }
+
     /// Returns a function that does the same as [`Self::server`] in one domain. It needs no search as long as
     /// it is asked for one server after the other.
     pub(super) fn servers_in<'a>(&'a self, domain: &Name) -> impl FnMut(PeerId) -> Option<&'a ServerHistory> {

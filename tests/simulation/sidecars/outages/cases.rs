@@ -213,3 +213,9 @@ fn a_stop_that_a_watcher_learns_of_late_does_not_complete_a_crash_loop() {
         trial.keeps_all_promises();
     }
 }
+
+/// The watcher that hands over has missed the announcement, and its ages are some seconds old.
+#[test]
+fn an_inherited_last_answer_is_no_restart_of_a_stopped_server() {
+    super::random_trial(11).keeps_all_promises();
+}
