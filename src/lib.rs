@@ -128,6 +128,7 @@
 //! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
 //! | a cause | a `Situation` in `decide/check/situation.rs`, with its headline and its advice |
 //! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
+//! | a warning or a note | `observe/view/inconsistencies.rs` or `notes.rs`, with its `Scope` |
 //! | a field of an event | `publish/event/details.rs` |
 //! | a visible value | `present/assessment.rs`, then the outputs that show it |
 //! | a flag | a field of the command's arguments in `shell/commands`; for `run`, of `WatcherFlags` |
