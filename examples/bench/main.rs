@@ -1,6 +1,8 @@
 //! Measures the figures of docs/figures.md.
 //!
 //! `cargo build --release && cargo run --release --example bench -- all`
+//!
+//! Between edits, `--profile quick` in place of both `--release` builds much sooner.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
@@ -97,7 +99,8 @@ options:
   -h, --help     this text
 
 `check`, `memory`, `delivery`, `hardship`, `watchers` and `churn` measure the release build of metawatch: run
-`cargo build --release` first, or name another build in BENCH_METAWATCH.
+`cargo build --release` first, or name another build in BENCH_METAWATCH. Built with `--profile quick`, they measure
+the quick build, which is made sooner after an edit but is larger.
 ";
 
 /// The command line arguments.

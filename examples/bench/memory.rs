@@ -37,5 +37,5 @@ pub(crate) async fn run() -> io::Result<()> {
         LASTS.as_secs()
     ))?;
     let size = std::fs::metadata(&metawatch)?.len();
-    say(&format!("  the program      {:.1} MiB on disk (release build)", size as f64 / 1024.0 / 1024.0))
+    say(&format!("  the program      {:.1} MiB on disk", size as f64 / 1024.0 / 1024.0))
 }

@@ -12,19 +12,21 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Returns `$BENCH_METAWATCH`, or else the release build of metawatch, which is next to this program.
+/// Returns `$BENCH_METAWATCH`, or else the release build of metawatch; the quick one if this program is quick.
 pub(crate) fn metawatch() -> io::Result<PathBuf> {
     if let Some(named) = std::env::var_os("BENCH_METAWATCH") {
         return Ok(named.into());
     }
     let own = std::env::current_exe()?;
-    let target =
-        own.ancestors().nth(3).ok_or_else(|| io::Error::other("this program has no target folder"))?;
-    let binary = target.join("release").join("metawatch");
+    let built =
+        own.ancestors().nth(2).ok_or_else(|| io::Error::other("this program has no target folder"))?;
+    let profile = if built.ends_with("quick") { "quick" } else { "release" };
+    let binary = built.with_file_name(profile).join("metawatch");
     if binary.is_file() {
         return Ok(binary);
     }
-    Err(io::Error::other(format!("{} is missing\nhint: `cargo build --release` makes it", binary.display())))
+    let hint = format!("`cargo build --profile {profile}` makes it");
+    Err(io::Error::other(format!("{} is missing\nhint: {hint}", binary.display())))
 }
 
 /// A program and its arguments, run in an environment without settings of the user.

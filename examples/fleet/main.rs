@@ -55,7 +55,8 @@ options:
   --nats PATH        the nats CLI to compare with [default: the one on PATH; without one it is left out]
   -h, --help         this text
 
-`measure` measures the release build of metawatch: run `cargo build --release` first.
+`measure` measures the release build of metawatch: run `cargo build --release` first. Built with `--profile quick`, it
+measures the quick build.
 ";
 
 /// One real nats-server without JetStream.
