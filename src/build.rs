@@ -12,8 +12,10 @@ use std::path::{Path, PathBuf};
 
 /// How many digits of the commit are shown.
 const DIGITS: usize = 10;
-/// What the program is made from.
-const SOURCES: [&str; 5] = ["src", "examples/deploy", "examples/consumers", "Cargo.toml", "Cargo.lock"];
+/// What the program is made from ...
+const SOURCES: [&str; 3] = ["src", "Cargo.toml", "Cargo.lock"];
+/// ... and the folders of examples that it contains.
+const SHIPPED: [&str; 2] = ["deploy", "consumers"];
 
 fn main() {
     println!("cargo:rerun-if-env-changed=METAWATCH_COMMIT");
@@ -39,8 +41,9 @@ fn packaged(root: &Path) -> Option<String> {
 /// Returns the commit of the working tree. It is read from the files of git, because git may be missing or
 /// may not trust the owner of the directory.
 fn checked_out(root: &Path) -> Option<String> {
-    for source in SOURCES {
-        println!("cargo:rerun-if-changed={source}");
+    let shipped = SHIPPED.map(|folder| Path::new("examples").join(folder));
+    for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped) {
+        println!("cargo:rerun-if-changed={}", source.display());
     }
     let git = root.join(".git");
     let folder = if git.is_file() {
