@@ -102,16 +102,14 @@ async fn the_screen_follows_an_outage_and_the_keys() {
     cluster.kill(&follower).unwrap();
     let offline = format!("{follower} is offline (crashed)");
     let text = terminal
-        .expect(&[
-            "1 OPEN INCIDENT",
-            &offline,
-            "failures left: 0",
-            "fault (crashed)",
-            "start s",
-            "LAST EVENTS",
-        ])
+        .expect(&["1 OPEN INCIDENT", &offline, "failures left: 0", "fault (crashed)", "start s"])
         .await;
     assert!(text.contains("CRITICAL"), "{text}");
+    // The length of the reasons decides whether the events are on the first page.
+    terminal.type_in("\x1b[6~").await;
+    terminal.expect(&["LAST EVENTS"]).await;
+    terminal.type_in("\x1b[5~").await;
+    terminal.expect(&["1 OPEN INCIDENT"]).await;
     terminal.type_in("o").await;
     terminal.expect(&["o show all", "2 more, not shown"]).await;
     terminal.type_in("?").await;
