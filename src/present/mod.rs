@@ -5,6 +5,7 @@ pub(crate) mod assets;
 pub mod page;
 mod peers;
 pub mod report;
+pub(crate) mod runbook;
 pub mod screen;
 #[cfg(feature = "shell")]
 pub(crate) mod served;

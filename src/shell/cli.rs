@@ -312,7 +312,8 @@ pub struct ReplayFlags {
 }
 
 /// The commands that connect to no server. Their help does not show the connection flags.
-const OFFLINE: [&str; 7] = ["demo", "replay", "schema", "completions", "man", "install-docs", "example"];
+const OFFLINE: [&str; 8] =
+    ["demo", "replay", "schema", "completions", "man", "install-docs", "example", "explain"];
 
 /// The commands whose exit code is a verdict, so that a failure is [`UNKNOWN`].
 const JUDGING: [&str; 2] = ["check", "ok-to-stop"];

@@ -9,6 +9,7 @@ mod demo;
 mod docs;
 pub(crate) mod doctor;
 mod example;
+mod explain;
 pub(crate) mod forward;
 mod history;
 mod impact;
@@ -78,10 +79,10 @@ pub(crate) enum Action {
     /// Print the alert events that a running metawatch publishes, one line each
     #[command(display_order = 10, after_help = help::LISTEN)]
     Listen(ListenFlags),
-    /// Send alerts to Alertmanager and to webhooks, to page people
+    /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks, to page people
     #[command(display_order = 11, after_help = help::FORWARD)]
     Forward(Box<forward::ForwardArgs>),
-    /// List the streams and consumers that offline servers hurt
+    /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 7, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
     /// Tell whether servers can stop without costing a quorum
@@ -90,6 +91,9 @@ pub(crate) enum Action {
     /// List open and closed incidents with their time, duration, cause and impact
     #[command(display_order = 6, after_help = history::HELP)]
     History(history::HistoryArgs),
+    /// Print the runbook entry for an alert: what it means, how to confirm it, and what to do
+    #[command(display_order = 6, after_help = explain::HELP)]
+    Explain(explain::ExplainArgs),
     /// List the files for deploying metawatch, or print one
     #[command(display_order = 12, after_help = example::HELP)]
     Example(example::ExampleArgs),
@@ -151,6 +155,7 @@ impl Action {
             Self::OkToStop(args) => ok_to_stop::run(args, place, out),
             Self::History(args) => history::run(args, place, out),
             Self::Example(args) => example::run(args, out),
+            Self::Explain(args) => explain::run(args, out),
             Self::Schema => out.write(&json::document(&AlertEvent::schema(), true)?).map(|()| 0),
             Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
             Self::Man => out.write(&docs::manual()?).map(|()| 0),

@@ -1,0 +1,66 @@
+//! `metawatch explain`: the runbook, for those who have only the program.
+
+use clap::Args;
+
+use crate::base::name::printable;
+use crate::present::runbook::{Entry, entries};
+use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::terminal::report::Out;
+
+pub(super) const HELP: &str = "\
+Examples:
+  metawatch explain
+  metawatch explain META_006
+  metawatch explain META_001 crashed";
+
+/// Longer lines are hard to read.
+const COLUMNS_MAX: usize = 100;
+/// The width in a pipe or a file.
+const COLUMNS: usize = 80;
+
+#[derive(Debug, Args)]
+pub(crate) struct ExplainArgs {
+    /// The code of an alert, such as META_001; without one, all entries are listed
+    code: Option<String>,
+    /// The cause that the alert names, such as crashed; without one, all causes are explained
+    cause: Option<String>,
+}
+
+pub(super) fn run(args: ExplainArgs, out: &mut Out) -> Result<u8, Failure> {
+    let Some(code) = args.code else { return out.write(&list()).map(|()| 0) };
+    let entry = find(&code)?;
+    let cause = args.cause.map(|cause| cause.to_lowercase());
+    if let Some(cause) = cause.as_deref().filter(|cause| !entry.covers(cause)) {
+        return Err(unknown_cause(entry, cause));
+    }
+    let columns = if out.is_terminal() { out.columns().min(COLUMNS_MAX) } else { COLUMNS };
+    out.write(&entry.text(cause.as_deref(), out.style(), columns)).map(|()| 0)
+}
+
+fn list() -> String {
+    let width = entries().map(|entry| entry.code.len()).max().unwrap_or(0);
+    entries().map(|Entry { code, title, .. }| format!("{code:width$}  {title}\n")).collect()
+}
+
+fn find(code: &str) -> Result<Entry, Failure> {
+    entries().find(|entry| entry.code.eq_ignore_ascii_case(code)).ok_or_else(|| {
+        let cause = code.to_lowercase();
+        let hint = match entries().find(|entry| entry.causes().any(|own| own == cause)) {
+            Some(entry) => format!("that is a cause: try metawatch explain {} {cause}", entry.code),
+            None => format!("give one of {}", listed(entries().map(|entry| entry.code))),
+        };
+        Failure::new(FailureKind::Config, format!("the runbook has no entry {}", printable(code)), hint)
+    })
+}
+
+fn unknown_cause(entry: Entry, cause: &str) -> Failure {
+    let hint = match listed(entry.causes()) {
+        causes if causes.is_empty() => format!("leave it out: metawatch explain {}", entry.code),
+        causes => format!("leave it out, or give one of {causes}"),
+    };
+    Failure::new(FailureKind::Config, format!("{} has no cause {}", entry.code, printable(cause)), hint)
+}
+
+fn listed(words: impl Iterator<Item = &'static str>) -> String {
+    words.collect::<Vec<_>>().join(", ")
+}
