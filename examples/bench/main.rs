@@ -1,4 +1,4 @@
-//! Measures the figures of docs/figures.md.
+//! Measures the figures of docs/internals/figures.md.
 //!
 //! `cargo build --release && cargo run --release --example bench -- all`
 //!

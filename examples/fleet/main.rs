@@ -1,4 +1,4 @@
-//! A simulated fleet of servers on a real nats-server, and what it costs to monitor it. See docs/figures.md.
+//! A simulated fleet of servers on a real nats-server, and what it costs to monitor it. See docs/internals/figures.md.
 //!
 //! `cargo build --release && cargo run --release --example fleet -- measure`
 

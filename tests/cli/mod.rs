@@ -7,6 +7,7 @@ mod files;
 mod formats;
 mod groups;
 pub(crate) mod http;
+mod manual;
 pub(crate) mod mutations;
 mod planned;
 pub(crate) mod releases;

@@ -1,5 +1,7 @@
 //! Runs every command in the READMEs exactly as written there.
 
+mod first_page;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -43,9 +45,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
         "changes the host; the tests of what is deployed look at the same files",
     ),
     ("systemctl ", "needs the service"),
-    ("metawatch forward --test", "needs a receiver; the tests of forward have one"),
     ("helm ", "needs a cluster; the tests of what is deployed render the same chart where they can"),
-    ("metawatch run --context system --listen", "the tests of the page run it, on a port that is free"),
 ];
 
 fn root() -> PathBuf {
@@ -124,10 +124,14 @@ async fn check(cluster: &Cluster, folder: &Path, command: &str) {
 async fn every_command_in_the_readmes_works_as_it_stands_there() {
     let cluster = three().await;
     let folder = tempfile::tempdir().unwrap();
-    let pages = fs::read_dir(root().join("docs")).unwrap();
-    let pages = pages.map(|page| format!("docs/{}", page.unwrap().file_name().display()));
+    let pages = ["docs", "docs/internals"].into_iter().flat_map(|folder| {
+        let pages = fs::read_dir(root().join(folder)).unwrap();
+        pages.map(move |page| format!("{folder}/{}", page.unwrap().file_name().display()))
+    });
+    // The benchmarks take hours, and the path to a first page has a test of its own.
+    let apart = ["docs/internals/figures.md", first_page::PAGE];
     let mut files: Vec<String> =
-        pages.filter(|page| page.ends_with(".md") && page != "docs/figures.md").collect();
+        pages.filter(|page| page.ends_with(".md") && !apart.contains(&page.as_str())).collect();
     files.sort();
     files.insert(0, "README.md".to_owned());
     let mut ran = 0;

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::system::Ms;
 
-/// Each field is the row of that name in `docs/timing.md`.
+/// Each field is the row of that name in `docs/internals/timing.md`.
 pub(super) struct Limits {
     pub(super) pause: Ms,
     pub(super) crash: Ms,
@@ -19,7 +19,8 @@ pub(super) struct Limits {
 }
 
 pub(super) static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/timing.md")).unwrap();
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/timing.md")).unwrap();
     let row = |name: &str| {
         let (_, rest) = page.split_once(&format!("\n| {name} | ")).expect(name);
         (rest.split_once(" s |").expect(name).0.parse::<f64>().expect(name) * 1_000.0).round() as Ms

@@ -80,7 +80,7 @@ fn read(file: &str) -> String {
 
 #[test]
 fn the_manual_has_the_table_and_each_row_has_a_scenario() {
-    let manual = read("docs/how-it-decides.md");
+    let manual = read("docs/internals/how-it-decides.md");
     let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent];
     let grey = [WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping];
     let words = |facts: Facts| {
@@ -99,9 +99,23 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
         );
     }
     assert!(manual.contains(&format!("---|\n{rows}\n")), "the manual must have:\n{rows}");
-    let manual = read("docs/causes.md");
+    let manual = read("docs/internals/causes.md");
     causes::CAUSES
         .iter()
         .map(|(situation, ..)| situation.kind())
         .for_each(|kind| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
+}
+
+#[test]
+fn the_runbook_has_one_part_for_each_cause() {
+    let mut possible: Vec<_> =
+        causes::CAUSES.iter().map(|(situation, ..)| situation.kind().to_string()).collect();
+    possible.sort();
+    possible.dedup();
+    let runbook = read("docs/runbook.md");
+    let entry = runbook.split("\n## ").find(|entry| entry.starts_with("META_001: ")).unwrap();
+    let headings = entry.lines().filter_map(|line| line.strip_prefix("### "));
+    let mut explained: Vec<&str> = headings.flat_map(|heading| heading.split(", ")).collect();
+    explained.sort_unstable();
+    assert_eq!(explained, possible);
 }

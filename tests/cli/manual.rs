@@ -1,0 +1,90 @@
+//! The pages of the manual, and the runbook as the program prints it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+
+use super::check;
+
+fn pages_in(folder: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+fn pages() -> Vec<PathBuf> {
+    ["", ".github", "docs", "docs/internals"].map(pages_in).concat()
+}
+
+/// Returns the page without its code blocks.
+fn prose(page: &Path) -> String {
+    fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
+}
+
+/// Returns the anchors that GitHub gives to the headings of a page.
+fn anchors(page: &Path) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        kept.collect::<String>().trim().to_lowercase().replace(' ', "-")
+    };
+    prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+#[test]
+fn every_link_leads_somewhere_and_every_page_is_linked() {
+    let link = Regex::new(r"\]\(([^)#:]*)(?:#([^)]+))?\)").unwrap();
+    let (mut linked, mut dead) = (Vec::new(), Vec::new());
+    for page in pages() {
+        for found in link.captures_iter(&prose(&page)) {
+            let target = if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
+            let has_anchor = |anchor: regex::Match| anchors(&target).iter().any(|own| own == anchor.as_str());
+            match target.canonicalize() {
+                Ok(file) if found.get(2).is_none_or(has_anchor) => linked.push(file),
+                _ => dead.push(format!("{}: {}", page.display(), &found[0])),
+            }
+        }
+    }
+    assert!(dead.is_empty(), "{dead:#?}");
+    for page in ["docs", "docs/internals"].map(pages_in).concat() {
+        assert!(linked.contains(&page.canonicalize().unwrap()), "nothing links to {}", page.display());
+    }
+}
+
+#[test]
+fn every_entry_that_a_page_names_can_be_printed() {
+    let named = Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|evacuate)(?: [a-z_]+`)?)").unwrap();
+    let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
+    assert!(named.is_match(&text));
+    for found in named.captures_iter(&text) {
+        let words: Vec<&str> = found[1].trim_end_matches('`').split(' ').collect();
+        check(&[&["explain"], &words[..]].concat(), "", 0, &[words[0], "Confirm"], &[]);
+    }
+}
+
+#[test]
+fn explain_prints_an_entry_or_one_cause_of_it() {
+    let codes: Vec<&str> = metawatch::check::CHECKS.iter().map(|check| check.code).collect();
+    check(&["explain"], "", 0, &codes, &[]);
+    let all = ["META_001: a peer is offline", "Cause: stopping", "`dmesg -T`", "`df -h`"];
+    let whole = check(&["explain", "meta_001"], "", 0, &all, &[]);
+    assert!(!whole.out.contains("META_002"), "{}", whole.out);
+    let words = ["`metawatch ok-to-stop`", "Cause: crashed,", "`systemctl status nats-server`"];
+    let one = check(&["explain", "META_001", "crashed"], "", 0, &words, &[]);
+    assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
+    // A page may name the cause of any alert.
+    check(&["explain", "META_006", "too_few_members"], "", 0, &["`nats server cluster rescue`"], &[]);
+}
+
+#[test]
+fn explain_says_what_would_work() {
+    for (words, said) in [
+        (&["META_999"][..], &["no entry META_999", "META_001, META_002", "SERVER_019"][..]),
+        (&["\u{1b}[2J"], &["no entry", "META_001"]),
+        (&["crashed"], &["metawatch explain META_001 crashed"]),
+        (&["META_001", "crash"], &["META_001 has no cause crash", "crashed, "]),
+        (&["META_006", "crash"], &["leave it out: metawatch explain META_006"]),
+    ] {
+        assert_eq!(check(&[&["explain"], words].concat(), "", 1, &[], said).out, "");
+    }
+}

@@ -1,0 +1,92 @@
+//! The manual's path to a first page, on a cluster that already has logins and data.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use metawatch::event::heartbeat::Status;
+use metawatch::shell::demo::process::free_port;
+use serde_json::{Value, json};
+
+use super::{commands, goes_on, root, shell};
+use crate::cluster::application::Application;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG};
+use crate::live::forward::Mock;
+
+pub(super) const PAGE: &str = "docs/start.md";
+
+/// Adds the user of the page to the system account of the running servers.
+async fn add_user(cluster: &mut Cluster) {
+    let page = fs::read_to_string(root().join(PAGE)).unwrap();
+    let user = page.split("```").find_map(|block| block.strip_prefix("text\n")).unwrap();
+    for name in cluster.names() {
+        let file = cluster.folder().join(&name).join("server.conf");
+        let before = fs::read_to_string(&file).unwrap();
+        fs::write(&file, before.replacen("{ user: admin", &format!("{user}{{ user: admin"), 1)).unwrap();
+        Command::new("kill").args(["-HUP", &cluster.pid(&name).unwrap().to_string()]).status().unwrap();
+        let log = || fs::read_to_string(file.with_file_name("log")).unwrap();
+        let reloaded = async {
+            while !log().contains("Reloaded server configuration") {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        assert!(tokio::time::timeout(LONG, reloaded).await.is_ok(), "{}", log());
+    }
+}
+
+/// Returns the context that `nats context add` writes, for two servers as on the page.
+fn context(command: &str, cluster: &Cluster) -> Value {
+    let value = |flag: &str| command.split(' ').skip_while(|word| *word != flag).nth(1).unwrap();
+    let url = format!("{},{}", cluster.url("s1"), cluster.url("s2"));
+    json!({ "url": url, "user": value("--user"), "password": value("--password") })
+}
+
+async fn page_with(pager: &Mock, words: &str) -> Value {
+    for count in 1.. {
+        let (_, page) = pager.sent(count).await.swap_remove(count - 1);
+        if page["state"] == "firing" && page.to_string().contains(words) {
+            return page;
+        }
+    }
+    unreachable!("waiting for a page has a time limit")
+}
+
+#[tokio::test]
+async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
+    let mut cluster = crate::live::three().await;
+    let application = Application(cluster.client("app").await.unwrap());
+    let stream = json!({ "name": "ORDERS", "num_replicas": 3 });
+    application.insist("$JS.API.STREAM.CREATE.ORDERS", &stream).await.unwrap();
+    application.insist("ORDERS", &json!("one")).await.unwrap();
+    add_user(&mut cluster).await;
+
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let (pager, folder) = (Mock::default(), tempfile::tempdir().unwrap());
+    let (hook, port) = (pager.listen_on("127.0.0.1:0").await, free_port().unwrap().to_string());
+    let mut steps = commands(PAGE).into_iter();
+    let contexts = [("system", context(&steps.next().unwrap(), &cluster))];
+    let mut running = Vec::new();
+    for step in steps {
+        // Only the ports differ from the page.
+        let step =
+            step.replace("--listen 7778", &format!("--listen {port}")).replace("127.0.0.1:5001", &hook);
+        let mut command = tokio::process::Command::from(shell(folder.path(), &contexts, &step));
+        if goes_on(&step) && !step.contains("--test") {
+            running.push(command.stderr(Stdio::inherit()).kill_on_drop(true).spawn().unwrap());
+            watch.expect_status(Status::Ok).await;
+        } else {
+            let output = command.output().await.unwrap();
+            assert!(output.status.success(), "$ {step}\n{output:?}");
+        }
+    }
+    page_with(&pager, "test").await;
+
+    cluster.kill("s3").unwrap();
+    let page = page_with(&pager, "ORDERS").await;
+    assert_eq!((&page["system"], &page["peer"]["name"]), (&json!("prod"), &json!("s3")), "{page}");
+    assert_eq!(page["severity"], "critical");
+    let explain = format!("metawatch explain META_001 {}", page["cause"]["kind"].as_str().unwrap());
+    let output = shell(folder.path(), &contexts, &explain).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("start it with the same name"), "{output:?}");
+}
