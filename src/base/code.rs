@@ -6,3 +6,4 @@ pub(crate) const META_006: &str = "META_006";
 pub(crate) const META_103: &str = "META_103";
 pub(crate) const META_104: &str = "META_104";
 pub(crate) const META_105: &str = "META_105";
+pub(crate) const SERVER_008: &str = "SERVER_008";

@@ -7,4 +7,5 @@ mod catch_up;
 pub mod check;
 pub mod diagnosis;
 pub(crate) mod impact;
+pub(crate) mod open_alert;
 pub(crate) mod stop_gate;

@@ -20,6 +20,7 @@ use crate::pipeline::{Outcome, Step};
 pub use status::Status;
 
 /// The assessment of a system.
+#[derive(Clone)]
 pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
     pub(super) judgements: &'a Judgements,
@@ -38,6 +39,7 @@ pub(crate) struct Assessment<'a> {
 }
 
 /// The assessment of a meta group.
+#[derive(Clone)]
 pub(super) struct Group<'a> {
     pub(super) view: &'a GroupView,
     pub(super) epoch: &'a EpochFacts,

@@ -6,6 +6,7 @@ pub mod json;
 pub mod lines;
 pub mod nagios;
 pub mod numbers;
+pub(crate) mod open_alerts;
 pub mod prometheus;
 pub mod selection;
 pub mod settled;

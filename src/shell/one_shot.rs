@@ -15,8 +15,9 @@ use crate::pipeline::{Outcome, Pipeline, Settings, Step};
 use crate::present::report::settled::{ELECTION, More, Settled};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::collect::{Transport, Trouble};
+use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
 use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Retry, Roamer, connect};
 use crate::shell::nats::follow_up::FollowUpTask;
 use crate::shell::nats::poller::{Polled, Poller};
 
@@ -63,6 +64,8 @@ pub(crate) struct Looked {
     pub(crate) pipeline: Pipeline,
     /// For further questions, through the server that the look ended at.
     pub(crate) connection: ConnectConfig,
+    /// The connection of the look, which is still open.
+    pub(crate) link: Option<Roamer>,
 }
 
 /// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
@@ -79,6 +82,7 @@ pub(crate) async fn observe_within(
     Ok(Looked {
         seen,
         pipeline: look.pipeline,
+        link: look.link,
         connection: ConnectConfig { preferred: look.server, ..config.clone() },
     })
 }
@@ -95,6 +99,7 @@ pub(crate) struct Look<'a> {
     last: Option<Outcome>,
     /// The address that it used.
     server: Option<ServerAddr>,
+    link: Option<Roamer>,
     epochs: u32,
 }
 
@@ -119,6 +124,7 @@ impl<'a> Look<'a> {
             pipeline: Pipeline::new(settings),
             last: None,
             server: None,
+            link: None,
             epochs: 0,
         }
     }
@@ -128,7 +134,9 @@ impl<'a> Look<'a> {
         &mut self,
         is_enough: impl FnMut(&EpochData, &Settings) -> bool,
     ) -> Result<(), Failure> {
-        let mut poller = Poller::connect(&self.config, self.clock).await?;
+        let link = connect(&self.config, Retry::Once).await?;
+        self.link = Some(link.roamer());
+        let mut poller = Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await;
         self.settle(&mut poller, is_enough).await?;
         if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(poller.collector.client()).await
         {

@@ -20,6 +20,8 @@ pub(crate) struct Judgement {
     pub(crate) situation: Option<Situation>,
     /// Tells a restart or a removal from the one before it, which has the same cause.
     pub(crate) occurrence: Option<u64>,
+    /// The peers to which a fault of the whole group is due, if it is due to some.
+    pub(crate) due_to: Vec<PeerId>,
     /// Set if the peer announced its stop, and there is a grace for that.
     pub(crate) stop: Option<PlannedStop>,
 }
@@ -64,7 +66,7 @@ impl Judgement {
 impl From<Finding> for Judgement {
     fn from(finding: Finding) -> Self {
         let situation = finding.cause().map(Situation::Plain);
-        Self { finding, rule: None, situation, occurrence: None, stop: None }
+        Self { finding, rule: None, situation, occurrence: None, due_to: Vec::new(), stop: None }
     }
 }
 

@@ -58,5 +58,10 @@ fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found
     costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
     finding.rule = Some(CHECK.event);
     finding.occurrence = Some(count);
+    // A single crash beside a server that crashes again and again is not the loop.
+    let peers: BTreeSet<_> = recent.iter().map(|crash| crash.peer).collect();
+    let repeats = |peer: &_| recent.iter().filter(|crash| crash.peer == *peer).count() > 1;
+    finding.due_to =
+        peers.iter().copied().filter(|peer| repeats(peer) || peers.len() == recent.len()).collect();
     fault(finding, Situation::CrashLoop, words, costs).since(Some(found.since))
 }

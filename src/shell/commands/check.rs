@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use super::look::{AssetFlags, Depth, assets, observe};
+use tokio::time::timeout;
+
+use super::look::{AssetFlags, Depth, assets, observe_and_then};
 use super::place::Place;
+use super::settings::rules;
+use crate::observe::view::RemarkKind;
 use crate::present::assessment::Assessment;
 use crate::present::assets::Assets;
 use crate::present::report::style::folded;
@@ -11,6 +15,8 @@ use crate::present::report::{CheckReport, Report, Status, json, nagios, promethe
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
+use crate::shell::nats::ask_watcher::{NoAnswer, critical_alerts};
+use crate::shell::nats::connect::Roamer;
 use crate::shell::terminal::report::{self, Out};
 
 #[derive(Debug, clap::Args)]
@@ -82,19 +88,34 @@ fn check_report(
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
-    let (mut observation, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::select_groups(&mut observation.outcome, &flags.selection.groups)?;
+    let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
+    let mut asked = Ok(Vec::new());
+    let ask = async |link: &Roamer| {
+        let alerts = critical_alerts(link, args.assets.prefix());
+        asked = timeout(left().unwrap_or(Duration::MAX), alerts).await.unwrap_or(Err(NoAnswer::TimedOut));
+    };
+    let (mut observation, connection) =
+        observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
+    let groups = &flags.selection.groups;
+    selection::select_groups(&mut observation.outcome, groups)?;
+    if matches!(asked, Err(NoAnswer::TimedOut)) {
+        let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
+        observation.outcome.remark(RemarkKind::Note, text.to_owned());
+    }
+    let (mut alerts, view) = (asked.unwrap_or_default(), &observation.outcome.step.view);
+    alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
     let assessment = Assessment::new(&observation.outcome, &observation.alerts);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
-    let is_wanted = assessment.status != Status::Ok || format == CheckFormat::Text;
-    let left = deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
+    let is_wanted = assessment.status != Status::Ok || !alerts.is_empty() || format == CheckFormat::Text;
     let assets = if is_wanted {
-        assets(&observation, &args.assets, connection.as_ref(), left)?
+        assets(&observation, &args.assets, connection.as_ref(), left())?
     } else {
         Assets::default()
     };
     let build = if only_problems { CheckReport::brief } else { CheckReport::whole };
-    let report = build(&assessment.with_assets(&assets), observation.epochs.into());
+    let assessment = assessment.with_assets(&assets);
+    let report =
+        build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
     Ok((report, assets))

@@ -13,6 +13,7 @@ use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::Roamer;
 use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
 use crate::shell::{offline, report};
@@ -26,7 +27,7 @@ pub(crate) struct AssetFlags {
     #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     no_impact: bool,
-    /// The --prefix of a running watcher, which knows what offline servers hold [default: metawatch]
+    /// The --prefix of a running watcher, which is asked what it knows [default: metawatch]
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_name = "SUBJECT", value_parser = values::prefix)]
     prefix: Option<String>,
@@ -35,7 +36,11 @@ pub(crate) struct AssetFlags {
 impl AssetFlags {
     /// Returns the prefix under which to ask a watcher; `None` if the assets are not wanted.
     pub(super) fn wanted(&self) -> Option<String> {
-        (!self.no_impact).then(|| self.prefix.clone().unwrap_or_else(|| PREFIX.to_owned()))
+        (!self.no_impact).then(|| self.prefix().to_owned())
+    }
+
+    pub(super) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or(PREFIX)
     }
 }
 
@@ -77,6 +82,17 @@ pub(super) fn observe(
     place: &Place<'_>,
     depth: Depth,
 ) -> Result<(Observed, Option<ConnectConfig>), Failure> {
+    observe_and_then(path, flags, place, depth, async |_| {})
+}
+
+/// Does the same as [`observe`], and `then` something on the connection of the look, if there is one.
+pub(super) fn observe_and_then(
+    path: Option<&Path>,
+    flags: &RuleFlags,
+    place: &Place<'_>,
+    depth: Depth,
+    then: impl AsyncFnOnce(&Roamer),
+) -> Result<(Observed, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
         return offline::read(path, settings, &mut report::warn).map(|seen| (seen, None));
@@ -92,8 +108,13 @@ pub(super) fn observe(
         Depth::Once => (ObserveUntil::Once, None),
         Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
-    let Looked { mut seen, pipeline, connection } =
-        block_on(one_shot::observe_within(&config, settings, how, deadline))?;
+    let Looked { mut seen, pipeline, connection, .. } = block_on(async {
+        let looked = one_shot::observe_within(&config, settings, how, deadline).await?;
+        if let Some(link) = &looked.link {
+            then(link).await;
+        }
+        Ok(looked)
+    })?;
     if deadline.is_some() {
         pipeline.conclude(&mut seen.outcome, SETTLED);
     }

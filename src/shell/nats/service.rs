@@ -22,10 +22,12 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::alert::AlertTable;
-use crate::event::Monitor;
+use crate::decide::open_alert::Explanation;
 use crate::event::heartbeat::{ActiveIncident, Status, worst_first};
-use crate::pipeline::{Outcome, Settings, Step};
+use crate::event::{Extended, LIST_MAX, Monitor};
+use crate::pipeline::{Outcome, Settings};
 use crate::present::assessment::Assessment;
+use crate::present::report::open_alerts::explain;
 use crate::report::CheckReport;
 use crate::report::table::{self, Shown};
 use crate::shell::clock::Clock;
@@ -80,7 +82,7 @@ struct Overview<'a> {
     summary: &'a str,
     /// How many incidents are open.
     incidents: usize,
-    alerts: Vec<ActiveIncident>,
+    alerts: Vec<Extended<ActiveIncident, Explanation>>,
     monitor: &'a Monitor,
 }
 
@@ -175,7 +177,7 @@ impl Requests {
     ) -> Result<Bytes, Refusal> {
         let written = || match topic {
             Topic::View => written(&table::document(&Assessment::new(outcome, alerts), Shown::All)),
-            Topic::Alerts => written(&overview(&outcome.step, alerts)),
+            Topic::Alerts => written(&overview(outcome, alerts)),
             Topic::History => refusal(501, "this watcher keeps no history"),
             Topic::Check => written(&CheckReport::whole(&Assessment::new(outcome, alerts), epochs)),
         };
@@ -375,16 +377,20 @@ fn written(answer: &impl Serialize) -> Result<Bytes, Refusal> {
     serde_json::to_vec(answer).map(Bytes::from).map_err(|error| Refusal { code: 500, why: error.to_string() })
 }
 
-fn overview<'a>(step: &'a Step, alerts: &AlertTable) -> Overview<'a> {
-    let heartbeat = &step.heartbeat;
+fn overview<'a>(outcome: &'a Outcome, alerts: &AlertTable) -> Overview<'a> {
+    let (heartbeat, assessment) = (&outcome.step.heartbeat, Assessment::new(outcome, alerts));
     let alerts = worst_first(alerts);
+    let listed = |(index, alert)| Extended {
+        base: ActiveIncident::of(alert),
+        more: if index < LIST_MAX { explain(&assessment, alert) } else { Explanation::default() },
+    };
     Overview {
         v: 1,
         timestamp: &heartbeat.timestamp,
         status: heartbeat.status,
         summary: &heartbeat.summary,
         incidents: alerts.len(),
-        alerts: alerts.into_iter().take(ALERTS_MAX).map(ActiveIncident::of).collect(),
+        alerts: alerts.into_iter().take(ALERTS_MAX).enumerate().map(listed).collect(),
         monitor: &heartbeat.monitor,
     }
 }

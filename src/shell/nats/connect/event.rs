@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_nats::{
     ClientError, ConnectErrorKind, Event, ReconnectToServer, Server, ServerAddr, ServerError, ServerInfo,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -54,6 +54,8 @@ impl LinkEvent {
 /// How many attempts at a server must fail before the reason is logged. Earlier failures mean little: a server that
 /// restarts is away for a second or two.
 const FAILURES_BEFORE_SAID: usize = 7;
+/// How many refusals may wait to be read.
+const REFUSALS_MAX: usize = 16;
 
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
 /// once per outage what is wrong.
@@ -76,6 +78,8 @@ pub(super) struct State {
     pub(super) dialer: Dialer,
     /// Whether the server is about to stop. It is sent anew whenever the connection is lost or made.
     pub(super) lame_duck: watch::Sender<bool>,
+    /// The subjects that the server refuses, for those who do not read the events of the link.
+    pub(super) refusals: broadcast::Sender<String>,
     servers: Mutex<Servers>,
     /// How many events were dropped for lack of room.
     dropped: AtomicU64,
@@ -88,6 +92,7 @@ impl State {
             said_why: AtomicBool::new(false),
             unanswered: Mutex::new(None),
             lame_duck: watch::Sender::new(false),
+            refusals: broadcast::Sender::new(REFUSALS_MAX),
             servers: Mutex::new(Servers::new(&dialer.config.servers)),
             dialer,
             dropped: AtomicU64::new(0),
@@ -193,6 +198,9 @@ impl Watcher {
             });
         }
         tracing::debug!(?event, "connection");
+        if let LinkEvent::PermissionDenied { subject, .. } = &event {
+            state.refusals.send(subject.clone()).ok();
+        }
         // Room is kept for the events that come once. It is fine if nobody reads them.
         let full = self.sender.capacity() <= self.sender.max_capacity() / 4;
         if (full && event.is_noise()) || self.sender.try_send(event).is_err() {

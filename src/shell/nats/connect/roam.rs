@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_nats::connection::State as ClientState;
 use async_nats::{Client, ServerAddr};
 use futures_util::StreamExt;
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -59,6 +60,11 @@ impl Roamer {
     /// Returns the address that is connected, or was tried last.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
         self.state.servers().current().cloned()
+    }
+
+    /// Returns the subjects that the server refuses from now on.
+    pub(crate) fn refusals(&self) -> broadcast::Receiver<String> {
+        self.state.refusals.subscribe()
     }
 
     /// Identifies the current connection; `None` while there is none.

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::epoch::{Ended, Epoch};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Step};
 use crate::stamp::Stamp;
 
 #[test]

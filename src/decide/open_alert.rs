@@ -1,0 +1,164 @@
+//! The alerts of a running watcher, as commands use them. A single look cannot see what takes time to show,
+//! such as a crash loop.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::advice::Advice;
+use super::alert::State;
+use super::check::{self, Cause, Severity};
+use crate::base::code;
+use crate::base::name::{PeerId, printable};
+use crate::observe::view::{Answer, GroupView};
+
+/// An entry of the reply on `<prefix>.alerts`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OpenAlert {
+    pub(crate) check: String,
+    /// The key of the meta group.
+    pub(crate) group: String,
+    /// The id of the peer; absent for a whole group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) peer: Option<String>,
+    pub(crate) name: String,
+    pub(crate) state: State,
+    pub(crate) severity: Severity,
+    pub(crate) since: String,
+    #[serde(flatten)]
+    pub(crate) explanation: Explanation,
+}
+
+/// What the last epoch shows of an alert. Watchers up to 0.2.0 send none of it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Explanation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<Cause>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) advice: Vec<Advice>,
+    /// The ids of the peers to which an alert about a whole group is due.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) peers: Vec<String>,
+}
+
+impl OpenAlert {
+    pub(crate) fn is_critical(&self) -> bool {
+        self.state == State::Firing && self.severity == Severity::Critical
+    }
+
+    /// Returns one line for people, safe to print.
+    pub(crate) fn summary(&self) -> String {
+        let plain = || {
+            let title = check::by_code(&self.check).map_or("an alert", |check| check.title);
+            let subject =
+                if self.peer.is_some() { self.name.clone() } else { format!("meta group {}", self.group) };
+            format!("{subject}: {title}, since {}", self.since)
+        };
+        printable(&self.explanation.summary.clone().unwrap_or_else(plain)).into_owned()
+    }
+
+    /// Returns the peers that it is about; none if it is about the group as such.
+    fn peers(&self) -> BTreeSet<PeerId> {
+        self.peer.iter().chain(&self.explanation.peers).filter_map(|id| PeerId::parse(id)).collect()
+    }
+}
+
+/// Returns the alerts that forbid these members of a group to stop. None forbids the stop that would mend it.
+pub(crate) fn forbidding<'a>(
+    alerts: &'a [OpenAlert],
+    group: &GroupView,
+    stopping: &BTreeSet<PeerId>,
+) -> Vec<&'a OpenAlert> {
+    // A restart (SERVER_008) is over when it is reported, and a rolling restart causes one for each server.
+    let counts = |alert: &&OpenAlert| {
+        alert.is_critical() && alert.group == group.key.as_str() && alert.check != code::SERVER_008
+    };
+    let critical = || alerts.iter().filter(counts);
+    let is_a_repair = critical().any(|alert| !alert.peers().is_disjoint(stopping));
+    // A member that does not answer is already missing from every quorum.
+    let is_counted_on = |id: &PeerId| {
+        !stopping.contains(id) && group.peer(*id).is_some_and(|peer| peer.answer == Answer::Member)
+    };
+    let forbids = |alert: &&OpenAlert| {
+        let peers = alert.peers();
+        match &alert.peer {
+            None => peers.is_empty() || !peers.is_subset(stopping),
+            // Disks tend to fill on all servers at once, and one of them must be the first to get a larger one.
+            Some(_) if is_a_repair && alert.check != code::META_001 => false,
+            Some(_) => peers.iter().any(is_counted_on),
+        }
+    };
+    critical().filter(forbids).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::base::rules::Rules;
+    use crate::observe::census::fixture::World;
+    use crate::observe::view::{self, History};
+
+    /// Reads `CHECK/peer`, or `CHECK` and the peers to which it is due, as in `META_103+s2`.
+    fn alert(text: &str) -> OpenAlert {
+        let mut words = text.split(['/', '+']);
+        let (check, peers) = (words.next(), words.map(PeerId::of_server).collect::<Vec<_>>());
+        let mut alert = json!({
+            "check": check, "group": "default", "name": "_", "state": "firing", "severity": "critical", "since": "",
+        });
+        if text.contains('/') {
+            alert["peer"] = json!(peers[0]);
+        } else {
+            alert["peers"] = json!(peers);
+        }
+        serde_json::from_value(alert).expect("an alert")
+    }
+
+    /// Returns which of five servers may stop. `s5` is dead.
+    fn allowed(alerts: &[OpenAlert]) -> String {
+        let (mut world, mut history) = (World::new(5, &[]), History::default());
+        world.dead.insert(5);
+        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let view = view::merge(&gathered, &mut history, &Rules::default());
+        let may_stop = |number: &char| {
+            forbidding(alerts, &view.groups[0], &[PeerId::of_server(&format!("s{number}"))].into()).is_empty()
+        };
+        "12345".chars().filter(may_stop).collect()
+    }
+
+    #[test]
+    fn a_critical_alert_forbids_every_stop_but_the_one_that_mends_it() {
+        for (alerts, servers) in [
+            ("META_103+s2", "2"),
+            ("META_103+s2 META_001/s2", "2"),
+            ("META_103+s5 META_001/s5", "5"),
+            ("META_103+s1+s2", ""),
+            ("META_103", ""),
+            ("META_002", ""),
+            ("META_001/s5", "12345"),
+            ("META_001/s2", "2"),
+            ("META_001/s1 META_001/s2", ""),
+            ("SERVER_019/s3", "3"),
+            ("SERVER_019/s1 SERVER_019/s2 SERVER_019/s3", "123"),
+            ("SERVER_019/s1 META_103+s2", "2"),
+            ("SERVER_019/s9", "12345"),
+            ("SERVER_008/s1", "12345"),
+        ] {
+            assert_eq!(allowed(&alerts.split(' ').map(alert).collect::<Vec<_>>()), servers, "{alerts}");
+        }
+    }
+
+    #[test]
+    fn warnings_suspicions_and_other_meta_groups_forbid_nothing() {
+        let others = [
+            OpenAlert { severity: Severity::Warning, ..alert("META_103+s2") },
+            OpenAlert { state: State::Suspected, ..alert("META_001/s2") },
+            OpenAlert { group: "edge".to_owned(), ..alert("META_103+s2") },
+        ];
+        assert_eq!(allowed(&others), "12345");
+    }
+}

@@ -1,0 +1,130 @@
+//! A watcher's open alerts: how it explains them to commands, and what they add to the report of a look.
+
+use super::{CheckReport, FindingReport, Status, summary};
+use crate::base::code;
+use crate::base::rules::{Basis, Rules};
+use crate::decide::alert::{Alert, State};
+use crate::decide::check::{self, Severity, Verdict};
+use crate::decide::open_alert::{Explanation, OpenAlert};
+use crate::present::assessment::{Assessment, Judged};
+
+/// Returns what the assessed epoch shows of an alert.
+pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> Explanation {
+    let Some((group, judged)) = assessment.of_alert(alert) else { return Explanation::default() };
+    let FindingReport { summary, cause, advice, .. } =
+        FindingReport::new(judged, group, group.impact(), assessment);
+    let peers = assessment.judgements.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
+    Explanation { summary: Some(summary), cause, advice, peers }
+}
+
+impl CheckReport {
+    /// Adds a watcher's critical alerts that the assessed look has not found itself. The `rules` of the look
+    /// hold: its choice of checks, its basis and its limits.
+    pub(crate) fn with_alerts(
+        mut self,
+        alerts: &[OpenAlert],
+        assessment: &Assessment<'_>,
+        rules: &Rules,
+    ) -> Self {
+        let added: Vec<_> = alerts.iter().filter_map(|alert| finding(alert, assessment, rules)).collect();
+        if added.is_empty() {
+            return self;
+        }
+        let key = |finding: &FindingReport| {
+            (finding.check, finding.group.clone(), finding.peer.as_ref().map(|peer| peer.id.clone()))
+        };
+        self.findings.retain(|own| added.iter().all(|finding| key(finding) != key(own)));
+        let at = self.findings.partition_point(|own| own.status() == Status::Critical);
+        self.findings.splice(at..at, added);
+        if self.status != Status::Critical {
+            let assessment = Assessment { status: Status::Critical, ..assessment.clone() };
+            self.summary = summary::of_system(&assessment, &self.findings).0;
+            (self.status, self.code) = (Status::Critical, Status::Critical.code());
+        }
+        self
+    }
+}
+
+fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Option<FindingReport> {
+    let check = check::by_code(&alert.check).filter(|check| alert.is_critical() && check.is_chosen(rules))?;
+    let group = assessment.group(&alert.group.as_str().into());
+    let is_same = |Judged { finding, .. }: &Judged<'_>| {
+        finding.check == check.code && finding.peer.as_ref().map(|id| id.as_str()) == alert.peer.as_deref()
+    };
+    let own = group.and_then(|group| {
+        Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
+    });
+    let is_settled = |own: &FindingReport| own.status() == Status::Critical || own.measure.is_some();
+    if own.as_ref().is_some_and(is_settled)
+        || (check.code == code::META_001 && rules.basis == Basis::Reported)
+    {
+        return None;
+    }
+    Some(FindingReport {
+        check: check.code,
+        group: alert.group.clone(),
+        domain: group.map(|group| group.view.domain.as_str().to_owned()).unwrap_or_default(),
+        peer: own.and_then(|own| own.peer),
+        verdict: Verdict::Fault,
+        severity: Severity::Critical,
+        measure: None,
+        held: Some(State::Firing),
+        basis: None,
+        cause: alert.explanation.cause.clone(),
+        diagnosis: Vec::new(),
+        advice: alert.explanation.advice.clone(),
+        summary: alert.summary(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::base::name::PeerId;
+    use crate::observe::census::fixture::World;
+    use crate::pipeline::{Pipeline, Settings};
+    use crate::publish::event::Monitor;
+
+    /// Returns the report on a healthy system, of which a watcher has this alert.
+    fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
+        let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
+        let settings =
+            Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
+        let (mut world, mut pipeline) = (World::new(3, &[]), Pipeline::new(settings));
+        let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let outcome = pipeline.run_epoch(&gathered);
+        let assessment = Assessment::new(&outcome, pipeline.alert_table());
+        // As a watcher of 0.2.0 lists it.
+        let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
+            "check": check, "group": "default", "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
+            "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
+        }]));
+        CheckReport::whole(&assessment, 1).with_alerts(&alerts.expect("alerts"), &assessment, &rules)
+    }
+
+    #[test]
+    fn a_critical_alert_that_one_look_cannot_see_is_its_verdict() {
+        let looping = report(Rules::default(), "META_103", None, "critical");
+        assert_eq!((looping.status, looping.code, looping.bad().count()), (Status::Critical, 2, 1));
+        assert!(looping.summary.starts_with("meta group default: NATS Crash Loop"), "{}", looping.summary);
+        let flapping = report(Rules::default(), "META_001", Some("s2"), "critical");
+        let of_peers = flapping.findings.iter().filter(|finding| finding.check == "META_001");
+        let statuses: Vec<Status> = of_peers.map(FindingReport::status).collect();
+        assert_eq!(statuses, [Status::Critical, Status::Ok, Status::Ok]);
+    }
+
+    #[test]
+    fn the_flags_of_the_look_hold_and_warnings_change_nothing() {
+        let only = Rules { checks: Some(["META_001"].into()), ..Rules::default() };
+        let reported = Rules { basis: Basis::Reported, ..Rules::default() };
+        for report in [
+            report(only, "META_103", None, "critical"),
+            report(reported, "META_001", Some("s2"), "critical"),
+            report(Rules::default(), "META_103", None, "warning"),
+        ] {
+            assert_eq!((report.status, report.bad().count()), (Status::Ok, 0));
+        }
+    }
+}

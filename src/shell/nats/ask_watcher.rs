@@ -1,0 +1,72 @@
+//! Asks a running watcher, if there is one. Without one, or without the permission, that takes one round trip.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{interval, sleep};
+
+use super::connect::Roamer;
+use crate::decide::open_alert::OpenAlert;
+
+/// How long to wait if somebody subscribes to the request and does not answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// When to repeat the request. Any one watcher gets it, and that one may be on the host that has failed.
+const REPEAT: Duration = Duration::from_millis(250);
+
+/// Why there is no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoAnswer {
+    NoWatcher,
+    NoPermission,
+    /// A watcher hangs or is busy, or the subscriber is no watcher.
+    TimedOut,
+}
+
+/// Returns the critical alerts of the watchers under this prefix.
+pub(crate) async fn critical_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
+    #[derive(Deserialize)]
+    struct Reply {
+        alerts: Vec<OpenAlert>,
+    }
+    let Reply { mut alerts } = ask(link, format!("{prefix}.alerts"), Bytes::new()).await?;
+    alerts.retain(OpenAlert::is_critical);
+    Ok(alerts)
+}
+
+/// Returns the first reply that is a `T`.
+pub(super) async fn ask<T: DeserializeOwned>(
+    link: &Roamer,
+    subject: String,
+    body: Bytes,
+) -> Result<T, NoAnswer> {
+    let (client, mut refusals) = (&link.client, link.refusals());
+    let inbox = client.new_inbox();
+    let asking = async {
+        let mut replies = client.subscribe(inbox.clone()).await.map_err(|_| NoAnswer::TimedOut)?;
+        let mut repeat = interval(REPEAT);
+        loop {
+            tokio::select! {
+                biased;
+                Some(reply) = replies.next() => match serde_json::from_slice(&reply.payload) {
+                    Ok(answer) => return Ok(answer),
+                    Err(_) if reply.status.is_some() => return Err(NoAnswer::NoWatcher),
+                    Err(error) => tracing::debug!(%error, subject, "a watcher's reply is of no use"),
+                },
+                Ok(refused) = refusals.recv() => if refused == subject || refused == inbox {
+                    return Err(NoAnswer::NoPermission);
+                },
+                _ = repeat.tick() => {
+                    client.publish_with_reply(subject.clone(), inbox.clone(), body.clone()).await.ok();
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = asking => answer,
+        () = sleep(TIMEOUT) => Err(NoAnswer::TimedOut),
+    }
+}
