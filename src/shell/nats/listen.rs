@@ -8,14 +8,17 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep_until};
 
+use super::ask_watcher::{NoAnswer, ask};
+use super::service::history::request;
 use crate::alert::State;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
 use crate::event::{AlertEvent, Heartbeat};
 use crate::name::printable;
+use crate::publish::history::{Excerpt, Query, Record};
 use crate::shell::clock::Clock;
 use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect_subscriber};
+use crate::shell::connect::{Link, LinkEvent, Operation, Retry, Roamer, connect_subscriber};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::stamp::Stamp;
 
@@ -109,7 +112,8 @@ pub enum ListenEnd {
 /// Receives what watchers publish under `prefix`, until `shutdown` is ready or enough was received.
 ///
 /// Every event is reported once, even if it is delivered several times. Incidents that are open at the start,
-/// or were missed while the connection was lost, are learned from heartbeats.
+/// or were missed while the connection was lost, are learned from heartbeats, and their events are fetched from
+/// a watcher.
 ///
 /// Fails if no first connection can be made, or if the user may not subscribe to alerts. A connection that is
 /// lost later is made again.
@@ -122,7 +126,9 @@ pub async fn listen(
 ) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let Link { client, mut events, .. } = connect_subscriber(config, Retry::Once, prefix).await?;
+    let link = connect_subscriber(config, Retry::Once, prefix).await?;
+    let mut history = Some(link.roamer());
+    let Link { client, mut events, .. } = link;
     let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));
     let mut alerts = subscribe(&client, &alerts_on).await?;
     let mut heartbeats = subscribe(&client, &heartbeats_on).await?;
@@ -143,7 +149,21 @@ pub async fn listen(
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
             Some(event) = events.recv() => refused(&event, &alerts_on, &heartbeats_on, &mut listener.deaf)?,
             Some(message) = alerts.next() => listener.alert(&message, clock.now(), tell),
-            Some(message) = heartbeats.next() => listener.heartbeat(&message, clock.now(), tell),
+            Some(message) = heartbeats.next() => {
+                let now = clock.now();
+                let reported = heartbeat(&message);
+                if let ListenEvent::Heartbeat(heartbeat) = &reported {
+                    let missed = listener.heartbeat(heartbeat, now, tell);
+                    let records = if missed.is_empty() { Vec::new() } else { fetch(&mut history, prefix).await };
+                    for incident in &missed {
+                        let (at, subject) = (&*heartbeat.timestamp, &*message.subject);
+                        if !listener.fetched(incident, &records, prefix, now, tell) {
+                            tell(ListenEvent::Missed { at, subject, incident });
+                        }
+                    }
+                }
+                tell(reported);
+            }
             () = overdue(over) => {
                 let enough = options.count.is_none() && listener.came > 0;
                 return Ok(if enough { ListenEnd::Counted } else { ListenEnd::TimedOut });
@@ -152,6 +172,20 @@ pub async fn listen(
         }
     }
     Ok(ListenEnd::Counted)
+}
+
+/// Returns the incidents of the last hour with their events; none if no watcher answers. `link` is taken away
+/// if this user may not ask.
+async fn fetch(link: &mut Option<Roamer>, prefix: &str) -> Vec<Record> {
+    let Some(roamer) = link else { return Vec::new() };
+    let (subject, body) = request(prefix, &Query { since: Some("1h".to_owned()), events: true });
+    let reply = ask::<Excerpt>(roamer, subject, body).await;
+    if matches!(reply, Err(NoAnswer::NoPermission)) {
+        let hint = format!("let this user publish on {prefix}.alerts, and subscribe to its inbox");
+        tracing::warn!(hint, "cannot ask the watchers: missed alerts lack their summary");
+        *link = None;
+    }
+    reply.map(|excerpt| excerpt.incidents).unwrap_or_default()
 }
 
 /// The state while listening.
@@ -202,36 +236,56 @@ impl Listener {
         }
     }
 
-    fn heartbeat(&mut self, message: &Message, now: Stamp, tell: &mut dyn FnMut(ListenEvent<'_>)) {
-        let reported = heartbeat(message);
-        if let ListenEvent::Heartbeat(heartbeat) = &reported {
-            self.deaf = false;
-            if !std::mem::replace(&mut self.reported_first, true) {
-                tell(ListenEvent::First(heartbeat));
-            }
-            let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
-            if learned.back {
-                let (system, formerly) = (heartbeat.system.as_deref(), learned.formerly.as_deref());
-                tell(ListenEvent::BackAgain { system, formerly });
-            }
-            if learned.too_many {
-                tell(ListenEvent::TooManySystems);
-            }
-            if let Some(other_sender) = &learned.other_sender {
-                tell(ListenEvent::OtherSender(other_sender));
-            }
-            for Missed { incident, .. } in learned.missed {
-                if self.is_wanted(incident.state) && !self.is_enough() {
-                    self.came += 1;
-                    tell(ListenEvent::Missed {
-                        at: &heartbeat.timestamp,
-                        subject: &message.subject,
-                        incident: &incident,
-                    });
-                }
+    /// Reports what a heartbeat reveals about its senders. Returns the missed incidents that are to be reported.
+    fn heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+        now: Stamp,
+        tell: &mut dyn FnMut(ListenEvent<'_>),
+    ) -> Vec<ActiveIncident> {
+        self.deaf = false;
+        if !std::mem::replace(&mut self.reported_first, true) {
+            tell(ListenEvent::First(heartbeat));
+        }
+        let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
+        if learned.back {
+            let (system, formerly) = (heartbeat.system.as_deref(), learned.formerly.as_deref());
+            tell(ListenEvent::BackAgain { system, formerly });
+        }
+        if learned.too_many {
+            tell(ListenEvent::TooManySystems);
+        }
+        if let Some(other_sender) = &learned.other_sender {
+            tell(ListenEvent::OtherSender(other_sender));
+        }
+        let mut wanted = Vec::new();
+        for Missed { incident, .. } in learned.missed {
+            if self.is_wanted(incident.state) && !self.is_enough() {
+                self.came += 1;
+                wanted.push(incident);
             }
         }
-        tell(reported);
+        wanted
+    }
+
+    /// Reports the event that a missed incident stands for. Returns false if the records lack it.
+    fn fetched(
+        &mut self,
+        incident: &ActiveIncident,
+        records: &[Record],
+        prefix: &str,
+        now: Stamp,
+        tell: &mut dyn FnMut(ListenEvent<'_>),
+    ) -> bool {
+        let record = records.iter().find(|record| record.incident == incident.incident);
+        let Some((_, raw)) = record.and_then(|record| record.events.last_key_value()) else { return false };
+        let raw = raw.get().as_bytes();
+        let is_it = |event: &AlertEvent| event.state == incident.state && event.seq >= incident.seq;
+        let Some(event) = read::<AlertEvent>(raw).ok().filter(|event| is_it(event)) else { return false };
+        // If it is published again, it is a duplicate.
+        self.incidents.event(&event, now.since(self.started));
+        tell(ListenEvent::Alert { subject: &event.subject(prefix, &incident.name), event, raw });
+        true
     }
 }
 
