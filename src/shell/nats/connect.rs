@@ -13,6 +13,7 @@ mod dial;
 mod discovery;
 mod event;
 mod identity;
+mod inbox;
 mod port;
 mod roam;
 mod servers;
@@ -142,7 +143,7 @@ pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failu
     let dialer = Dialer::new(config).await.map_err(word)?;
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
-        let failure = match round(&dialer, patience(config, retry, attempt)).await {
+        let failure = match round_with_inbox(&dialer, patience(config, retry, attempt)).await {
             Ok((link, passed_over)) => {
                 let server = address_of(&link.client);
                 match passed_over {
@@ -208,6 +209,22 @@ fn patience(config: &ConnectConfig, retry: Retry, attempt: usize) -> Patience {
             Patience::Address((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
         }
     }
+}
+
+/// Does a [`round`], and another one if the login turns out to need the shipped inbox. A client keeps the inbox
+/// that it was made with.
+async fn round_with_inbox(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
+    let (mut link, passed_over) = round(dialer, patience).await?;
+    let Some(found) = dialer.config.inbox_to_find() else { return Ok((link, passed_over)) };
+    let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else { return Ok((link, passed_over)) };
+    found.set(needs_shipped).ok();
+    if needs_shipped {
+        tracing::debug!(inbox = dialer.config.inbox(), "the usual inbox is refused; connecting again");
+        let mut dialer = dialer.clone();
+        Arc::make_mut(&mut dialer.config).preferred = link.roamer().address();
+        link = round(&dialer, patience).await?.0;
+    }
+    Ok((link, passed_over))
 }
 
 /// Tries every server once, in order. Returns the link, and why the servers before it failed.

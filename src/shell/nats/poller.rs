@@ -119,7 +119,7 @@ impl<P: Transport> Poller<P> {
     }
 
     pub(crate) fn failure(&self, trouble: Trouble) -> Failure {
-        trouble.failure(&self.config.inbox_prefix)
+        trouble.failure(self.config.inbox())
     }
 
     /// The ids of the servers that answer while they are a majority but not all; otherwise none.

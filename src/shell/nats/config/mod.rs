@@ -5,6 +5,7 @@
 //! The login counts as one value: a layer with a login hides the logins of all layers below.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_nats::ServerAddr;
@@ -28,6 +29,7 @@ pub(crate) use secret::{pointed_to, reason, unreadable};
 
 use crate::name::is_subject;
 use crate::shell::failure::Failure;
+use crate::tools::doctor::rights::SHIPPED_INBOX;
 use auth::{LOGINS, OtherLogin};
 use context::Choice;
 use flags::{Layer, Origin, Setting};
@@ -36,6 +38,7 @@ use secret::{ConfigValue, broken};
 use server::{Login, Servers};
 
 const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
+const DEFAULT_INBOX: &str = "_INBOX";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The range of epoch intervals that a watcher's pings follow.
@@ -59,6 +62,9 @@ pub struct ConnectConfig {
     pub tls: Tls,
     /// The prefix of the reply subjects.
     pub inbox_prefix: String,
+    /// Whether the login needs the shipped inbox prefix instead. The first connection finds that out for all
+    /// copies of this configuration. `None` if a prefix was given.
+    pub(crate) needs_shipped_inbox: Option<Arc<OnceLock<bool>>>,
     /// The name of the connection, as servers list it.
     pub name: String,
     /// How long to wait for a connection.
@@ -139,6 +145,18 @@ impl ConnectConfig {
         Self { ping_interval: interval * 5 / 6, ..self.clone() }
     }
 
+    /// Returns the inbox prefix that is in use.
+    pub(crate) fn inbox(&self) -> &str {
+        let needs_shipped = self.needs_shipped_inbox.as_ref().and_then(|found| found.get()) == Some(&true);
+        if needs_shipped && self.inbox_prefix == DEFAULT_INBOX { SHIPPED_INBOX } else { &self.inbox_prefix }
+    }
+
+    /// Returns where to note which inbox the login needs, if that is still open.
+    pub(crate) fn inbox_to_find(&self) -> Option<&OnceLock<bool>> {
+        let found = self.needs_shipped_inbox.as_deref();
+        found.filter(|found| found.get().is_none() && self.inbox_prefix == DEFAULT_INBOX)
+    }
+
     /// Resolves these layers, and the context that they choose.
     fn of_layers(layers: Vec<Layer>, env: &Env, role: ConnectionRole) -> Result<Self, Failure> {
         let mut layers = Layers { layers, env };
@@ -160,6 +178,7 @@ impl ConnectConfig {
             token,
             tls,
             inbox_prefix: layers.inbox_prefix()?,
+            needs_shipped_inbox: layers.text(Setting::InboxPrefix).is_none().then(Arc::default),
             name: layers.text(Setting::ConnectionName).unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned()),
             timeout: layers.timeout()?,
             ping_interval: DEFAULT_PING_INTERVAL,
@@ -303,7 +322,7 @@ impl Layers<'_> {
             let hint = "write a subject like _INBOX.metawatch, without wildcards or spaces";
             Err(broken(written.name, "is not a valid subject prefix", hint))
         };
-        self.first(Setting::InboxPrefix, check).unwrap_or_else(|| Ok("_INBOX".to_owned()))
+        self.first(Setting::InboxPrefix, check).unwrap_or_else(|| Ok(DEFAULT_INBOX.to_owned()))
     }
 
     fn timeout(&self) -> Result<Duration, Failure> {

@@ -86,7 +86,7 @@ impl Dialer {
         }
         options
             .require_tls(tls.required())
-            .custom_inbox_prefix(&self.config.inbox_prefix)
+            .custom_inbox_prefix(self.config.inbox())
             .connection_timeout(self.limit)
             // The client would reach them as nats://, whatever the configured scheme.
             .ignore_discovered_servers()
