@@ -145,7 +145,7 @@ impl Action {
             #[cfg(unix)]
             Self::Demo { keep } => demo::run(keep, out).map(|()| 0),
             Self::Run(args) => run::run(&args, place).map(|()| 0),
-            Self::Doctor(args) => doctor::examine(&args.flags, place, out),
+            Self::Doctor(args) => doctor::examine(&args, place, out),
             Self::Check(args) => check::run(&args, place, out),
             Self::View(args) => view::run(&args, place, out).map(|()| 0),
             Self::Replay(args) => replay::run(&args, place, out).map(|()| 0),

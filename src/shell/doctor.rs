@@ -4,6 +4,7 @@
 mod others;
 mod probe;
 mod state;
+pub(crate) mod test_alert;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::publish::Mode;
 use crate::stamp::Stamp;
+use crate::tools::doctor::layout;
 use others::Others;
 use probe::{Answers, Probe, Wanted};
 
@@ -38,13 +40,20 @@ const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs
 /// What the servers reported about the user of each connection.
 pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
 
-/// Reports each finding as soon as it is known, and returns the permissions that the users have. Fails only if
-/// the watching connection cannot be made.
+/// What an examination has learned beside its findings.
+#[derive(Default)]
+pub(crate) struct Examined {
+    pub(crate) users: UserInfos,
+    /// The id of the system, if a watcher's heartbeat has named it.
+    pub(crate) system: Option<String>,
+}
+
+/// Reports each finding as soon as it is known. Fails only if the watching connection cannot be made.
 pub(crate) async fn examine_users(
     config: &ConnectConfig,
     options: &RunOptions,
     tell: &mut dyn FnMut(Item),
-) -> Result<UserInfos, Failure> {
+) -> Result<Examined, Failure> {
     let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
     let mut examination = Examination { options, config, tell };
     examination.connected(Connection::Watching, config, &link).await;
@@ -76,12 +85,12 @@ pub(crate) async fn examine_users(
     }
     (examination.tell)(state::item(&options.state).await);
     if seen == Visibility::WrongAccount {
-        return Ok(users);
+        return Ok(Examined { users, system: None });
     }
     let patience = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
     others.hear_until(clock.instant(Stamp::new(0, 0).plus(patience))).await;
     (examination.tell)(others.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")));
-    Ok(users)
+    Ok(Examined { users, system: others.system })
 }
 
 /// How long a heartbeat may take to arrive.
@@ -136,7 +145,7 @@ impl Examination<'_> {
     async fn watching(&mut self, probe: &mut Probe, info: Option<&UserInfo>, clock: Clock) -> Visibility {
         let prefix = &self.options.settings.prefix;
         let server_id = probe.client().server_info().server_id;
-        let rights = rights::of_watching(&self.config.inbox_prefix, prefix, &server_id);
+        let rights = rights::of_watching(self.config.inbox(), prefix, &server_id);
         let mut asked: BTreeMap<&str, Answers> = BTreeMap::new();
         for right in rights.iter().filter(|right| right.trial == Trial::Request) {
             let payload = match right.tried.rsplit('.').next() {
@@ -177,7 +186,8 @@ impl Examination<'_> {
         if facts.heard > 0 {
             let readings: Vec<ClockReading> = readings(jsz);
             let items = judge::versions(&step.view.servers).into_iter();
-            for item in items.chain(judge::groups(&step)).chain(judge::clocks(&readings)) {
+            let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
+            for item in items.chain(judge::clocks(&readings)) {
                 (self.tell)(item);
             }
         }
@@ -191,7 +201,7 @@ impl Examination<'_> {
     /// Checks the connection for alerts: its permissions, and whether anyone receives the alerts.
     async fn alerts(&mut self, connection: Connection, probe: &mut Probe, info: Option<&UserInfo>) {
         let prefix = self.options.settings.prefix.as_str();
-        let inbox = self.options.alerts.as_ref().unwrap_or(self.config).inbox_prefix.as_str();
+        let inbox = self.options.alerts.as_ref().unwrap_or(self.config).inbox();
         let rights = rights::of_alerts(connection, inbox, prefix, self.options.mode == Mode::Core);
         let refused = self.try_subscriptions(probe, &rights).await;
         let sample = rights::sample_alert(prefix);

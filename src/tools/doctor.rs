@@ -6,8 +6,10 @@
 //! not good.
 
 pub mod judge;
+pub(crate) mod layout;
 pub(crate) mod remedy;
 pub mod rights;
+pub(crate) mod test_alert;
 pub mod text;
 pub mod user_info;
 pub mod watchers;
@@ -93,7 +95,7 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Item {
     /// The topic: `connection`, `account`, `right`, `versions`, `group`, `clocks`, `watchers`, `alerts`,
-    /// `stream`, `state`.
+    /// `stream`, `state`, `layout`, `test`. Text shows `right` as `permission`.
     pub topic: &'static str,
     /// The result.
     pub outcome: Outcome,

@@ -128,9 +128,11 @@ fn command_line(Cli { command, connect, output }: Cli) -> CommandLine {
         #[cfg(unix)]
         Command::Demo { keep } => Action::Demo { keep },
         Command::Run(flags) => Action::Run(Box::new(RunArgs { flags: *flags, watcher: <_>::default() })),
-        Command::Doctor(flags) => {
-            Action::Doctor(Box::new(doctor::DoctorArgs { flags: *flags, watcher: <_>::default() }))
-        }
+        Command::Doctor(flags) => Action::Doctor(Box::new(doctor::DoctorArgs {
+            flags: *flags,
+            watcher: <_>::default(),
+            test_alert: false,
+        })),
         Command::Check(flags) => {
             Action::Check(check::CheckArgs { flags, deadline: None, assets: <_>::default() })
         }

@@ -2,7 +2,7 @@
 
 use super::place::Place;
 use super::run::{WatcherFlags, run_options};
-use super::runtime::block_on;
+use super::runtime::{block_on, stop_signal};
 use crate::present::report::json;
 use crate::shell::cli::{DoctorFlags, DoctorFormat};
 use crate::shell::daemon::RunOptions;
@@ -21,10 +21,14 @@ pub(crate) struct DoctorArgs {
     pub(crate) flags: DoctorFlags,
     #[command(flatten)]
     pub(crate) watcher: WatcherFlags,
+    /// Also publish a critical alert that is marked as a test, and its end 5 s later
+    #[arg(long)]
+    pub(crate) test_alert: bool,
 }
 
 /// Prints each finding as soon as it is known; as JSON, all of them at the end.
-pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn examine(args: &DoctorArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let flags = &args.flags;
     let (config, options) = run_options(&flags.run, place)?;
     let (style, format) = (out.style(), flags.format);
     let mut items = Vec::new();
@@ -40,13 +44,21 @@ pub(super) fn examine(flags: &DoctorFlags, place: &Place<'_>, out: &mut Out) -> 
     if let Err(failure) = &examined {
         tell(Item::new("connection", Outcome::Failed, failure.to_string()).next(failure.hint()));
     }
+    if let (true, Ok(examined)) = (args.test_alert, &examined) {
+        let system = examined.system.clone().or_else(|| options.system.as_ref().map(ToString::to_string));
+        let sent = block_on(doctor::test_alert::send(&config, &options, system, stop_signal(), &mut tell));
+        if let Err(failure) = sent {
+            tell(Item::new("test", Outcome::Failed, format!("not sent: {failure}")).next(failure.hint()));
+        }
+    }
     if let Some(failure) = broken {
         return Err(failure);
     }
     let report = DoctorReport::new(items);
     let end = match format {
         DoctorFormat::Text => {
-            remedies(&report, &config, &options, &examined.unwrap_or_default())? + &text::end(&report, style)
+            remedies(&report, &config, &options, &examined.unwrap_or_default().users)?
+                + &text::end(&report, style)
         }
         DoctorFormat::Json => json::document(&report, out.is_terminal())?,
     };
@@ -63,9 +75,9 @@ fn remedies(
 ) -> Result<String, Failure> {
     let prefix = options.settings.prefix.as_str();
     let publishing = |connection, config: &ConnectConfig| {
-        rights::of_alerts(connection, &config.inbox_prefix, prefix, options.mode == Mode::Core)
+        rights::of_alerts(connection, config.inbox(), prefix, options.mode == Mode::Core)
     };
-    let mut watching = rights::of_watching(&config.inbox_prefix, prefix, "*");
+    let mut watching = rights::of_watching(config.inbox(), prefix, "*");
     let mut users = Vec::new();
     match &options.alerts {
         None => watching.extend(publishing(Connection::Watching, config)),

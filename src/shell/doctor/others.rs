@@ -6,6 +6,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::doctor::watchers::Watchers;
+use crate::publish::event::Heartbeat;
 
 /// The most messages that are read in total.
 const HEARD_MAX: usize = 10_000;
@@ -14,13 +15,15 @@ const HEARD_MAX: usize = 10_000;
 pub(super) struct Others {
     subscribers: SelectAll<Subscriber>,
     pub(super) watchers: Watchers,
+    /// The system that the last heartbeat named.
+    pub(super) system: Option<String>,
 }
 
 impl Others {
     /// Listens on the watching connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
         let words = client.subscribe(format!("{prefix}.watcher.*")).await;
-        let mut others = Self { subscribers: select_all(words), watchers: Watchers::default() };
+        let mut others = Self { subscribers: select_all(words), watchers: Watchers::default(), system: None };
         others.listen_beside(client, prefix).await;
         others
     }
@@ -51,6 +54,8 @@ impl Others {
     fn take(&mut self, message: &Message) {
         if message.subject.ends_with(".heartbeat") {
             self.watchers.heartbeat(&message.payload);
+            self.system =
+                serde_json::from_slice(&message.payload).ok().and_then(|beat: Heartbeat| beat.system);
         } else {
             self.watchers.message(&message.payload);
         }

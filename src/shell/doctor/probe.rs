@@ -11,6 +11,7 @@ use crate::doctor::judge::{Reach, reached};
 use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
 use crate::doctor::user_info::{USER_INFO, UserInfo};
 use crate::doctor::{Item, Operation};
+use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::connect::{Link, LinkEvent};
 use crate::shell::publish::header_map;
@@ -158,6 +159,19 @@ impl Probe {
         self.barrier().await;
         let refused = self.refused.iter().filter(|(operation, _)| *operation == Operation::Subscribe);
         refused.map(|(_, subject)| subject.clone()).collect()
+    }
+
+    /// Publishes an event, and waits until the server has taken it.
+    pub(super) async fn publish(&mut self, outgoing: &Outgoing) -> Result<(), String> {
+        let payload = serde_json::to_vec(&outgoing.document()).map_err(|error| error.to_string())?;
+        let (subject, headers) = (outgoing.subject.clone(), header_map(outgoing.sent_headers()));
+        let sent = self.link.client.publish_with_headers(subject.clone(), headers, payload.into()).await;
+        sent.map_err(|error| error.to_string())?;
+        let reacted = self.barrier().await;
+        if self.refused.contains(&(Operation::Publish, subject)) {
+            return Err("this user may not publish there".to_owned());
+        }
+        reacted.then_some(()).ok_or_else(|| "the server has not confirmed it".to_owned())
     }
 
     /// Tries to publish a message that no server delivers. Returns whether that is allowed, and who would

@@ -277,7 +277,7 @@ fn an_item_stands_in_80_columns_with_the_permission_as_it_is_written() {
     };
     let item =
         Item::new("right", Outcome::Warning, "may not do it: and so on").granting(grant).next("do this");
-    let expected = "warning  right       may not do it: and so on\n         \
+    let expected = "warning  permission  may not do it: and so on\n         \
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
     let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);

@@ -17,7 +17,9 @@ const WORDS: usize = 80 - OUTCOME - TOPIC;
 pub fn lines(item: &Item, style: Style) -> String {
     let outcome = style.paint(tone(item.outcome), item.outcome.as_str());
     let pad = " ".repeat(OUTCOME - item.outcome.as_str().len());
-    let mut text = format!("{outcome}{pad}{}", block(item.topic, &item.text));
+    // JSON keeps the released word.
+    let topic = if item.topic == "right" { "permission" } else { item.topic };
+    let mut text = format!("{outcome}{pad}{}", block(topic, &item.text));
     let indent = " ".repeat(OUTCOME);
     if let Some(Grant { operation, subject, .. }) = &item.add {
         let addition = format!("{subject:?} to {}", operation.as_str());

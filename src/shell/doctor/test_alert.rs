@@ -1,0 +1,56 @@
+//! Sends a test alert and its end, on the connection and the subjects of real alerts.
+
+use std::future::Future;
+use std::time::Duration;
+
+use super::probe::Probe;
+use crate::base::stamp::human_duration;
+use crate::shell::clock::Clock;
+use crate::shell::daemon::RunOptions;
+use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Retry, connect};
+use crate::tools::doctor::test_alert::TestAlert;
+use crate::tools::doctor::{Item, Outcome};
+
+/// How long the alert fires. After 10 s, subscribers would learn from the heartbeats that it is not open.
+const LASTS: Duration = Duration::from_secs(5);
+
+/// Lets the alert fire for [`LASTS`], or until `stop` is ready.
+pub(crate) async fn send(
+    config: &ConnectConfig,
+    options: &RunOptions,
+    system: Option<String>,
+    stop: impl Future<Output = ()>,
+    tell: &mut dyn FnMut(Item),
+) -> Result<(), Failure> {
+    let clock = Clock::new();
+    let link = connect(options.alerts.as_ref().unwrap_or(config), Retry::Once).await?;
+    let mut probe = Probe::new(link, clock).await;
+    let alert = TestAlert { settings: &options.settings, system, since: clock.now() };
+    let item = |subject: &str, sent: &Result<(), String>| match sent {
+        Ok(()) => Item::new("test", Outcome::Ok, format!("published {subject}")),
+        Err(why) => Item::new("test", Outcome::Failed, format!("{subject}: {why}")),
+    };
+    let firing = async {
+        for outgoing in alert.firing() {
+            tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
+        }
+        let text = format!(
+            "it ends in {}; an Alertmanager with a longer group_wait notifies nobody of it",
+            human_duration(LASTS)
+        );
+        tell(Item::new("test", Outcome::Note, text));
+        tokio::time::sleep(LASTS).await;
+    };
+    // The signal is watched before anything is sent, so that an interruption still sends the end.
+    tokio::select! {
+        biased;
+        () = stop => {}
+        () = firing => {}
+    }
+    for outgoing in alert.resolved(clock.now()) {
+        tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
+    }
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! Layouts of a meta group that survive fewer failures than their number of servers suggests.
+
+use std::collections::BTreeMap;
+
+use super::{Item, Outcome};
+use crate::base::name::Name;
+use crate::observe::view::GroupView;
+
+/// How many notes a system gets.
+const NOTES_MAX: usize = 8;
+
+/// Returns the notes on these groups.
+pub(crate) fn notes(groups: &[GroupView]) -> impl Iterator<Item = Item> {
+    let of_group = |group: &GroupView| {
+        let clusters = group.peers.iter().filter(|peer| peer.member).map(|peer| &peer.cluster);
+        group.size.map(|size| of_layout(&group.key, size, clusters)).unwrap_or_default()
+    };
+    groups.iter().flat_map(of_group).take(NOTES_MAX)
+}
+
+/// `clusters` has the cluster of each member; an empty name if that is not known.
+fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Name>) -> Vec<Item> {
+    let quorum = size / 2 + 1;
+    let note = |text: String| Item::new("layout", Outcome::Note, format!("{group}: {text}"));
+    let mut notes = Vec::new();
+    if size == 2 {
+        let text = "the quorum needs both of its 2 members, so either failure stops the JetStream API";
+        notes.push(note(text.to_owned()).next("add a third server with JetStream"));
+    } else if size > 2 && size.is_multiple_of(2) {
+        let text = format!("its {size} members survive no more failures than {} would", size - 1);
+        notes.push(note(text).next(format!("with {} members it survives one more", size + 1)));
+    }
+    let mut members = BTreeMap::<&Name, u64>::new();
+    for cluster in clusters.filter(|cluster| !cluster.is_empty()) {
+        *members.entry(cluster).or_default() += 1;
+    }
+    if members.len() > 1 && size > 2 {
+        for (cluster, count) in members.iter().filter(|(_, count)| size.saturating_sub(**count) < quorum) {
+            let text = format!(
+                "cluster {cluster} has {count} of its {size} members, so the loss of {cluster} stops the \
+                 JetStream API in the other clusters, too"
+            );
+            notes.push(
+                note(text)
+                    .next("spread the members over three or more clusters, with less than half in each"),
+            );
+        }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a member, and names its cluster. That of `?` is not known.
+    fn notes_on(members: &str) -> Vec<String> {
+        let clusters: Vec<Name> =
+            members.chars().map(|one| Name::new(String::from(one).trim_matches('?'))).collect();
+        let notes = of_layout(&Name::new("default"), members.len() as u64, clusters.iter());
+        assert!(notes.iter().all(|note| note.outcome == Outcome::Note && note.next.is_some()));
+        notes.into_iter().map(|note| note.text).collect()
+    }
+
+    #[test]
+    fn a_layout_that_wastes_its_margin_gets_a_note_and_a_sound_one_gets_none() {
+        let cases: [(&str, &[&str]); 11] = [
+            ("aaa", &[]),
+            ("aa?", &[]),
+            ("abc", &[]),
+            ("aabbc", &[]),
+            ("aaabbbccc", &[]),
+            ("aa", &["needs both"]),
+            ("ab", &["needs both"]),
+            ("aaaa", &["4 members survive no more failures than 3"]),
+            ("aaabb", &["cluster a has 3 of its 5"]),
+            ("abbbc", &["cluster b has 3 of its 5"]),
+            ("aaabbb", &["than 5", "cluster a has 3 of its 6", "cluster b has 3 of its 6"]),
+        ];
+        for (members, expected) in cases {
+            let notes = notes_on(members);
+            let fit = notes.iter().zip(expected).all(|(note, words)| note.contains(words));
+            assert!(fit && notes.len() == expected.len(), "{members}: {notes:?}");
+        }
+    }
+}

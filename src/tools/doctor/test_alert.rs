@@ -1,0 +1,104 @@
+//! The events of `doctor --test-alert`. They have a check code of their own, so that nothing that acts on a
+//! real check acts on them.
+
+use std::collections::BTreeMap;
+
+use crate::base::stamp::Stamp;
+use crate::decide::advice::Advice;
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::Severity;
+use crate::pipeline::Settings;
+use crate::publish::event::{AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, Outgoing};
+
+/// It has the form of the other codes, because routes of an Alertmanager match on that.
+const CODE: &str = "METAWATCH_000";
+
+/// One test.
+pub(crate) struct TestAlert<'a> {
+    pub(crate) settings: &'a Settings,
+    /// The id of the system, if that is known. Its heartbeats then end the alert if the end is lost.
+    pub(crate) system: Option<String>,
+    pub(crate) since: Stamp,
+}
+
+impl TestAlert<'_> {
+    /// Returns the alert, and its copy for the critical subject.
+    pub(crate) fn firing(&self) -> Vec<Outgoing> {
+        self.with_copy(self.event())
+    }
+
+    /// Returns its end, and the copy.
+    pub(crate) fn resolved(&self, now: Stamp) -> Vec<Outgoing> {
+        let firing = self.event();
+        self.with_copy(AlertEvent {
+            id: format!("{}.2", firing.incident),
+            seq: 2,
+            timestamp: now.to_string(),
+            state: State::Resolved,
+            reason: Reason::Recovered,
+            summary: "TEST: the test alert of metawatch doctor is over".to_owned(),
+            advice: Vec::new(),
+            ..firing
+        })
+    }
+
+    fn with_copy(&self, event: AlertEvent) -> Vec<Outgoing> {
+        let outgoing = Outgoing::new(event.subject(&self.settings.prefix, "_"), event, Details::default());
+        let copy = outgoing.critical_copy();
+        [outgoing].into_iter().chain(copy).collect()
+    }
+
+    fn event(&self) -> AlertEvent {
+        let monitor = self.settings.monitor.clone();
+        let incident = format!("test{}", monitor.instance);
+        AlertEvent {
+            event_type: format!("{EVENT_TYPE}.test"),
+            id: format!("{incident}.1"),
+            timestamp: self.since.to_string(),
+            check: CODE.to_owned(),
+            title: "Test Alert".to_owned(),
+            category: "Test".to_owned(),
+            severity: Severity::Critical,
+            state: State::Firing,
+            reason: Reason::Reported,
+            incident,
+            seq: 1,
+            since: self.since.to_string(),
+            flaps: 0,
+            merged: Vec::new(),
+            summary: "TEST: this alert was sent by metawatch doctor --test-alert, and reports no fault"
+                .to_owned(),
+            peer: None,
+            group: EventGroup {
+                name: "test".to_owned(),
+                domain: String::new(),
+                clusters: Vec::new(),
+                leader: None,
+                size: None,
+                quorum: None,
+                online: None,
+                failures_left: None,
+                answering: None,
+                rescue: false,
+            },
+            basis: None,
+            evidence: None,
+            measure: None,
+            cause: None,
+            diagnosis: Vec::new(),
+            advice: vec![Advice { action: "do nothing: it ends by itself".to_owned(), command: None }],
+            notes: Vec::new(),
+            left_out: BTreeMap::new(),
+            epoch: EventEpoch {
+                id: format!("{}-0", monitor.instance),
+                ended: "quiet".to_owned(),
+                expected: 0,
+                heard: 0,
+                missing: Vec::new(),
+                elapsed_ms: 0,
+            },
+            system: self.system.clone(),
+            monitor,
+        }
+    }
+}
