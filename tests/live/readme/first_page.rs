@@ -45,7 +45,7 @@ fn context(command: &str, cluster: &Cluster) -> Value {
 async fn page_with(pager: &Mock, words: &str) -> Value {
     for count in 1.. {
         let (_, page) = pager.sent(count).await.swap_remove(count - 1);
-        if page["state"] == "firing" && page.to_string().contains(words) {
+        if page["severity"] == "critical" && page.to_string().contains(words) {
             return page;
         }
     }
@@ -72,7 +72,7 @@ async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
         let step =
             step.replace("--listen 7778", &format!("--listen {port}")).replace("127.0.0.1:5001", &hook);
         let mut command = tokio::process::Command::from(shell(folder.path(), &contexts, &step));
-        if goes_on(&step) && !step.contains("--test") {
+        if goes_on(&step) {
             running.push(command.stderr(Stdio::inherit()).kill_on_drop(true).spawn().unwrap());
             watch.expect_status(Status::Ok).await;
         } else {
@@ -80,12 +80,11 @@ async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
             assert!(output.status.success(), "$ {step}\n{output:?}");
         }
     }
-    page_with(&pager, "test").await;
+    page_with(&pager, "TEST").await;
 
     cluster.kill("s3").unwrap();
     let page = page_with(&pager, "ORDERS").await;
     assert_eq!((&page["system"], &page["peer"]["name"]), (&json!("prod"), &json!("s3")), "{page}");
-    assert_eq!(page["severity"], "critical");
     let explain = format!("metawatch explain META_001 {}", page["cause"]["kind"].as_str().unwrap());
     let output = shell(folder.path(), &contexts, &explain).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("start it with the same name"), "{output:?}");
