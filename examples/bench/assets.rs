@@ -36,9 +36,14 @@ pub(crate) async fn client_of(cluster: &Cluster, server: &str, user: &str) -> io
 
 /// Runs a command of metawatch, and returns its JSON.
 pub(crate) async fn ask(servers: &str, words: &str) -> io::Result<Value> {
+    ask_program(&tools::metawatch()?, servers, words).await
+}
+
+/// Does the same with this build of metawatch.
+pub(crate) async fn ask_program(program: &Path, servers: &str, words: &str) -> io::Result<Value> {
     let words =
         format!("{words} --server {servers} --user admin --password admin --no-context --format json");
-    let mut command = tokio::process::Command::new(tools::metawatch()?);
+    let mut command = tokio::process::Command::new(program);
     let output = command.args(words.split(' ')).env_clear().kill_on_drop(true).output().await?;
     serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other(format!("{output:?}")))
 }

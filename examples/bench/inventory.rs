@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -9,7 +10,7 @@ use metawatch::name::PeerId;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::assets::{Events, ask, client_of, gate, sidecars, start, until};
+use crate::assets::{Events, ask, ask_program, client_of, gate, sidecars, start, until};
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
@@ -20,6 +21,8 @@ use crate::tools;
 const EVERY: f64 = 300.0;
 /// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
 const SLICE: Duration = Duration::from_secs(2);
+/// How often each of two programs runs a command.
+const TURNS: usize = 9;
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
 pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
@@ -38,6 +41,84 @@ pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
         say(&simulated(count).await?)?;
     }
     Ok(())
+}
+
+/// Measures another build and this one on the same servers, in alternating turns.
+pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> io::Result<()> {
+    say(
+        "| server | program | epochs of three sidecars | one inventory | both, of a core | a server's CPU for `ok-to-stop` | its time |",
+    )?;
+    say("|---|---|---|---|---|---|---|")?;
+    let programs = [other, &tools::metawatch()?];
+    for version in versions {
+        progress(&format!("inventory: {version} …"));
+        let (mut cluster, _) = loaded(version, percent).await?;
+        let idle = load(&mut cluster).await?;
+        let mut samples: [[Samples; 4]; 2] = Default::default();
+        for turn in 0..TURNS {
+            for (program, [_, inventory, gate, time]) in programs.iter().zip(&mut samples) {
+                inventory.push(cost(&mut cluster, program, "impact", idle).await?.0);
+                let words = format!("ok-to-stop {}", SERVERS[turn % 3]);
+                let (used, took) = cost(&mut cluster, program, &words, idle).await?;
+                gate.push(used);
+                time.push(took);
+            }
+        }
+        for index in [0, 1, 1, 0] {
+            let watched = watched_by(&mut cluster, programs[index], index).await?;
+            samples[index][0].push(Duration::from_secs_f64((watched - idle).max(0.0)));
+        }
+        for (program, samples) in programs.iter().zip(samples) {
+            let [epochs, inventory, gate, time] = samples.map(|samples| samples.median());
+            say(&format!(
+                "| {version} | {} | {:.2} % | {:.0} ms | {:.2} % | {:.0} ms | {time:.2} s |",
+                program.display(),
+                epochs * 100.0,
+                inventory * 1e3,
+                (epochs + inventory / EVERY) * 100.0,
+                gate * 1e3
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the CPU time that a command costs a server beyond its `idle` share, and how long the command takes.
+async fn cost(
+    cluster: &mut Cluster,
+    program: &Path,
+    words: &str,
+    idle: f64,
+) -> io::Result<(Duration, Duration)> {
+    let (before, begun) = (cpu(cluster)?, Instant::now());
+    let answer = ask_program(program, &cluster.urls(), words).await?;
+    let took = begun.elapsed();
+    if answer["code"].as_u64().is_some_and(|code| code != 0) {
+        progress(&format!("{} {words}: {}", program.display(), answer["summary"]));
+    }
+    Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
+}
+
+/// Returns the load of a server with three sidecars that have their inventory.
+async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io::Result<f64> {
+    let mut sidecars = Vec::new();
+    for server in SERVERS {
+        let name = format!("{server}-{number}");
+        sidecars.push(Sidecar::start(cluster, program, &name, &cluster.url(server), &["--interval", "2s"])?);
+        let copy = cluster.folder().join(format!("{name}.state.inventory"));
+        until("an inventory", || copy.exists().then_some(())).await?;
+    }
+    load(cluster).await
+}
+
+/// Returns three servers, and the number of their assets.
+async fn loaded(version: &str, percent: usize) -> io::Result<(Cluster, usize)> {
+    let cluster = start(3, version).await?;
+    // The heartbeats of many Raft groups would drown what is measured.
+    let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
+    Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
+    gate(&cluster, "s1").await?;
+    Ok((cluster, all.len()))
 }
 
 /// Returns the mean CPU time that a server has used.
@@ -73,11 +154,7 @@ fn peak_mb(sidecar: &Sidecar) -> f64 {
 }
 
 async fn real(version: &str, percent: usize) -> io::Result<String> {
-    let mut cluster = start(3, version).await?;
-    // The heartbeats of many Raft groups would drown what is measured.
-    let all = assets(&[(1, 4_985 * percent / 100), (3, 10)]);
-    Application(client_of(&cluster, "s1", "app").await?).create(&all, "memory").await?;
-    gate(&cluster, "s1").await?;
+    let (mut cluster, count) = loaded(version, percent).await?;
     let mut gates = Samples::default();
     for name in SERVERS {
         let begun = Instant::now();
@@ -100,8 +177,7 @@ async fn real(version: &str, percent: usize) -> io::Result<String> {
     events.first(&victim, "resolved", begun).await?;
     gate(&cluster, "s1").await?;
     Ok(format!(
-        "| {version} | {} | {:.2} % | {:.0} ms | {:.2} % | {:.1} MB | {:.1} s | {critical:.1} s |",
-        all.len(),
+        "| {version} | {count} | {:.2} % | {:.0} ms | {:.2} % | {:.1} MB | {:.1} s | {critical:.1} s |",
         (watched - idle) * 100.0,
         inventory * 1e3,
         (watched - idle + inventory / EVERY) * 100.0,

@@ -32,6 +32,7 @@ mod memory;
 mod pager;
 mod pages;
 mod rolls;
+mod stops;
 mod stress;
 #[expect(dead_code, reason = "the simulation needs its random numbers alone")]
 #[path = "../../tests/support/mod.rs"]
@@ -75,6 +76,9 @@ commands:
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
            alerts; --rounds with each version; --record names a folder; about 8 minutes
+  stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
+           scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
+           right; takes --seed, --fault, and a folder for the evidence in --record; about 20 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   upgrade  five servers with sidecars, Prometheus and Alertmanager: the pages of a rolling upgrade, of a crash during a
            stop and of an overdue server, the history, and the idle cost; about 4 minutes plus --grace
@@ -84,15 +88,16 @@ commands:
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults` and `pages` make only those whose name holds this
+  --fault TEXT   `faults`, `pages` and `stops` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
   --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded
-  --percent N    the size of `impact`, `rolls` and `inventory` [default: 100]
+  --percent N    the size of `impact`, `rolls`, `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
-  --seed N       other random moments for `churn` [default: 1]
+  --against PATH another build of metawatch, with which `inventory` compares this one on the same servers
+  --seed N       other random choices for `churn` and `stops` [default: 1]
   --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
   --seeds N      how many random runs `elections` makes [default: 10]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
@@ -112,6 +117,7 @@ struct Arguments {
     fault: String,
     churn: churn::Churn,
     nats: Option<PathBuf>,
+    against: Option<PathBuf>,
     seeds: u64,
     grace: Option<Duration>,
     /// The numbers of watchers to measure.
@@ -158,6 +164,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             record: None,
         },
         nats: tools::on_path("nats"),
+        against: None,
         seeds: 10,
         grace: None,
         watchers: Vec::new(),
@@ -195,6 +202,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
                 arguments.seeds = seeds.parse().map_err(|_| format!("--seeds {seeds} is no count"))?;
             }
             "--fault" => arguments.fault = value()?,
+            "--against" => arguments.against = Some(PathBuf::from(value()?)),
             "--nats" => arguments.nats = Some(PathBuf::from(value()?)),
             number if takes_numbers(&arguments.command) && number.parse::<usize>().is_ok() => {
                 arguments.watchers.extend(number.parse::<usize>());
@@ -216,12 +224,20 @@ fn takes_numbers(command: &str) -> bool {
 }
 
 async fn measure(arguments: &Arguments) -> io::Result<()> {
-    let versions = arguments.version.as_deref().map_or(assets::VERSIONS.to_vec(), |version| vec![version]);
+    let usual: &[&str] = if arguments.command == "stops" { &stops::VERSIONS } else { &assets::VERSIONS };
+    let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
     let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
     match arguments.command.as_str() {
         "impact" => assets::impact(&versions, percent).await,
         "rolls" => rolls::run(&versions, arguments.rounds, percent, record).await,
-        "inventory" => inventory::run(&versions, percent).await,
+        "stops" => {
+            let plan = stops::Plan { seed: arguments.churn.seed, percent, fault: &arguments.fault, record };
+            stops::run(&versions, &plan).await
+        }
+        "inventory" => match &arguments.against {
+            Some(other) => inventory::compare(&versions, percent, other).await,
+            None => inventory::run(&versions, percent).await,
+        },
         _ => measure_meta_group(arguments).await,
     }
 }

@@ -166,6 +166,16 @@ impl Cluster {
         }
     }
 
+    /// Sets the additional lines of every server, from its next start on. They replace earlier keys.
+    pub fn set_extra(&mut self, lines: &str) {
+        lines.clone_into(&mut self.layout.extra);
+    }
+
+    /// Returns the folder in which a server stores a stream of the account APP.
+    pub fn stream_folder(&self, name: &str, stream: &str) -> PathBuf {
+        self.folder.path().join(name).join("js/jetstream/APP/streams").join(stream)
+    }
+
     /// Deletes the store of a server, whether it runs or not.
     pub fn wipe(&self, name: &str) -> io::Result<()> {
         // A running server adds files while a folder is being emptied.

@@ -86,7 +86,8 @@ async fn join(incoming: TcpStream, to: SocketAddr, mut mode: watch::Receiver<Mod
 }
 
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut mode: watch::Receiver<Mode>) {
-    let mut buffer = vec![0; 16 * 1024];
+    // A slow link carries one buffer with each delay.
+    let mut buffer = vec![0; 256 * 1024];
     let mut delays = 1_u32;
     loop {
         let read = from.read(&mut buffer).await;

@@ -1,0 +1,240 @@
+//! Five servers, a watcher and an application whose streams are replaced as they break.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use async_nats::ConnectOptions;
+use futures_util::future::join_all;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::health::Snapshot;
+use super::workload::{Kind, Stream};
+use super::{Finding, Tally};
+use crate::cluster::Cluster;
+use crate::cluster::application::Application;
+use crate::cluster::sidecar::Sidecar;
+use crate::support::Random;
+use crate::{assets, tools};
+
+/// Few, because with many streams one of them blocks every second stop, and hides a wrong ruling on another.
+const STREAMS: usize = 7;
+pub(super) const REPLICAS: [usize; 8] = [1, 2, 2, 3, 3, 3, 3, 5];
+/// An asset that serves no request in this time is unavailable.
+const WINDOW: Duration = Duration::from_millis(1_500);
+/// A stream that is not healthy this long after all servers run is replaced.
+const RECOVERY: Duration = Duration::from_secs(20);
+
+pub(super) struct System<'a> {
+    pub(super) cluster: Cluster,
+    pub(super) app: Application,
+    pub(super) admin: Application,
+    pub(super) streams: Vec<Stream>,
+    pub(super) random: &'a mut Random,
+    pub(super) tally: &'a mut Tally,
+    /// The answer that allowed the last stop, and what the servers said then.
+    pub(super) evidence: serde_json::Value,
+    created: usize,
+    _watcher: Sidecar,
+}
+
+async fn connect(cluster: &Cluster, user: &str) -> io::Result<Application> {
+    let options = ConnectOptions::with_user_and_password(user.into(), user.into());
+    let options = options.reconnect_delay_callback(|_| Duration::from_millis(20));
+    let servers: Vec<String> = cluster.names().iter().map(|name| cluster.url(name)).collect();
+    options.connect(servers).await.map(Application).map_err(io::Error::other)
+}
+
+impl<'a> System<'a> {
+    pub(super) async fn start(random: &'a mut Random, tally: &'a mut Tally) -> io::Result<Self> {
+        let cluster = assets::start(5, &tally.version).await?;
+        // So many crashes are a crash loop, whose alert rightly keeps the gate closed.
+        let flags = ["--interval", "2s", "--checks", "META_001"];
+        let _watcher = Sidecar::start(&cluster, &tools::metawatch()?, "watcher", &cluster.urls(), &flags)?;
+        let (app, admin) = (connect(&cluster, "app").await?, connect(&cluster, "admin").await?);
+        let (streams, evidence) = (Vec::new(), json!({}));
+        Ok(Self { cluster, app, admin, streams, random, tally, evidence, created: 0, _watcher })
+    }
+
+    pub(super) fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        choices.get(self.random.below(choices.len())).cloned()
+    }
+
+    pub(super) fn running(&mut self) -> Vec<String> {
+        self.cluster.names().into_iter().filter(|name| self.cluster.runs(name)).collect()
+    }
+
+    pub(super) async fn snapshot(&mut self) -> Snapshot {
+        let running = self.running().len();
+        let first = Snapshot::take(&self.admin.0, running).await;
+        if first.servers() == running { first } else { Snapshot::take(&self.admin.0, running).await }
+    }
+
+    pub(super) fn boot_all(&mut self) -> io::Result<()> {
+        for name in self.cluster.names() {
+            if !self.cluster.runs(&name) {
+                self.cluster.boot(&name)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn note(&mut self, finding: Finding, text: &str) {
+        self.tally.note(finding, text, &self.evidence, &self.cluster);
+    }
+
+    /// Returns the streams and durable consumers that do not work now.
+    pub(super) async fn unavailable(&self) -> BTreeSet<String> {
+        let begun = Instant::now();
+        let failing = || {
+            let of = |stream: &Stream| {
+                let worked = &stream.ledger.entries().worked;
+                let fails = |asset: &&String| worked.get(*asset).is_none_or(|at| *at < begun);
+                stream.assets().filter(fails).cloned().collect::<Vec<_>>()
+            };
+            self.streams.iter().flat_map(of).collect::<BTreeSet<_>>()
+        };
+        join_all(self.streams.iter().map(|stream| stream.probe(&self.app, WINDOW))).await;
+        while begun.elapsed() < WINDOW && !failing().is_empty() {
+            sleep(Duration::from_millis(50)).await;
+        }
+        failing()
+    }
+
+    /// Reads the streams. A loss is the fault's only if that destroyed every copy, or if no holder was allowed to
+    /// stop since the last audit.
+    pub(super) async fn audit(&mut self) {
+        let audits = self.streams.iter().map(|stream| stream.ledger.audit(&self.app, &stream.name));
+        let losses = join_all(audits).await;
+        for (index, lost) in losses.into_iter().enumerate() {
+            if let Some(lost) = lost {
+                self.charge(index, lost, "lost");
+            }
+        }
+    }
+
+    fn charge(&mut self, index: usize, lost: usize, how: &str) {
+        let stream = &mut self.streams[index];
+        let finding = if stream.exposed && !stream.destroyed { Finding::Lost } else { Finding::LostByFault };
+        stream.exposed &= lost > 0 || stream.broken;
+        if lost > 0 {
+            stream.broken = true;
+            let text = format!("{} {how} {lost} acknowledged messages", stream.label());
+            *self.tally.messages.entry(finding).or_default() += lost;
+            self.note(finding, &text);
+        }
+    }
+
+    /// Starts every server, replaces the streams that do not recover, and returns when all is healthy.
+    pub(super) async fn settle(&mut self) -> io::Result<()> {
+        for _ in 0..4 {
+            self.boot_all()?;
+            self.cluster.wait_until_well().await?;
+            let sick = self.sick().await;
+            self.audit().await;
+            if !sick.is_empty() {
+                let evidence = json!({"servers": self.snapshot().await, "last_stop": self.evidence});
+                self.tally.note(Finding::Replaced, &format!("{sick:?}"), &evidence, &self.cluster);
+                self.compare_impact().await?;
+            }
+            for index in (0..self.streams.len()).rev() {
+                let stream = &self.streams[index];
+                if stream.broken || stream.destroyed || sick.contains_key(&stream.name) {
+                    self.delete(index).await?;
+                }
+            }
+            if sick.is_empty() && self.streams.len() >= STREAMS {
+                return Ok(());
+            }
+            while self.streams.len() < STREAMS {
+                self.add().await?;
+            }
+        }
+        Err(io::Error::other("the streams do not become healthy"))
+    }
+
+    /// Returns the streams that are at no moment healthy and in use, and why.
+    async fn sick(&mut self) -> BTreeMap<String, String> {
+        let sound = self.streams.iter().filter(|stream| !stream.broken);
+        let mut sick: BTreeMap<_, _> = sound.map(|stream| (stream.name.clone(), String::new())).collect();
+        let begun = Instant::now();
+        while !sick.is_empty() && begun.elapsed() < RECOVERY {
+            let (failing, snapshot) = (self.unavailable().await, self.snapshot().await);
+            for stream in &self.streams {
+                let fails = stream.assets().find(|asset| failing.contains(*asset));
+                match snapshot.ailment(stream).or_else(|| fails.map(|asset| format!("{asset} does not work")))
+                {
+                    Some(why) => drop(sick.entry(stream.name.clone()).and_modify(|known| *known = why)),
+                    None => drop(sick.remove(&stream.name)),
+                }
+            }
+        }
+        sick
+    }
+
+    /// Reads a stream for the last time. What it does not serve now is lost.
+    async fn last_audit(&mut self, index: usize) {
+        let Stream { name, ledger, .. } = &self.streams[index];
+        let (begun, mut lost) = (Instant::now(), ledger.audit(&self.app, name).await);
+        while lost.is_none() && begun.elapsed() < RECOVERY / 2 {
+            sleep(Duration::from_millis(500)).await;
+            lost = ledger.audit(&self.app, name).await;
+        }
+        match lost {
+            Some(lost) => self.charge(index, lost, "lost"),
+            None => self.charge(index, ledger.owed().len(), "no longer serves"),
+        }
+    }
+
+    /// Ends a cluster that does not recover. Its losses count all the same.
+    pub(super) async fn abandon(mut self, error: &io::Error) {
+        self.note(Finding::Abandoned, error.to_string().lines().next().unwrap_or_default());
+        for index in 0..self.streams.len() {
+            self.last_audit(index).await;
+        }
+    }
+
+    pub(super) async fn delete(&mut self, index: usize) -> io::Result<()> {
+        self.last_audit(index).await;
+        let name = self.streams.remove(index).name;
+        let subject = format!("$JS.API.STREAM.DELETE.{name}");
+        for _ in 0..10 {
+            // A stream without a leader is deleted without a reply.
+            self.app.ask(&subject, String::new(), Duration::from_secs(1)).await.ok();
+            if self.snapshot().await.holders(&name).is_empty() {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+        Err(io::Error::other(format!("the servers keep {name} after it was deleted")))
+    }
+
+    /// Adds a random stream, and an origin if it needs one.
+    pub(super) async fn add(&mut self) -> io::Result<()> {
+        let kind = Kind::ALL[self.random.below(Kind::ALL.len())];
+        let origin = match kind {
+            Kind::Mirror if self.random.one_in(2) => self.create(Kind::Limits, "").await?,
+            Kind::Source => self.create(Kind::Limits, "").await?,
+            Kind::Purged => {
+                let origin = self.create(kind, "").await?;
+                return self.create(Kind::Mirror, &origin).await.map(drop);
+            }
+            Kind::Mirror => self.create(Kind::Expiring, "").await?,
+            Kind::Limits | Kind::Large | Kind::Archive | Kind::Expiring => String::new(),
+            Kind::Queue | Kind::Interest | Kind::Kv => String::new(),
+        };
+        self.create(kind, &origin).await.map(drop)
+    }
+
+    async fn create(&mut self, kind: Kind, origin: &str) -> io::Result<String> {
+        self.created += 1;
+        let name = format!("{kind:?}{}", self.created).to_uppercase();
+        let (in_memory, replicas) = (self.random.one_in(2), REPLICAS[self.random.below(REPLICAS.len())]);
+        let mut stream =
+            Stream::new(name.clone(), kind, in_memory && kind != Kind::Archive, replicas, origin);
+        stream.start(&self.app).await?;
+        self.streams.push(stream);
+        Ok(name)
+    }
+}

@@ -1,0 +1,250 @@
+//! Streams of every kind, each with a publisher and its consumers.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::ledger::{Acked, Ledger};
+use crate::cluster::application::Application;
+
+const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+const PULL_EVERY: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Limits,
+    /// Enough messages that a new replica needs a while.
+    Large,
+    /// Several block files, and no new messages.
+    Archive,
+    /// No messages, but a sequence. A mirror of it is empty.
+    Purged,
+    Expiring,
+    Queue,
+    Interest,
+    Kv,
+    Mirror,
+    Source,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 10] = [
+        Self::Limits,
+        Self::Large,
+        Self::Archive,
+        Self::Purged,
+        Self::Expiring,
+        Self::Queue,
+        Self::Interest,
+        Self::Kv,
+        Self::Mirror,
+        Self::Source,
+    ];
+
+    pub(super) fn is_written(self) -> bool {
+        !matches!(self, Self::Archive | Self::Purged | Self::Mirror)
+    }
+
+    /// Whether each replica drops messages by itself, so that healthy ones can differ in their numbers.
+    pub(super) fn drains(self) -> bool {
+        matches!(self, Self::Expiring | Self::Queue | Self::Interest)
+    }
+
+    fn config(self, name: &str, origin: &str) -> Value {
+        match self {
+            Self::Limits | Self::Large | Self::Purged => json!({}),
+            // Below 128 kB, a block file has 32 kB.
+            Self::Archive => json!({"max_bytes": 120_000, "discard": "new"}),
+            Self::Expiring => json!({"max_age": MAX_AGE.as_secs() * 1_000_000_000}),
+            Self::Queue => json!({"retention": "workqueue"}),
+            Self::Interest => json!({"retention": "interest"}),
+            Self::Kv => {
+                json!({"subjects": [format!("{name}.>")], "max_msgs_per_subject": 1, "discard": "new",
+                "allow_direct": true, "allow_rollup_hdrs": true, "deny_delete": true})
+            }
+            Self::Mirror => json!({"mirror": {"name": origin}}),
+            Self::Source => json!({"subjects": [name], "sources": [{"name": origin}]}),
+        }
+    }
+
+    /// Returns how many messages it starts with.
+    fn initial(self) -> u64 {
+        match self {
+            Self::Large => 10_000,
+            Self::Archive => 800,
+            Self::Limits | Self::Purged => 100,
+            Self::Expiring | Self::Queue | Self::Interest | Self::Kv | Self::Mirror | Self::Source => 0,
+        }
+    }
+}
+
+/// A stream in use.
+pub(super) struct Stream {
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) in_memory: bool,
+    pub(super) replicas: usize,
+    /// Its durable consumers, as `STREAM/consumer`, and their replicas; 0 for those of the stream.
+    pub(super) consumers: Vec<(String, usize)>,
+    pub(super) ledger: Ledger,
+    /// Whether a server with a replica was allowed to stop since the last audit.
+    pub(super) exposed: bool,
+    /// Whether a fault has destroyed every copy.
+    pub(super) destroyed: bool,
+    /// Whether it is known to be broken for good.
+    pub(super) broken: bool,
+    config: Value,
+    clients: JoinSet<()>,
+}
+
+impl Stream {
+    pub(super) fn new(name: String, kind: Kind, in_memory: bool, replicas: usize, origin: &str) -> Self {
+        let mut config = kind.config(&name, origin);
+        config["name"] = json!(name);
+        config["storage"] = json!(if in_memory { "memory" } else { "file" });
+        let consumers: &[(&str, usize)] = match kind {
+            Kind::Limits => &[("all", 0), ("one", 1)],
+            Kind::Queue | Kind::Interest | Kind::Expiring => &[("all", 0)],
+            Kind::Large | Kind::Archive | Kind::Purged | Kind::Kv | Kind::Mirror | Kind::Source => &[],
+        };
+        let consumers =
+            consumers.iter().map(|(own, replicas)| (format!("{name}/{own}"), *replicas)).collect();
+        let (ledger, clients) = (Ledger::default(), JoinSet::new());
+        let (exposed, destroyed, broken) = (false, false, false);
+        Self {
+            name,
+            kind,
+            in_memory,
+            replicas,
+            consumers,
+            ledger,
+            exposed,
+            destroyed,
+            broken,
+            config,
+            clients,
+        }
+    }
+
+    /// Returns its name and those of its consumers.
+    pub(super) fn assets(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(self.consumers.iter().map(|(name, _)| name))
+    }
+
+    pub(super) fn label(&self) -> String {
+        format!("{} ({}, R{})", self.name, if self.in_memory { "memory" } else { "file" }, self.replicas)
+    }
+
+    /// Returns the request that creates or updates it.
+    pub(super) fn config(&self, replicas: usize) -> Value {
+        let mut config = self.config.clone();
+        config["num_replicas"] = json!(replicas);
+        config
+    }
+
+    /// Creates it with its consumers and first messages, and starts its clients.
+    pub(super) async fn start(&mut self, app: &Application) -> io::Result<()> {
+        let (name, kind) = (&self.name, self.kind);
+        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &self.config(self.replicas)).await?;
+        for (asset, replicas) in &self.consumers {
+            let config = json!({"durable_name": asset[name.len() + 1..], "ack_policy": "explicit",
+                "ack_wait": 2_000_000_000, "num_replicas": replicas});
+            let subject = format!("$JS.API.CONSUMER.CREATE.{}", asset.replace('/', "."));
+            app.insist(&subject, &json!({"stream_name": name, "config": config})).await?;
+            self.clients.spawn(consume(app.clone(), asset.clone(), kind, self.ledger.clone()));
+        }
+        app.fill(&[(name.clone(), 0)], kind.initial() as usize).await?;
+        if kind == Kind::Purged {
+            app.insist(&format!("$JS.API.STREAM.PURGE.{name}"), &json!({})).await?;
+        } else {
+            let entry = |sequence| (sequence, Acked { sequence, expires: None, verified: true });
+            self.ledger.entries().acked.extend((1..=kind.initial()).map(entry));
+        }
+        if kind.is_written() {
+            self.clients.spawn(publish(app.clone(), name.clone(), kind, self.ledger.clone()));
+        }
+        if kind == Kind::Kv {
+            self.clients.spawn(watch_keys(app.clone(), name.clone()));
+        }
+        Ok(())
+    }
+
+    /// Tries a write that changes nothing, if it has no publisher. A purge needs a quorum, too.
+    pub(super) async fn probe(&self, app: &Application, limit: Duration) {
+        let (subject, sent) = (format!("$JS.API.STREAM.PURGE.{}", self.name), Instant::now());
+        let nothing = json!({"filter": "nothing"}).to_string();
+        if !self.kind.is_written() && app.ask(&subject, nothing, limit).await.is_ok() {
+            self.ledger.entries().worked.insert(self.name.clone(), sent);
+        }
+    }
+}
+
+async fn publish(app: Application, stream: String, kind: Kind, ledger: Ledger) {
+    let mut requests = JoinSet::new();
+    for number in kind.initial() + 1.. {
+        // Every second message of a bucket overwrites one key.
+        let is_overwritten = kind == Kind::Kv && number % 2 == 0;
+        let key = if is_overwritten { 0 } else { number };
+        let subject = if kind == Kind::Kv { format!("{stream}.{key}") } else { stream.clone() };
+        let (app, stream, ledger, sent) = (app.clone(), stream.clone(), ledger.clone(), Instant::now());
+        requests.spawn(async move {
+            let ack = app.ask(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
+            let Some(sequence) = ack["seq"].as_u64() else { return };
+            let mut entries = ledger.entries();
+            entries.acks.push(Instant::now());
+            entries.worked.insert(stream, sent);
+            if !is_overwritten {
+                let expires = (kind == Kind::Expiring).then(|| sent + MAX_AGE);
+                entries.acked.insert(number, Acked { sequence, expires, verified: false });
+            }
+        });
+        while requests.try_join_next().is_some() {}
+        sleep(PUBLISH_EVERY).await;
+    }
+}
+
+/// Drains a queue. Other streams it reads more slowly than they grow, so that there is always a message.
+async fn consume(app: Application, asset: String, kind: Kind, ledger: Ledger) {
+    let is_queue = matches!(kind, Kind::Queue | Kind::Interest);
+    let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}", asset.replace('/', "."));
+    let pull = json!({"batch": if is_queue { 20 } else { 1 }, "no_wait": true}).to_string();
+    let (inbox, mut pulls, mut acks) = (app.0.new_inbox(), interval(PULL_EVERY), JoinSet::new());
+    pulls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let Ok(mut messages) = app.0.subscribe(inbox.clone()).await else { return };
+    loop {
+        let message = tokio::select! {
+            _ = pulls.tick() => {
+                app.0.publish_with_reply(next.clone(), inbox.clone(), pull.clone().into()).await.ok();
+                continue;
+            }
+            Some(message) = messages.next() => message,
+        };
+        let Some(reply) = message.reply else { continue };
+        let number = serde_json::from_slice::<u64>(&message.payload).ok();
+        ledger.entries().consumed.extend(number.filter(|_| is_queue));
+        let (app, asset, ledger, sent) = (app.clone(), asset.clone(), ledger.clone(), Instant::now());
+        acks.spawn(async move {
+            if let Ok(Ok(_)) = timeout(TIMEOUT, app.0.request(reply, "+ACK".into())).await {
+                ledger.entries().worked.insert(asset, sent);
+            }
+        });
+        while acks.try_join_next().is_some() {}
+    }
+}
+
+/// Makes the short-lived consumers of clients that list or watch keys.
+async fn watch_keys(app: Application, stream: String) {
+    let config = json!({"ack_policy": "none", "inactive_threshold": 1_500_000_000, "num_replicas": 1,
+        "mem_storage": true, "deliver_subject": app.0.new_inbox()});
+    let request = json!({"stream_name": stream, "config": config}).to_string();
+    loop {
+        app.ask(&format!("$JS.API.CONSUMER.CREATE.{stream}"), request.clone(), PULL_EVERY).await.ok();
+        sleep(PULL_EVERY).await;
+    }
+}
