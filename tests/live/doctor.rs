@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_nats::Subscriber;
 use futures_util::StreamExt;
+use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 use tokio::process::Command;
@@ -359,22 +360,52 @@ async fn printed(cluster: &Cluster, user: &str, more: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_forgotten_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
+async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
     let cluster = with_accounts("user.conf").await;
     let admin = cluster.admin().await.unwrap();
     let mut health = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
-    let said = printed(&cluster, "metawatch", &[]).await;
+    let said = printed(&cluster, "metawatch", &["--inbox-prefix", "_INBOX"]).await;
     assert!(said.contains("give --inbox-prefix _METAWATCH") && said.contains("3 of 3"), "{said}");
     assert!(!said.contains("permissions {") && !said.contains("has subscribers"), "{said}");
     assert!(!traces() || said.contains("nobody subscribes"), "{said}");
     assert_eq!(health.next().await.unwrap().payload, r#"{"js-enabled-only":true}"#);
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let login = ["--user", "metawatch", "--password", "metawatch"];
+    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_INBOX"];
     let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
     watch.expect_status(Status::Unknown).await;
     let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
     assert!(code == Some(1) && says(&report, "watchers", "failed", "one: blind"), "{report:#}");
+}
+
+#[tokio::test]
+async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_account() {
+    let cluster = with_accounts("user.conf").await;
+    let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
+    let login = ["--user", "metawatch", "--password", "metawatch"];
+    let both = [&login[..], &OWN[..4]].concat();
+    let running = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &both).unwrap();
+    let system = watch.expect_heartbeat("a system", |beat| beat.calm && beat.system.is_some()).await.system;
+    for words in ["check", "view", "impact", "history", "ok-to-stop s1 --wait 60s"] {
+        let mut command = Command::new(BINARY);
+        command.args(words.split(' ')).args(login).args(["--server", &cluster.urls()]).env_clear();
+        let output = command.output().await.unwrap();
+        assert!(output.status.success(), "{words}: {output:?}");
+    }
+    assert!(!running.log().contains("WARN") && !running.log().contains("ERROR"), "{}", running.log());
+
+    let mut critical = cluster.client("app").await.unwrap().subscribe("metawatch.critical.>").await.unwrap();
+    let said = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
+    assert!(said.contains("permission  subscribe _METAWATCH.>") && !said.contains("may not"), "{said}");
+    for state in [State::Firing, State::Resolved] {
+        let event = watch.expect("the test", |event| event.state == state).await.event;
+        assert!(event.summary.starts_with("TEST: ") && event.system == system, "{event:?}");
+        let copy = critical.next().await.unwrap().subject;
+        assert_eq!(copy.as_str(), format!("metawatch.critical.METAWATCH_000.test._.{}", state.as_str()));
+    }
+    let said =
+        printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert", "--prefix", "ops"]].concat()).await;
+    assert_eq!(said.matches("failed   test").count(), 4, "{said}");
 }
 
 #[tokio::test]

@@ -117,15 +117,17 @@ async fn a_script_waits_for_an_alert_and_goes_by_the_exit_code() {
         begins[1].contains("last heartbeat at ") && begins[1].contains("3 of 3 servers answered"),
         "{begins:?}"
     );
-    // A `listen` that starts after the event still learns of it, either from heartbeats or because it is
-    // published again.
+    // A `listen` that starts after the event fetches it, once that is no longer published again.
+    tokio::time::sleep(Duration::from_secs(4)).await;
     let late = run(&["--once", "--state", "firing", "--for", "80s"]).await.unwrap();
     let reported = String::from_utf8_lossy(&late.stdout).into_owned();
     assert_eq!(late.status.code(), Some(0), "{late:?}");
-    assert!(reported.contains(&format!("firing    META_001 default {follower}  ")), "{reported}");
+    assert!(
+        reported.contains(&format!("firing    META_001 default {follower}  {follower} is offline")),
+        "{reported}"
+    );
     let late = run(&["--once", "--state", "firing", "--format", "json", "--for", "80s"]).await.unwrap();
     let reported: serde_json::Value = serde_json::from_slice(&late.stdout).unwrap();
-    let (event, incident) = (&reported["event"], &reported["incident"]);
-    let name = if incident.is_null() { &event["peer"]["name"] } else { &incident["name"] };
-    assert_eq!(name, &follower, "{reported:#}");
+    assert_eq!(reported["subject"], format!("metawatch.alert.META_001.default.{follower}.firing"));
+    assert_eq!(reported["event"]["cause"]["kind"], "stopping", "{reported:#}");
 }
