@@ -2,9 +2,7 @@
 //
 // npm install @nats-io/transport-node; node alerts.mjs host:4222,host:4222 user password
 //
-// It pages once for each incident, and says once that it is over. Events can arrive twice, or not at all if
-// this program started late or was reconnecting: heartbeats show what is open. If no heartbeats arrive, that
-// is an alarm too: nobody watches, or we are cut off.
+// It pages whenever an incident opens, catches up from the heartbeats, and pages when those stop.
 
 import { connect } from "@nats-io/transport-node";
 
@@ -109,21 +107,11 @@ function lookForQuiet() {
   looked = now;
 }
 
-/** Also waits for the first connection. The client makes the later ones by itself. */
-async function connectAtLast() {
-  for (let said = false; ; said = true) {
-    try {
-      return await connect({ servers: servers.split(","), user, pass, maxReconnectAttempts: -1 });
-    } catch (error) {
-      if (!said) console.error(`waiting for ${servers}: ${error.message}`);
-      await new Promise((resolve) => setTimeout(resolve, 1_000));
-    }
-  }
-}
-
-const client = await connectAtLast();
-
-function subscribe(subject, act) {
+// With the default pings and timeout it would stay on a frozen server for minutes.
+const options = { user, pass, pingInterval: 1_000, timeout: 2_000, maxReconnectAttempts: -1 };
+console.error(`waiting for ${servers}`);
+const client = await connect({ ...options, servers: servers.split(","), waitOnFirstConnect: true });
+for (const [subject, act] of [["metawatch.alert.>", onAlert], ["metawatch.heartbeat", onHeartbeat]]) {
   const callback = (refused, message) => {
     try {
       if (refused) throw refused;
@@ -134,9 +122,6 @@ function subscribe(subject, act) {
   };
   client.subscribe(subject, { callback });
 }
-
-subscribe("metawatch.alert.>", onAlert);
-subscribe("metawatch.heartbeat", onHeartbeat);
 await client.flush();
 console.log("listening");
 setInterval(lookForQuiet, 1_000);

@@ -2,9 +2,7 @@
 
 pip install nats-py; python alerts.py nats://user:password@127.0.0.1:4222,nats://…
 
-It pages once for each incident, and says once that it is over. Events can arrive twice, or not at all if this
-program started late or was reconnecting: heartbeats show what is open. If no heartbeats arrive, that is an
-alarm too: nobody watches, or we are cut off.
+It pages whenever an incident opens, catches up from the heartbeats, and pages when those stop.
 """
 
 import asyncio
@@ -132,7 +130,8 @@ async def main(servers: list[str]) -> None:
     first = urlsplit(servers[0])
     user, password = unquote(first.username or ""), unquote(first.password or "")
     login = {"user": user, "password": password} if password else {"token": user} if user else {}
-    client = await nats.connect(servers, max_reconnect_attempts=-1, error_cb=on_error, **login)
+    # With the default pings it would stay on a frozen server for minutes.
+    client = await nats.connect(servers, ping_interval=1, max_reconnect_attempts=-1, error_cb=on_error, **login)
     await client.subscribe("metawatch.alert.>", cb=consumer.on_alert)
     await client.subscribe("metawatch.heartbeat", cb=consumer.on_heartbeat)
     await client.flush()

@@ -1,11 +1,9 @@
 #!/bin/bash
 # Pages for metawatch's critical alerts, with the nats CLI and jq.
 #
-# ./alerts.sh --server nats://127.0.0.1:4222 --user … --password …
+# ./alerts.sh --server nats://host1:4222,nats://host2:4222 --user … --password …
 #
-# It pages once for each incident, and says once that it is over. Events can arrive twice, or not at all if
-# this script started late or was reconnecting: heartbeats show what is open. If no heartbeats arrive, that is
-# an alarm too: nobody watches, or we are cut off.
+# It pages whenever an incident opens, catches up from the heartbeats, and pages when those stop.
 set -u
 
 decide='
@@ -125,6 +123,8 @@ ticking() {
 }
 
 echo listening
-nats "$@" sub --raw 'metawatch.alert.>' metawatch.heartbeat | ticking | jq -nRr --unbuffered "$decide"
+# The CLI has no flag for pings. It leaves a frozen server by ending after 5 s of silence, and starting again.
+while nats "$@" sub --raw --wait 5s 'metawatch.alert.>' metawatch.heartbeat; do :; done |
+    ticking | jq -nRr --unbuffered "$decide"
 echo "PAGE     the alerts of metawatch cannot be heard any more"
 exit 1

@@ -11,6 +11,7 @@ use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
 
+use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
 
@@ -41,6 +42,18 @@ fn succeeds(program: &str, arguments: &[&str], folder: &Path) -> bool {
 
 /// Returns the command for `alerts.py`, if Python and its client library are available.
 fn python() -> Option<Command> {
+    python_with(&[consumer("alerts.py").to_str().unwrap()])
+}
+
+/// Returns the command for the pager, as it stands on the subscribers' page.
+fn pager() -> Option<Command> {
+    let page = include_str!("../../docs/consumers.md");
+    let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
+    assert!(code.lines().count() <= 25, "{code}");
+    python_with(&["-c", code])
+}
+
+fn python_with(arguments: &[&str]) -> Option<Command> {
     let folder = libraries("python");
     let site = folder.display().to_string();
     let installed = folder.join("nats").is_dir()
@@ -51,7 +64,7 @@ fn python() -> Option<Command> {
         );
     installed.then(|| {
         let mut command = Command::new("python3");
-        command.env("PYTHONPATH", folder).arg(consumer("alerts.py"));
+        command.env("PYTHONPATH", folder).args(arguments);
         command
     })
 }
@@ -112,6 +125,12 @@ impl Running {
             self.lines.recv_timeout(LONG).unwrap_or_else(|_| panic!("no line begins with {beginning:?}"));
         assert!(line.starts_with(beginning), "{line:?} does not begin with {beginning:?}");
         line
+    }
+
+    /// Skips lines until one begins like this.
+    #[track_caller]
+    fn skip_to(&self, beginning: &str) {
+        while !self.expect("").starts_with(beginning) {}
     }
 
     /// Freezes its processes for this long, as on a suspended host.
@@ -412,4 +431,51 @@ async fn consumers_wait_for_a_server_of_their_list_and_find_it_again() {
     check_waits("Rust", rust(), url).await;
     let words = |servers: &str| vec![servers.replace("nats://", ""), "admin".to_owned(), "admin".to_owned()];
     check_waits("JavaScript", node(), words).await;
+}
+
+#[tokio::test]
+async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_and_after_a_late_start() {
+    let (Some(first), Some(late)) = (pager(), pager()) else {
+        return crate::support::skipped("the pager of the manual: Python or its library cannot be had here");
+    };
+    let layout = Layout { advertised: true, ..Layout::cluster(3) }.version(tested_version().as_deref());
+    let mut cluster = Cluster::start(layout).await.unwrap();
+    let own = cluster.follower("").await.unwrap();
+    let other = cluster.url(cluster.names().iter().find(|name| **name != own).unwrap());
+    let start = |mut pager: Command, url: &str| {
+        pager.envs([("NATS_URL", url), ("NATS_USER", "admin"), ("NATS_PASSWORD", "admin")]);
+        Running::start(pager)
+    };
+    let (url, first) = (cluster.url(&own), start(first, &cluster.url(&own)));
+    let login = url.replace("nats://", "nats://admin:admin@");
+    let examples =
+        [(python(), vec![&*login]), (rust(), vec![&login]), (node(), vec![&url, "admin", "admin"])];
+    let examples = examples.map(|(command, arguments)| {
+        let mut command = command?;
+        command.args(arguments);
+        Some(Running::start(command)).inspect(|example| drop(example.expect("listening")))
+    });
+    first.expect("PAGE quiet");
+    let mut watch =
+        cluster.observe(Watching { servers: other.clone(), ..Watching::default() }).await.unwrap();
+    let _watcher =
+        Sidecar::start(&cluster, Path::new(env!("CARGO_BIN_EXE_metawatch")), "w", &other, &[]).unwrap();
+    watch.expect_status(Status::Ok).await;
+    first.expect("OVER quiet");
+
+    cluster.freeze(&own).unwrap();
+    let incident = watch.expect_peer(&own, State::Firing).await.event.incident;
+    let (page, over) = (format!("PAGE {incident} META_001 "), format!("OVER {incident} "));
+    first.skip_to(&page);
+    for example in examples.into_iter().flatten() {
+        while !example.expect("").contains(&format!(" {own}")) {}
+    }
+    let pagers = [first, start(late, &other)];
+    pagers[1].skip_to(&format!("{page}{own} "));
+    cluster.thaw(&own).unwrap();
+    watch.expect_peer(&own, State::Resolved).await;
+    pagers.iter().for_each(|pager| pager.skip_to(&over));
+    cluster.kill(&own).unwrap();
+    assert_eq!(watch.expect_peer(&own, State::Firing).await.event.incident, incident);
+    pagers.iter().for_each(|pager| drop(pager.expect(&page)));
 }
