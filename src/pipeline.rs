@@ -414,7 +414,7 @@ impl Pipeline {
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
         let event = |transition: &Transition| {
             let judgement = transition.finding.and_then(|at| Some(self.judgements.of(findings.get(at)?)));
-            event::build(transition, judgement.as_deref(), self.assets(), &context)
+            event::build(transition, judgement.as_deref(), self.assets(), self.system.name(), &context)
         };
         transitions.iter().filter_map(event).collect()
     }

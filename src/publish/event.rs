@@ -3,6 +3,7 @@
 //! The alert event is a contract (version 1): fields are only ever added. Unknown values are absent.
 
 mod assets;
+pub(crate) mod brief;
 mod build;
 mod details;
 mod explain;
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::advice::Advice;
+use crate::advice::{Advice, shell_quoted};
 use crate::alert::{Reason, State};
 use crate::check::{Cause, Grounds, Measure, Severity};
 use crate::diagnosis::Diagnosis;
@@ -102,7 +103,7 @@ pub struct AlertEvent {
     /// other; they end with this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<String>,
-    /// One line for people.
+    /// One line for people, of at most 120 characters.
     pub summary: String,
     /// The peer; absent for an alert about a whole group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -251,6 +252,12 @@ pub struct EventEpoch {
     pub missing: Vec<String>,
     /// How long it took, in milliseconds.
     pub elapsed_ms: u64,
+}
+
+/// Returns the command that explains an alert with this cause.
+pub(crate) fn explain_command(code: &str, cause: Option<&str>) -> String {
+    let words = [code].into_iter().chain(cause.filter(|cause| !["", "unknown"].contains(cause)));
+    words.fold("metawatch explain".to_owned(), |command, word| format!("{command} {}", shell_quoted(word)))
 }
 
 fn is_zero(number: &u32) -> bool {

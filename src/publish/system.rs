@@ -76,6 +76,13 @@ impl fmt::Display for SystemId {
     }
 }
 
+/// Whether an id has the form of a generated one, which means nothing to people.
+pub(crate) fn looks_generated(id: &str) -> bool {
+    id.len() == MADE_UP_LETTERS
+        && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && id.bytes().any(|byte| byte.is_ascii_uppercase())
+}
+
 /// What a watcher knows about the id of its system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownSystem {
@@ -97,6 +104,11 @@ impl KnownSystem {
     /// Returns the id, once it is known.
     pub fn id(&self) -> Option<&str> {
         self.id.as_ref().map(SystemId::as_str)
+    }
+
+    /// Returns the id if the user chose it, for this watcher or for another one.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.id().filter(|id| self.given || !looks_generated(id))
     }
 
     /// Learns the id that the active watcher uses or that the last run used.

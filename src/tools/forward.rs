@@ -28,6 +28,7 @@ use crate::daemon::Line;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
 use crate::event::{AlertEvent, Heartbeat};
+use crate::name::printable;
 use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
@@ -110,6 +111,8 @@ pub struct Forward {
     unheard: BTreeSet<Option<String>>,
     /// The time in the last heartbeat of each system, in milliseconds. All forwarders name a silence by it.
     last_beats: BTreeMap<Option<String>, i64>,
+    /// What people call these systems.
+    names: BTreeMap<Option<String>, String>,
     catch_up: CatchUp,
     paged: Paged,
     changes: u64,
@@ -134,6 +137,7 @@ impl Forward {
             quiet_before: BTreeSet::new(),
             unheard: BTreeSet::new(),
             last_beats: BTreeMap::new(),
+            names: BTreeMap::new(),
             catch_up: CatchUp::default(),
             paged: Paged::default(),
             changes: 0,
@@ -189,8 +193,14 @@ impl Forward {
                 lines.extend(self.take(notice, Some(State::Firing), now));
             }
         }
-        if self.last_beats.len() >= STANDING_MAX {
-            self.last_beats.pop_first();
+        if self.last_beats.len() >= STANDING_MAX
+            && let Some((system, _)) = self.last_beats.pop_first()
+        {
+            self.names.remove(&system);
+        }
+        // The heartbeat of a watcher that sees nothing names no cluster.
+        if heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
+            self.names.insert(heartbeat.system.clone(), notice::system_name(heartbeat));
         }
         let sent_ns = parse_wall_ns(&heartbeat.timestamp).unwrap_or(now.wall_ns());
         self.last_beats.insert(heartbeat.system.clone(), sent_ns / 1_000_000);
@@ -239,7 +249,9 @@ impl Forward {
     }
 
     fn silence(&self, system: Option<String>, now: Stamp) -> Silence {
+        let id = || printable(system.as_deref().unwrap_or_default()).into_owned();
         Silence {
+            name: self.names.get(&system).cloned().unwrap_or_else(id),
             after_ms: self.last_beats.get(&system).copied().unwrap_or(now.wall_ns() / 1_000_000),
             system,
         }

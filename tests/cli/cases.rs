@@ -73,7 +73,8 @@ fn reported(input: &str) -> Vec<ReportedEvent> {
         let event: AlertEvent = serde_json::from_value(line["event"].clone()).expect("an event");
         let at = parse_wall_ns(&event.timestamp).expect("a time");
         let begin = *first.get_or_insert(begin.unwrap_or(at));
-        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), event)
+        let in_full = crate::support::in_full(&line["event"]);
+        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), event, in_full)
     };
     events.out.lines().map(reported).collect()
 }
@@ -85,7 +86,12 @@ fn scenario(file: &Path) -> Case {
     let begin = crate::core::scenarios::BEGIN_NS;
     let reported = |outgoing: metawatch::event::Outgoing| {
         let at = parse_wall_ns(&outgoing.event.timestamp).expect("a time");
-        ReportedEvent::new(Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)), outgoing.event)
+        let in_full = crate::support::in_full(outgoing.document());
+        ReportedEvent::new(
+            Duration::from_nanos(u64::try_from(at - begin).unwrap_or(0)),
+            outgoing.event,
+            in_full,
+        )
     };
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let answer = answers::of_scenario(&text);

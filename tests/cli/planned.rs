@@ -21,14 +21,14 @@ fn firing(recording: &Path, grace: &str, severity: &str) -> Vec<Value> {
     events.filter(fits).filter(|event| event["severity"] == severity).collect()
 }
 
-/// Returns the summary of the first critical event about s3, with a grace of 30 s.
+/// Returns the description of the first critical event about s3, with a grace of 30 s.
 fn page(servers: &str, script: &str) -> Option<String> {
     let script = format!("group {servers} leader s1 version 2.14\n+1s×3\n{script}");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, played(file.path(), &script).recording).unwrap();
     let event =
         firing(file.path(), "30s", "critical").into_iter().find(|event| event["peer"]["name"] == "s3");
-    event.map(|event| event["summary"].as_str().unwrap().to_owned())
+    event.map(|event| event["description"].as_str().unwrap().to_owned())
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, played(file.path(), &script).recording).unwrap();
     let last = firing(file.path(), "30s", "warning").pop().unwrap();
-    let summary = last["summary"].as_str().unwrap();
+    let summary = last["description"].as_str().unwrap();
     assert!(summary.starts_with("s3 is offline (JetStream disabled), planned for up to 30 s"), "{summary}");
 }
 

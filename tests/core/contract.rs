@@ -45,6 +45,7 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     let wrong: Vec<String> = wrong.map(|error| error.to_string()).collect();
     assert!(wrong.is_empty(), "against the schema: {wrong:?} in {json}");
     assert!(json.len() < 4_096, "{} bytes: {json}", json.len());
+    assert!(event.summary.chars().count() <= 120, "{}", event.summary);
     assert_eq!(event.id, format!("{}.{}", event.incident, event.seq));
     check_subject(&outgoing.subject);
     check_headers(outgoing);

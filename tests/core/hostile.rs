@@ -275,11 +275,7 @@ fn a_crash_is_told_in_the_middle_of_a_flood() {
         let step = play(&mut pipeline, number, &replies, &script.world.statsz());
         reported.extend(step.events.into_iter().map(|outgoing| outgoing.event.summary));
     }
-    assert!(
-        reported.iter().any(|summary| summary.starts_with("s3 is offline (crashed)")),
-        "{}",
-        reported.len()
-    );
+    assert!(reported.iter().any(|summary| summary.contains(": s3 crashed. ")), "{}", reported.len());
 }
 
 /// Only the first bad replies are kept as examples, but the senders of the others are alive too.

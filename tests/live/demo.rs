@@ -22,11 +22,11 @@ fn the_demo_shows_a_stop_and_a_crash_and_says_what_next() {
     let output = demo(&[]).wait_with_output().expect("an end");
     let text = String::from_utf8(output.stdout).expect("text");
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    for part in ["is offline (stopped)", "is offline (crashed)", "META_001", "is back after", "demo --keep"] {
+    for part in ["is offline (stopped)", " crashed. ", "META_001", "is back after", "demo --keep"] {
         assert!(text.contains(part), "{part} in\n{text}");
     }
     let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    for part in ["says: OK to stop", "NOT OK to stop", "1 stream unavailable", "stream APP/ORDERS"] {
+    for part in ["says: OK to stop", "NOT OK to stop", "Down: ", "stream APP/ORDERS"] {
         assert!(words.contains(part), "{part} in\n{text}");
     }
     assert!(!text.contains('\u{1b}'), "no colour where there is no terminal");

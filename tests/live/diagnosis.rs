@@ -50,7 +50,7 @@ async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
         let said = &update.event.diagnosis[0];
         assert_eq!((said.server.as_str(), said.asked.as_str()), (leader.as_str(), "RAFTZ"));
         assert!(said.says.starts_with(&format!("last saw {follower} ")), "{said:?}");
-        assert!(update.summary.ends_with(&format!("; {leader} says: {}", said.says)), "{}", update.summary);
+        assert!(update.description.ends_with(&format!("; {leader} says: {}", said.says)), "{update:?}");
         let after = update.at.duration_since(firing.at);
         assert!(after < Duration::from_secs(3), "it took {after:?}");
     }

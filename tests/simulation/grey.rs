@@ -69,7 +69,8 @@ impl Story {
 
     fn play(&self) -> Outcome {
         let played = played(Path::new("a grey failure"), &self.script);
-        let events: Vec<AlertEvent> = played.events.iter().map(|outgoing| outgoing.event.clone()).collect();
+        let events: Vec<AlertEvent> =
+            played.events.iter().map(|outgoing| crate::support::in_full(outgoing.document())).collect();
         let line = |event: &AlertEvent| format!("{}: {}\n", in_words(event), texts(event).join(" | "));
         Outcome { said: events.iter().map(line).collect(), events, written: played.written }
     }

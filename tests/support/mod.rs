@@ -124,6 +124,15 @@ impl Random {
     }
 }
 
+/// Returns the event of a document with its description in the place of its summary.
+pub(crate) fn in_full(document: impl serde::Serialize) -> AlertEvent {
+    let mut document = serde_json::to_value(document).expect("JSON");
+    if let Some(description) = document.get("description").cloned() {
+        document["summary"] = description;
+    }
+    serde_json::from_value(document).expect("an event")
+}
+
 /// Returns all texts of an event: the summary, the reasons, the advice with its commands, and the diagnosis.
 pub(crate) fn texts(event: &AlertEvent) -> Vec<String> {
     let mut texts = vec![event.summary.clone()];

@@ -15,6 +15,7 @@ use crate::decide::impact::AssetReports;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{ClusterView, GroupView, History};
 use crate::publish::event::{self, EventContext, Explained, Outgoing};
+use crate::publish::system::looks_generated;
 
 /// The words by which a released finding of SERVER_019 is about memory.
 const OF_MEMORY: &str = "max_memory_store";
@@ -96,7 +97,8 @@ impl AlertTable {
 pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
     let finding = transition.finding.and_then(|index| context.findings.get(index));
     let judgement = finding.map(|finding| judgement_of(finding, context.view.group(&finding.group)));
-    event::build(transition, judgement.as_ref(), &AssetReports::new(), context)
+    let name = context.system.filter(|id| !looks_generated(id));
+    event::build(transition, judgement.as_ref(), &AssetReports::new(), name, context)
 }
 
 /// Explains a fault or a suspicion, using the other findings about its group and their impact on it. Returns

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use super::brief::Brief;
+use super::summary::Words;
 use super::truncate::fit;
 use super::{
-    AlertEvent, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor, NOTES_MAX,
-    Outgoing, summary,
+    AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
+    NOTES_MAX, Outgoing, explain_command, summary,
 };
-use crate::base::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, Circumstances};
 use crate::decide::alert::Transition;
 use crate::decide::check::{self, Check, Finding, Impact, Judgement};
-use crate::decide::impact::AssetReports;
+use crate::decide::impact::{AssetImpact, AssetReports};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
 /// What all events of one epoch have in common.
@@ -34,11 +36,12 @@ pub struct EventContext<'a> {
 }
 
 /// Builds the event for a transition, whose finding has this judgement. Returns `None` if the transition does not
-/// belong to this epoch.
+/// belong to this epoch. `system_name` is the name that the user gave to the system.
 pub(crate) fn build(
     transition: &Transition,
     finding: Option<&Judgement>,
     assets: &AssetReports,
+    system_name: Option<&str>,
     context: &EventContext<'_>,
 ) -> Option<Outgoing> {
     let (alert, now) = (&transition.alert, context.now);
@@ -65,6 +68,12 @@ pub(crate) fn build(
         let losses = losses.as_deref();
         advice::for_judgement(judgement, Circumstances { view, group, findings, impact, diagnosis, losses })
     };
+    let mut details = Details::of_assets(transition, peer, assets);
+    details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
+    let cause = reported.and_then(|finding| finding.cause()).map(|cause| cause.to_string());
+    details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
+    let words = words_of(transition, finding, check, group, impact, now);
+    let summary = summarize(transition, words, &system_label(system_name, group, peer), peer, &mut details);
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
         id: format!("{}.{}", alert.incident, alert.sequence),
@@ -80,7 +89,7 @@ pub(crate) fn build(
         since: alert.since.to_string(),
         flaps: alert.flaps,
         merged: alert.merged.clone(),
-        summary: summary_of(transition, finding, check, group, impact, now),
+        summary,
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if over { None } else { alert.grounds.filter(|_| alert.fired) },
@@ -99,36 +108,64 @@ pub(crate) fn build(
     };
     fit(&mut event);
     let subject = event.subject(context.prefix, alert.subject_name.as_str());
-    let mut outgoing =
-        Outgoing { headers: event.headers(&subject), subject, event }.with_assets(transition, assets);
-    if let Some(rule) = finding.and_then(|finding| finding.rule) {
-        outgoing.update_details(|details| details.rule = Some(rule.to_owned()));
-    }
-    Some(outgoing)
+    Some(Outgoing::new(subject, event, details))
 }
 
-fn summary_of(
+fn words_of(
     transition: &Transition,
     finding: Option<&Judgement>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> String {
+) -> Words {
     let Transition { alert, reason, .. } = transition;
-    let name = alert.identity.peer.map(|id| match group.peer(id) {
-        Some(peer) => peer.label(),
-        None => view::label(Some(&alert.subject_name), id),
-    });
-    let summary = match name {
-        name if check.about == check::Subject::Condition => {
-            let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
+    let subject = match alert.identity.peer {
+        Some(id) => {
+            group.peer(id).map_or_else(|| view::label(Some(&alert.subject_name), id), PeerView::label)
+        }
+        None => format!("meta group {}", group.key),
+    };
+    summary::of_unconfirmed_end(*reason, &subject).unwrap_or_else(|| match alert.identity.peer {
+        _ if check.about == check::Subject::Condition => {
             summary::of_condition(alert, *reason, finding, check, &subject, now)
         }
-        Some(name) => summary::of_peer(alert, *reason, finding, &name, group, impact, now),
+        Some(_) => summary::of_peer(alert, *reason, finding, &subject, group, impact, now),
         None => summary::of_group(alert, *reason, finding, check, group, impact, now),
+    })
+}
+
+/// Returns the summary, and puts the same in full into the details.
+fn summarize(
+    Transition { alert, .. }: &Transition,
+    Words { mut headline, peers, mut description }: Words,
+    system: &str,
+    peer: Option<&PeerView>,
+    details: &mut Details,
+) -> String {
+    description += &summary::diagnosis(&alert.diagnosis);
+    // A suspicion does not claim an outage.
+    let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
+    description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {words}")));
+    if let Some(catch_up) = details.catch_up.as_ref().filter(|catch_up| catch_up.state != "caught_up") {
+        description += &format!("; {}", catch_up.words());
+        headline += if catch_up.state == "unknown" { ", and may be behind" } else { ", but is behind" };
+    }
+    details.description = Some(description);
+    let (headline, server) = (&printable(&headline), peer.map(PeerView::label));
+    Brief { system, headline, server: server.as_deref(), impact, peers: peers.as_deref() }.line()
+}
+
+/// Returns what people call the system: its given name or else its cluster, and the group if that has a name.
+fn system_label(given: Option<&str>, group: &GroupView, peer: Option<&PeerView>) -> String {
+    let clusters = || group.clusters.iter().map(Name::as_str).collect::<Vec<_>>().join("+");
+    let system = given.map(str::to_owned).or_else(|| known(&peer?.cluster)).unwrap_or_else(clusters);
+    let label = match group.key.as_str() {
+        key if key == "default" || key == system => system,
+        key if system.is_empty() => key.to_owned(),
+        key => format!("{system}/{key}"),
     };
-    summary + &summary::diagnosis(&alert.diagnosis)
+    printable(&label).into_owned()
 }
 
 fn text(name: &Name) -> String {

@@ -16,6 +16,12 @@ pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
 /// The further fields of an event. Each is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Details {
+    /// The summary in full, with the failures that are left, what servers answered and what is degraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) description: Option<String>,
+    /// The command that explains the check and what to do; absent once the alert is resolved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) explain: Option<String>,
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rule: Option<String>,
@@ -33,9 +39,11 @@ impl Details {
         serde_json::from_slice(payload).unwrap_or_default()
     }
 
-    /// Removes the last entry of a list, and returns the name under which `left_out` counts it.
+    /// Removes the description, which repeats other fields, or else the last entry of a list. Returns the name
+    /// under which `left_out` counts it.
     pub(super) fn cut(&mut self) -> Option<&'static str> {
-        self.impact.as_mut()?.worst.pop().map(|_| "worst")
+        let description = self.description.take().map(|_| "description");
+        description.or_else(|| self.impact.as_mut()?.worst.pop().map(|_| "worst"))
     }
 }
 

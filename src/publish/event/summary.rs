@@ -1,4 +1,4 @@
-//! The one-line summaries for people.
+//! What has happened, in words for people.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,50 @@ use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, EpochFacts, GroupView, PeerView};
 
-/// How many answers of servers a summary quotes ...
+/// How many answers of servers a description quotes ...
 const QUOTED_MAX: usize = 2;
-/// ... and how many bytes of them, because headers have a size limit.
+/// ... and how many bytes of them, because events have a size limit.
 const QUOTED_BYTES_MAX: usize = 400;
 
-/// Returns the summary of an event about a peer, which is called `name`.
+/// What an event says.
+pub(super) struct Words {
+    /// What has happened, for the summary. It does not name the group.
+    pub(super) headline: String,
+    /// How many peers are online, for the summary.
+    pub(super) peers: Option<String>,
+    /// The same in full.
+    pub(super) description: String,
+}
+
+impl Words {
+    fn plain(headline: String) -> Self {
+        Self { description: headline.clone(), headline, peers: None }
+    }
+
+    fn with_peers(headline: String, in_full: &str, group: &GroupView, impact: Impact) -> Self {
+        let description = format!("{in_full}: {}", peers_online(group, impact));
+        Self { headline, peers: peers_in_summary(group, impact), description }
+    }
+}
+
+/// Returns the words for an alert that ends without evidence; `None` for any other reason.
+pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<Words> {
+    let (headline, description) = if reason == Reason::Forgotten {
+        let gone = format!("no server reports {subject} any more");
+        (format!("{gone}: closed, not confirmed"), format!("{gone}: its alert is closed"))
+    } else if reason == Reason::Displaced {
+        let full = "too many open alerts";
+        (
+            format!("{full}: closed for {subject}, not confirmed"),
+            format!("{full}: the one about {subject} is closed"),
+        )
+    } else {
+        return None;
+    };
+    Some(Words { headline, peers: None, description: description + " without a confirmed recovery" })
+}
+
+/// Returns the words of an event about a peer, which is called `name`.
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
@@ -24,41 +62,41 @@ pub(super) fn of_peer(
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> String {
-    let rest = peers_online(group, impact);
-    match alert.state {
+) -> Words {
+    let duration = human_duration(now.since(alert.since));
+    let headline = match alert.state {
         State::Firing => {
-            let again = if reason == Reason::Reminder {
-                format!(", for {} now", human_duration(now.since(alert.since)))
-            } else if reason == Reason::Updated
+            let usual = finding.filter(|finding| finding.problem.words.is_none());
+            let has_crashed = usual.is_some_and(|finding| finding.cause() == Some(CauseKind::Crashed));
+            let is_confirmed = reason == Reason::Updated
                 && alert.grounds == Some(Grounds::Reported)
                 && !is_gone_for_good(finding)
-                && finding.is_some_and(|finding| finding.problem.words.is_none())
-            {
-                ", now reported by the servers too".to_owned()
-            } else {
-                String::new()
+                && usual.is_some();
+            let what = offline(name, finding);
+            let (headline, in_full) = match (reason == Reason::Reminder, has_crashed) {
+                (true, true) => {
+                    (format!("{name} crashed {duration} ago"), format!("{what}, for {duration} now"))
+                }
+                (true, false) => {
+                    (format!("{what}, for {duration} now"), format!("{what}, for {duration} now"))
+                }
+                (false, true) => (format!("{name} crashed"), what),
+                (false, false) => (what.clone(), what),
             };
-            format!("{}{again}: {rest}", offline(name, finding))
+            let confirmed = if is_confirmed { ", now reported by the servers too" } else { "" };
+            return Words::with_peers(headline, &(in_full + confirmed), group, impact);
         }
-        State::Suspected => format!("{}: {rest}", suspected(name, finding)),
-        State::Resolved if reason == Reason::Removed => {
-            format!("{name} was removed from the meta group: {rest}")
-        }
-        State::Resolved if reason == Reason::Forgotten => {
-            format!("no server reports {name} any more: its alert is closed without a confirmed recovery")
-        }
-        State::Resolved if reason == Reason::Displaced => {
-            format!("too many open alerts: the one about {name} is closed without a confirmed recovery")
-        }
+        State::Suspected => suspected(name, finding),
+        State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
         State::Resolved if reason == Reason::Withdrawn => {
-            format!("{name} is healthy, the suspicion is withdrawn: {rest}")
+            format!("{name} is healthy, the suspicion is withdrawn")
         }
-        State::Resolved => format!("{name} is back after {}: {rest}", human_duration(now.since(alert.since))),
-    }
+        State::Resolved => format!("{name} is back after {duration}"),
+    };
+    Words::with_peers(headline.clone(), &headline, group, impact)
 }
 
-/// Returns the summary of an event about a whole group.
+/// Returns the words of an event about a whole group.
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
@@ -67,36 +105,33 @@ pub(super) fn of_group(
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> String {
-    if !alert.is_open() {
-        if reason == Reason::Forgotten {
-            return format!(
-                "no server reports meta group {} any more: its alert is closed without a confirmed recovery",
-                group.key
-            );
-        }
-        if reason == Reason::Displaced {
-            return format!(
-                "too many open alerts: the one about meta group {} is closed without a confirmed recovery",
-                group.key
-            );
-        }
-        let leader =
-            group.authority.as_ref().map_or_else(String::new, |leader| format!(", led by {}", leader.name));
-        let duration = human_duration(now.since(alert.since));
-        let (of, rest) = (format!("meta group {}", group.key), peers_online(group, impact));
-        let well = well(check, &of);
-        // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
-        return match (check.code, reason) {
-            (code::META_006, Reason::Withdrawn) => format!("{well}, the suspicion is withdrawn: {rest}"),
-            (code::META_006, _) => format!("{of} works again after {duration}{leader}: {rest}"),
-            _ => format!("{well} again after {duration}{leader}: {rest}"),
+) -> Words {
+    if alert.is_open() {
+        let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
+        return Words {
+            headline: group_words(check, group, finding, diagnosis).0.to_owned(),
+            peers: peers_answering(group),
+            description: group_fault(check, group, finding, diagnosis),
         };
     }
-    group_fault(alert.identity.check, group, finding, &alert.diagnosis)
+    let duration = human_duration(now.since(alert.since));
+    let leader =
+        group.authority.as_ref().map_or_else(String::new, |leader| format!(", led by {}", leader.name));
+    // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
+    let end = |of: &str, leader: &str| match (check.code, reason) {
+        (code::META_006, Reason::Withdrawn) => format!("{}, the suspicion is withdrawn", well(check, of)),
+        (code::META_006, _) => format!("{of} works again after {duration}{leader}"),
+        _ => format!("{} again after {duration}{leader}", well(check, of)),
+    };
+    Words::with_peers(
+        end("the meta group", ""),
+        &end(&format!("meta group {}", group.key), &leader),
+        group,
+        impact,
+    )
 }
 
-/// Returns the summary of an event for a check with words of its own ([`Subject::Condition`]). `subject` is
+/// Returns the words of an event for a check with words of its own ([`Subject::Condition`]). `subject` is
 /// the peer or the group.
 pub(super) fn of_condition(
     alert: &Alert,
@@ -105,16 +140,10 @@ pub(super) fn of_condition(
     check: &Check,
     subject: &str,
     now: Stamp,
-) -> String {
+) -> Words {
     let duration = human_duration(now.since(alert.since));
-    match (alert.state, reason) {
+    Words::plain(match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
-        (State::Resolved, Reason::Forgotten) => {
-            format!("no server reports {subject} any more: its alert is closed without a confirmed recovery")
-        }
-        (State::Resolved, Reason::Displaced) => {
-            format!("too many open alerts: the one about {subject} is closed without a confirmed recovery")
-        }
         (State::Resolved, _) => {
             let words = finding.and_then(|finding| finding.problem.words.clone());
             words.unwrap_or_else(|| format!("{} again, after {duration}", well(check, subject)))
@@ -123,7 +152,7 @@ pub(super) fn of_condition(
             format!("{}, for {duration} now", condition(check, subject, finding))
         }
         (State::Firing | State::Suspected, _) => condition(check, subject, finding),
-    }
+    })
 }
 
 /// Returns what is wrong, in the words of the check.
@@ -207,40 +236,66 @@ pub(crate) fn group_headline(
     finding: Option<&Judgement>,
     diagnosis: &[Diagnosis],
 ) -> String {
+    let separator = if check == code::META_002 { ":" } else { "" };
+    format!("meta group {}{separator} {}", group.key, group_words(check, group, finding, diagnosis).1)
+}
+
+/// Returns what is wrong with a group: briefly, and as it follows the name of the group.
+fn group_words(
+    check: &str,
+    group: &GroupView,
+    finding: Option<&Judgement>,
+    diagnosis: &[Diagnosis],
+) -> (&'static str, &'static str) {
     use Situation::Plain;
-    let of = format!("meta group {}", group.key);
-    let what = match finding.and_then(|finding| finding.situation) {
-        _ if check == code::META_002 => return format!("{of}: its members do not agree on the leader"),
-        Some(Plain(CauseKind::NoLeaderElected)) => {
-            "has no leader although enough members answer, the JetStream API does not work"
+    match finding.and_then(|finding| finding.situation) {
+        _ if check == code::META_002 => {
+            ("the peers do not agree on the meta leader", "its members do not agree on the leader")
         }
-        Some(Plain(CauseKind::ElectionUnderWay)) => {
+        Some(Plain(CauseKind::NoLeaderElected)) => (
+            "no meta leader, JetStream API down",
+            "has no leader although enough members answer, the JetStream API does not work",
+        ),
+        Some(Plain(CauseKind::ElectionUnderWay)) => (
+            "electing a meta leader, JetStream API down",
             "has no leader, the JetStream API does not work; enough members answer again, an election is \
-             under way"
-        }
-        Some(Plain(CauseKind::Renamed)) => {
-            "has no leader, the JetStream API does not work; its servers were probably renamed"
-        }
-        Some(Plain(CauseKind::RemovalNotAgreed)) => {
-            "has lost its quorum, and peers were removed without a majority: the JetStream API does not work"
-        }
-        Some(Plain(CauseKind::LeaderAlone)) => "is down to one member, the JetStream API does not work",
+             under way",
+        ),
+        Some(Plain(CauseKind::Renamed)) => (
+            "servers probably renamed, JetStream API down",
+            "has no leader, the JetStream API does not work; its servers were probably renamed",
+        ),
+        Some(Plain(CauseKind::RemovalNotAgreed)) => (
+            "quorum lost and peers removed, JetStream API down",
+            "has lost its quorum, and peers were removed without a majority: the JetStream API does not work",
+        ),
+        Some(Plain(CauseKind::LeaderAlone)) => (
+            "only one peer is left, JetStream API down",
+            "is down to one member, the JetStream API does not work",
+        ),
         Some(Plain(CauseKind::TooFewMembers) | Situation::GroupOutOfSight)
             if is_new(diagnosis) && !group.had_list =>
         {
-            "has not elected a leader yet, the JetStream API does not work"
+            (
+                "no meta leader yet, JetStream API down",
+                "has not elected a leader yet, the JetStream API does not work",
+            )
         }
-        Some(Situation::GroupOutOfSight) => {
-            "is out of sight: metawatch's server has no routes and may be the one that is cut off"
-        }
-        Some(Situation::LeaderOverloaded) => {
-            "has a leader that does not answer in time and is probably overloaded"
-        }
-        Some(Plain(CauseKind::GroupUnheard)) => "does not answer at all",
-        Some(Plain(CauseKind::HiddenFromUs)) => "may have lost its leader, which does not answer metawatch",
-        _ => "has lost its quorum, the JetStream API does not work",
-    };
-    format!("{of} {what}")
+        Some(Situation::GroupOutOfSight) => (
+            "quorum lost, or metawatch's server is cut off",
+            "is out of sight: metawatch's server has no routes and may be the one that is cut off",
+        ),
+        Some(Situation::LeaderOverloaded) => (
+            "the meta leader is probably overloaded",
+            "has a leader that does not answer in time and is probably overloaded",
+        ),
+        Some(Plain(CauseKind::GroupUnheard)) => ("the meta group does not answer", "does not answer at all"),
+        Some(Plain(CauseKind::HiddenFromUs)) => (
+            "the meta leader does not answer metawatch",
+            "may have lost its leader, which does not answer metawatch",
+        ),
+        _ => ("quorum lost, JetStream API down", "has lost its quorum, the JetStream API does not work"),
+    }
 }
 
 /// If there are more groups than this, summaries give totals and name only the worst groups.
@@ -300,6 +355,30 @@ pub fn peers_online(group: &GroupView, impact: Impact) -> String {
 /// Returns only the first part of [`peers_online`].
 pub(crate) fn peers_online_briefly(group: &GroupView, impact: Impact) -> String {
     numbers(group, impact).0
+}
+
+/// Returns how many peers are online or, if no list shows that for sure, how many answer.
+fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
+    let size = group.size?;
+    if group.answering == 0 {
+        return impact.last_online.map(|online| format!("{online} of {size} peers online at the last count"));
+    }
+    let Some((online, left)) = impact.online.zip(impact.failures_left) else { return peers_answering(group) };
+    let is_only_suspected = left.saturating_add_unsigned(impact.suspected) >= 0;
+    match left {
+        0.. => Some(format!("{online} of {size} peers online")),
+        _ if !group.quorum_gone()
+            || is_only_suspected
+            || group.peers.iter().any(PeerView::contradicts_its_flag) =>
+        {
+            peers_answering(group)
+        }
+        _ => Some(format!("{online} of {size} peers online, quorum lost")),
+    }
+}
+
+fn peers_answering(group: &GroupView) -> Option<String> {
+    Some(format!("{} of {} peers answering", group.answering, group.size?))
 }
 
 fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {

@@ -6,13 +6,16 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, advised, impact_of};
-use crate::advice::Advice;
-use crate::name::{printable, shortened};
+use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE};
+use crate::base::name::{printable, shortened};
+use crate::decide::advice::Advice;
+use crate::decide::impact::{AssetImpact, HurtAsset, assets_in_words};
+use crate::publish::event::brief::{HEADLINE_MAX, clipped};
+use crate::publish::event::explain_command;
 
 /// The longest name and the longest `dedup_key` of PagerDuty, in bytes.
 const NAME_MAX: usize = 255;
-/// The longest sentence and the longest `summary` of PagerDuty.
+/// The longest sentence.
 const SENTENCE_MAX: usize = 1_024;
 /// The longest text of a section in Slack.
 const SECTION_MAX: usize = 3_000;
@@ -33,11 +36,18 @@ pub(crate) struct Message {
     group: String,
     peer: String,
     since: String,
-    summary: String,
+    pub(super) summary: String,
+    /// The summary in full.
+    pub(super) description: String,
     cause: String,
     because: Vec<String>,
-    impact: String,
+    /// What is down, and what is degraded.
+    pub(super) impact: String,
+    down: String,
+    degraded: String,
     advice: Vec<String>,
+    /// The command that explains an open alert.
+    pub(super) explain: String,
     /// The status and the summary.
     headline: String,
     /// Everything else, as lines.
@@ -59,7 +69,13 @@ impl Message {
         };
         let (state, severity) = (first(&["/state"], "firing"), first(&["/severity"], "critical"));
         let status = if state == "firing" { severity.clone() } else { state.clone() };
-        let summary = sentence(event["summary"].as_str().unwrap_or_default());
+        // Watchers up to 0.2.0 send a long summary and no description.
+        let whole = sentence(event["summary"].as_str().unwrap_or_default());
+        let summary = clipped(&whole, HEADLINE_MAX);
+        let headline = format!("{}: {summary}", status.to_uppercase());
+        let is_cut = headline.chars().count() > HEADLINE_MAX;
+        let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
+        let [down, degraded] = affected(&event).map(|assets| sentence(&assets));
         let advice = list("/advice").filter_map(|advice| Advice::deserialize(advice).ok());
         let mut message = Self {
             id: first(&["/id"], ""),
@@ -75,36 +91,46 @@ impl Message {
             since: first(&["/since"], ""),
             cause: first(&["/cause/kind"], ""),
             because: list("/cause/because").filter_map(Value::as_str).map(sentence).collect(),
-            impact: sentence(&impact_of(&event).unwrap_or_default()),
+            impact: sentence(&labelled(&[("down: ", &down), ("degraded: ", &degraded)]).join("; ")),
+            description: description.unwrap_or_default(),
+            explain: String::new(),
             advice: advice.map(|advice| sentence(&advised(&advice))).collect(),
-            headline: sentence(&format!("{}: {summary}", status.to_uppercase())),
+            headline: clipped(&headline, HEADLINE_MAX),
             details: Vec::new(),
             state,
             severity,
             status,
             summary,
+            down,
+            degraded,
             event,
         };
         if message.event["type"] == QUIET_TYPE {
             (message.check, message.incident) = (QUIET.to_owned(), format!("quiet.{}", message.system));
             message.advice.extend((message.state != "resolved").then(|| QUIET_ADVICE.to_owned()));
         }
+        if message.state != "resolved" && message.event["type"] != TEST_TYPE {
+            message.explain = explain_command(&message.check, Some(&message.cause));
+        }
         message.details = message.lines();
         message
     }
 
+    /// The advice comes last, because it can be so long that a chat cuts it.
     fn lines(&self) -> Vec<String> {
-        let labelled = |(label, text): (&str, &String)| (!text.is_empty()).then(|| format!("{label}{text}"));
         let place =
             [("", &self.check), ("group ", &self.group), ("system ", &self.system), ("since ", &self.since)];
-        let place = place.into_iter().filter_map(labelled).collect::<Vec<_>>().join(", ");
         let because = shortened(&self.because.join("; "), SENTENCE_MAX);
-        let facts = [("", &place), ("Impact: ", &self.impact), ("Because: ", &because)];
-        facts
-            .into_iter()
-            .chain(self.advice.iter().map(|advice| ("To do: ", advice)))
-            .filter_map(labelled)
-            .collect()
+        let mut lines = labelled(&[
+            ("Down: ", &self.down),
+            ("Degraded: ", &self.degraded),
+            ("", &self.description),
+            ("Because: ", &because),
+            ("", &labelled(&place).join(", ")),
+            ("Help: ", &self.explain),
+        ]);
+        lines.extend(self.advice.iter().map(|advice| format!("To do: {advice}")));
+        lines
     }
 
     /// Returns the body for an incoming webhook of Slack. It is plain text, so no name mentions or links.
@@ -137,9 +163,49 @@ impl Message {
                 "custom_details": {
                     "system": self.system, "group": self.group, "since": self.since, "impact": self.impact,
                     "cause": self.cause, "because": self.because, "advice": self.advice,
+                    "description": self.description, "down": self.down, "degraded": self.degraded,
+                    "explain": self.explain,
                 },
             });
         }
         body.to_string()
     }
+}
+
+/// Returns the texts that are not empty, each after its label.
+fn labelled(texts: &[(&str, &String)]) -> Vec<String> {
+    texts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}{text}")).collect()
+}
+
+pub(super) fn advised(advice: &Advice) -> String {
+    let action = printable(&advice.action);
+    advice
+        .command
+        .as_ref()
+        .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
+}
+
+/// Returns what is down and what is degraded, as in `3 streams (APP/LOGS, APP/JOBS, …)`; empty for nothing.
+fn affected(event: &Value) -> [String; 2] {
+    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) =
+        AssetImpact::deserialize(&event["impact"])
+    else {
+        return Default::default();
+    };
+    // The list begins with the streams that are down.
+    let is_down = |(asset, place): &(&HurtAsset, u64)| {
+        *place < streams.unavailable || (asset.consumer.is_some() && asset.online <= asset.replicas / 2)
+    };
+    let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().zip(0..).partition(is_down);
+    let kinds = [
+        (streams.unavailable, consumers.unavailable, down),
+        (streams.no_margin, consumers.no_margin, degraded),
+    ];
+    kinds.map(|(streams, consumers, named)| {
+        let Some(counts) = assets_in_words(streams, consumers) else { return String::new() };
+        let names: Vec<String> = named.iter().map(|(asset, _)| asset.to_string()).collect();
+        let more = if streams.saturating_add(consumers) > names.len() as u64 { ", …" } else { "" };
+        let names = if names.is_empty() { String::new() } else { format!(" ({}{more})", names.join(", ")) };
+        format!("{}{counts}{names}", if complete { "" } else { "at least " })
+    })
 }

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 
 use super::alertmanager::{Annotations, Labels};
-use crate::advice::Advice;
+use super::message::{Message, advised};
 use crate::alert::State;
 use crate::base::code;
-use crate::check::Severity;
-use crate::decide::impact::AssetImpact;
+use crate::check::{self, Severity};
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::name::{printable, shortened};
+use crate::publish::event::brief::{Brief, HEADLINE_MAX, clipped};
+use crate::publish::system::looks_generated;
 use crate::stamp::{Stamp, human_duration, parse_wall_ns};
 
 /// The name of the alert that nobody is watching.
@@ -22,7 +22,7 @@ pub(super) const QUIET_ADVICE: &str = "check whether metawatch runs, and the ser
 /// The types of the documents that a webhook gets besides alert events.
 const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
-const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
+pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
 /// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
 const NAME_MAX: usize = 1 << 10;
@@ -47,6 +47,8 @@ pub(super) struct Notice {
 /// A time without heartbeats.
 pub(super) struct Silence {
     pub(super) system: Option<String>,
+    /// What people call it; empty if that is not known.
+    pub(super) name: String,
     /// The time in the last heartbeat before it, in milliseconds since 1970.
     pub(super) after_ms: i64,
 }
@@ -84,14 +86,12 @@ impl Notice {
     pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
         let system = event.system.clone();
-        let mut annotations = annotations(&event.summary, &event.title, &event.incident);
+        let mut annotations = annotations(raw, &event.title, &event.incident);
+        annotations.insert("summary".into(), clipped(&printable(&event.summary), HEADLINE_MAX));
         let because = event.cause.iter().flat_map(|cause| &cause.because).map(|because| printable(because));
         let because: Vec<_> = because.collect();
         if !because.is_empty() {
             annotations.insert("because".into(), shortened(&because.join("; "), TEXT_MAX));
-        }
-        if let Some(impact) = impact_of(&serde_json::from_str(raw).unwrap_or_default()) {
-            annotations.insert("impact".into(), shortened(&impact, TEXT_MAX));
         }
         let advice: Vec<String> = event.advice.iter().map(advised).collect();
         if !advice.is_empty() {
@@ -118,7 +118,12 @@ impl Notice {
         let id = format!("{}.{}{end}", incident.incident, incident.seq);
         let peer = (incident.name != "_").then_some(incident.name.as_str());
         let about = peer.map_or_else(|| format!("group {}", incident.group), str::to_owned);
-        let summary = format!("{about}: {}, since {}", incident.state.as_str(), incident.since);
+        let title = check::by_code(&incident.check).map_or(incident.check.as_str(), |check| check.title);
+        let headline = printable(&format!("{about}: {title}, {}", incident.state.as_str())).into_owned();
+        let (name, server) = (system_name(heartbeat), peer.map(printable));
+        let summary =
+            Brief { system: &name, headline: &headline, server: server.as_deref(), ..Brief::default() }
+                .line();
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
             id: &id,
@@ -127,14 +132,15 @@ impl Notice {
             incident,
             system: system.as_deref(),
         };
+        // Strings and numbers can always be serialized.
+        let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
             incident: incident.incident.clone(),
             state: incident.state,
             since: moment(&incident.since, now),
             labels: labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref()),
-            annotations: annotations(&summary, &incident.check, &incident.incident),
-            // Strings and numbers can always be serialized.
-            body: serde_json::to_string(&document).unwrap_or_default().into(),
+            annotations: annotations(&body, &incident.check, &incident.incident),
+            body: body.into(),
             id,
             system,
         }
@@ -142,13 +148,13 @@ impl Notice {
 
     /// Creates the notice that nobody has been watching since `last`.
     pub(super) fn of_quiet(silence: Silence, last: Stamp, now: Stamp) -> Self {
-        let summary = match &silence.system {
-            Some(system) => {
-                format!("nobody watches the system {}: no heartbeats of metawatch arrive", printable(system))
-            }
-            None => "nobody watches: no heartbeats of metawatch arrive".to_owned(),
-        };
-        Self::about_quiet(silence, State::Firing, &summary, last, now)
+        Self::about_quiet(
+            silence,
+            State::Firing,
+            "nobody watches, no heartbeats of metawatch arrive",
+            last,
+            now,
+        )
     }
 
     /// Creates the notice that somebody is watching again.
@@ -158,13 +164,9 @@ impl Notice {
 
     /// Creates the notice that a system has long been silent while another one is heard.
     pub(super) fn of_gone(silence: Silence, last: Stamp, now: Stamp) -> Self {
-        let name =
-            silence.system.as_deref().map_or_else(String::new, |system| format!(" {}", printable(system)));
-        let summary = format!(
-            "nobody has watched the system{name} for {}, but another one is watched: it was probably renamed \
-             or removed",
-            human_duration(now.since(last))
-        );
+        let lasted = human_duration(now.since(last));
+        let summary =
+            format!("not watched for {lasted}, probably renamed or removed: another system is watched");
         Self::about_quiet(silence, State::Resolved, &summary, now, now)
     }
 
@@ -182,12 +184,13 @@ impl Notice {
             since: now.to_string(),
             system: None,
         };
+        let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
             state: State::Firing,
             since: now,
             labels: labels(code::META_001, Severity::Critical, "test", Some("test"), None),
-            annotations: annotations(summary, "a test", &id),
-            body: serde_json::to_string(&document).unwrap_or_default().into(),
+            annotations: annotations(&body, "a test", &id),
+            body: body.into(),
             incident: id.clone(),
             id,
             system: None,
@@ -199,8 +202,9 @@ impl Notice {
         self.annotations.get("summary").map_or("", String::as_str)
     }
 
-    fn about_quiet(silence: Silence, state: State, summary: &str, since: Stamp, now: Stamp) -> Self {
-        let Silence { system, after_ms } = silence;
+    fn about_quiet(silence: Silence, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
+        let Silence { system, name, after_ms } = silence;
+        let summary = &Brief { system: &name, headline, ..Brief::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
         let document = QuietDocument {
@@ -217,18 +221,10 @@ impl Notice {
             ("severity".into(), Severity::Critical.as_str().to_owned()),
         ]);
         labels.extend(system.iter().map(|system| ("system".into(), shortened(&printable(system), NAME_MAX))));
-        let mut annotations = annotations(summary, "nobody watches the meta group", &incident);
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let mut annotations = annotations(&body, "nobody watches the meta group", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
-        Self {
-            state,
-            since,
-            labels,
-            annotations,
-            body: serde_json::to_string(&document).unwrap_or_default().into(),
-            id,
-            incident,
-            system,
-        }
+        Self { state, since, labels, annotations, body: body.into(), id, incident, system }
     }
 }
 
@@ -246,27 +242,29 @@ fn labels(check: &str, severity: Severity, group: &str, peer: Option<&str>, syst
     given.map(|(name, value)| (name.into(), shortened(&printable(value), NAME_MAX))).collect()
 }
 
-fn annotations(summary: &str, title: &str, incident: &str) -> Annotations {
-    let given = [("summary", summary), ("title", title), ("incident", incident)];
-    given.into_iter().map(|(name, value)| (name.into(), shortened(&printable(value), TEXT_MAX))).collect()
+/// Returns what people call the system of a heartbeat: its given name, or else its clusters, or else its id.
+pub(super) fn system_name(heartbeat: &Heartbeat) -> String {
+    let id = heartbeat.system.as_deref().unwrap_or_default();
+    let clusters = heartbeat.groups.first().map(|group| group.clusters.join("+")).unwrap_or_default();
+    let is_given = !id.is_empty() && !looks_generated(id);
+    shortened(&printable(if is_given || clusters.is_empty() { id } else { &clusters }), NAME_MAX)
+}
+
+fn annotations(document: &str, title: &str, incident: &str) -> Annotations {
+    let Message { summary, description, impact, explain, .. } = &Message::of(document);
+    let given = [
+        ("summary", summary.as_str()),
+        ("details", description),
+        ("impact", impact),
+        ("explain", explain),
+        ("title", title),
+        ("incident", incident),
+    ];
+    let given = given.into_iter().filter(|(_, value)| !value.is_empty());
+    given.map(|(name, value)| (name.into(), shortened(&printable(value), TEXT_MAX))).collect()
 }
 
 /// Parses a time, or returns the current one if it cannot be read.
 fn moment(text: &str, now: Stamp) -> Stamp {
     parse_wall_ns(text).map_or(now, |wall_ns| Stamp::at_wall(wall_ns, now))
-}
-
-pub(super) fn advised(advice: &Advice) -> String {
-    let action = printable(&advice.action);
-    advice
-        .command
-        .as_ref()
-        .map_or_else(|| action.to_string(), |command| format!("{action}: {}", printable(command)))
-}
-
-/// Returns the `impact` of an event in words.
-pub(super) fn impact_of(event: &Value) -> Option<String> {
-    let impact = AssetImpact::deserialize(&event["impact"]).ok()?;
-    let (words, names) = (impact.words()?, impact.worst.iter().map(ToString::to_string).collect::<Vec<_>>());
-    Some(if names.is_empty() { words } else { format!("{words}; worst: {}", names.join(", ")) })
 }

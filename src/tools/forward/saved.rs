@@ -36,6 +36,8 @@ pub struct SavedForward {
     expected: Vec<(Option<String>, SavedSystem)>,
     #[serde(default)]
     last_beats: Vec<(Option<String>, i64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    names: Vec<(Option<String>, String)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
     #[serde(default)]
@@ -107,6 +109,7 @@ impl Forward {
             paged: self.paged.clone(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
+            names: self.names.clone().into_iter().collect(),
             quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
         }
     }
@@ -141,6 +144,7 @@ impl Forward {
         self.catch_up.known_until = saved.known_until;
         self.paged = saved.paged;
         self.last_beats = saved.last_beats.into_iter().collect();
+        self.names = saved.names.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.
         let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));
         let expected = if saved.expected.is_empty() { alerted.collect() } else { saved.expected };

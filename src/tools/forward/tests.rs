@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::answer::Answer;
+use super::message::Message;
 use super::webhook::LANE_MAX;
 use super::{Forward, ForwardRules, Post, ReceiverKind};
 use crate::alert::State;
@@ -196,19 +197,58 @@ fn an_alertmanager_with_another_clock_sees_an_alert_open_and_ended_at_once() {
 }
 
 #[test]
-fn an_alertmanager_gets_the_impact_with_the_worst_names() {
+fn every_receiver_gets_a_short_line_and_what_is_down_apart_from_what_is_degraded() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
-    let counts = json!({"unavailable": 58, "no_margin": 0});
-    let worst = json!([{"account": "APP", "stream": "ORDERS", "replicas": 1, "online": 0}]);
-    let impact =
-        json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 0, "worst": worst});
-    stage.forward.event(&event("a", 1, State::Firing), &json!({"impact": impact}).to_string(), at(0));
+    let asset = |stream, replicas| json!({"account": "APP", "stream": stream, "replicas": replicas, "online": replicas - 1});
+    let mut raw = json!(event("a", 1, State::Firing));
+    raw["impact"] = json!({
+        "streams": {"unavailable": 1, "no_margin": 58}, "consumers": {"unavailable": 0, "no_margin": 0},
+        "complete": true, "age_ms": 0, "worst": [asset("LOGS", 1), asset("ORDERS", 3)],
+    });
+    // As from a watcher of 0.2.0.
+    let long = "s1 is offline; ".repeat(20);
+    raw["summary"] = long.clone().into();
+    stage.forward.event(&serde_json::from_value(raw.clone()).unwrap(), &raw.to_string(), at(0));
     stage.post(|_| OK);
-    let body: Value = serde_json::from_str(&stage.posts[0].1.body).unwrap();
-    assert_eq!(
-        body[0]["annotations"]["impact"],
-        "58 streams and 58 consumers unavailable; worst: APP/ORDERS"
-    );
+    let (message, read) =
+        (Message::of(&raw.to_string()), |body: &str| serde_json::from_str::<Value>(body).unwrap());
+    let alert = read(&stage.posts[0].1.body)[0]["annotations"].take();
+    let (slack, page) = (read(&message.for_slack()), read(&message.for_pagerduty("key"))["payload"].take());
+    for line in [&alert["summary"], &slack["text"], &page["summary"]] {
+        assert_eq!(line.as_str().unwrap().chars().count(), 120, "{line}");
+    }
+    assert_eq!(alert["impact"], "down: 1 stream (APP/LOGS); degraded: 58 streams (APP/ORDERS, …)");
+    for details in [&alert, &slack["blocks"][1], &page["custom_details"]].map(Value::to_string) {
+        for words in
+            [&long, "1 stream (APP/LOGS)", "58 streams (APP/ORDERS, …)", "metawatch explain META_001"]
+        {
+            assert!(details.contains(words), "{words}: {details}");
+        }
+    }
+}
+
+#[test]
+fn a_system_with_a_generated_id_is_called_by_its_cluster() {
+    for (id, name) in [("Q3vXk0aB7mZp1LcT", "east"), ("prod", "prod")] {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        let mut beat = heartbeat(0, "alerting", &[&event("a", 1, State::Firing)]);
+        beat.system = Some(id.to_owned());
+        beat.groups = serde_json::from_value(json!([{"domain": "", "clusters": ["east"]}])).unwrap();
+        stage.forward.heartbeat(&beat, at(0));
+        (beat.epoch.id, beat.timestamp) = ("i-2".to_owned(), wall(2));
+        stage.forward.heartbeat(&beat, at(2));
+        stage.restart(&[ReceiverKind::Webhook], 3);
+        while stage.now < MINUTE {
+            stage.now += 1;
+            stage.post(|_| OK);
+        }
+        let summaries: Vec<_> = stage.posts.iter().map(|(_, post)| Message::of(&post.body).summary).collect();
+        let wanted = [
+            "peer-of-a: NATS Offline Replica, firing.",
+            "nobody watches, no heartbeats of metawatch arrive.",
+        ];
+        assert_eq!(summaries, wanted.map(|words| format!("{name}: {words}")));
+    }
 }
 
 #[test]

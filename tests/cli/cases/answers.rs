@@ -23,13 +23,15 @@ pub(crate) struct ReportedEvent {
     /// The same words, followed by the summary, the reasons, the advice and the diagnosis.
     pub(crate) text: String,
     pub(crate) event: AlertEvent,
+    /// The event with its description as its summary.
+    pub(crate) in_full: AlertEvent,
 }
 
 impl ReportedEvent {
-    pub(crate) fn new(at: Duration, event: AlertEvent) -> Self {
+    pub(crate) fn new(at: Duration, event: AlertEvent, in_full: AlertEvent) -> Self {
         let words = crate::core::scenarios::in_words(&event);
-        let text = format!("{words}: {}", crate::support::texts(&event).join(" | "));
-        Self { at, words, text, event }
+        let text = format!("{words}: {} | {}", crate::support::texts(&in_full).join(" | "), event.summary);
+        Self { at, words, text, event, in_full }
     }
 }
 

@@ -105,6 +105,6 @@ impl Answer {
 
     /// Whether it calls the peer offline.
     pub(crate) fn accuses(&self) -> bool {
-        self.state == "firing" && self.summary.contains(" is offline")
+        self.state == "firing" && [" is offline", " crashed"].iter().any(|it| self.summary.contains(it))
     }
 }

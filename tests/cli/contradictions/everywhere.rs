@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use metawatch::event::AlertEvent;
+use metawatch::event::{AlertEvent, Outgoing};
 use serde_json::{Value, json};
 
 use super::{Truth, contradictions, contradictions_of_report, truth_at, truths};
 use crate::cli::cases::{CASES, Case, Observation};
-use crate::support::files;
+use crate::support::{files, in_full};
 
 /// One input and the events that result from it.
 struct Input {
@@ -18,7 +18,7 @@ struct Input {
 
 impl Input {
     fn of_case(case: &Case) -> Self {
-        let events = case.reported.iter().map(|reported| reported.event.clone()).collect();
+        let events = case.reported.iter().flat_map(|it| [it.event.clone(), it.in_full.clone()]).collect();
         Self { name: case.name.clone(), recording: case.input.clone(), events }
     }
 }
@@ -28,11 +28,16 @@ const SHOWN_MAX: usize = 3;
 /// The reports of longer inputs are skipped: they take long and show nothing new.
 const REPORTED_BYTES_MAX: usize = 300_000;
 
+/// The rules hold for the summary and for the description.
+fn both_forms(outgoing: Outgoing) -> [AlertEvent; 2] {
+    [in_full(outgoing.document()), outgoing.event]
+}
+
 fn scenarios() -> Vec<Input> {
     let played = |file: &std::path::PathBuf| {
         let text = std::fs::read_to_string(file).expect("a script");
         let played = crate::core::scenarios::played(file, &text);
-        let events = played.events.into_iter().chain(played.besides).map(|outgoing| outgoing.event);
+        let events = played.events.into_iter().chain(played.besides).flat_map(both_forms);
         Input { name: name(file), recording: played.recording, events: events.collect() }
     };
     files("scenarios", ".scenario").iter().map(played).collect()
@@ -42,7 +47,7 @@ fn recordings() -> Vec<Input> {
     let played = |file: &std::path::PathBuf| {
         let recording = String::from_utf8(crate::core::recordings::read(file)).expect("UTF-8");
         let played = crate::core::recordings::play(recording.as_bytes(), |_| {});
-        let events = played.into_iter().flat_map(|epoch| epoch.events).map(|outgoing| outgoing.event);
+        let events = played.into_iter().flat_map(|epoch| epoch.events).flat_map(both_forms);
         Input { name: name(file), events: events.collect(), recording }
     };
     files("recordings", ".ndjson.gz").iter().map(played).collect()

@@ -75,8 +75,8 @@ macro_rules! words {
 words! {
     PEER_REMOVE = r"peer-remove|SERVER\.REMOVE|remove (its|the) peer";
     NO_REMOVAL = r"(do not|never|don't) remove (a |any |the )?peers?\b";
-    QUORUM_LOST = r"lost its quorum|quorum (of \d+ )?is lost|JetStream API does not work";
-    TOO_FEW = r"lost its quorum|quorum (of \d+ )?is lost";
+    QUORUM_LOST = r"lost its quorum|quorum (of \d+ )?is lost|JetStream API (does not work|down)";
+    TOO_FEW = r"lost its quorum|quorum (of \d+ )?is lost|quorum lost(\.|, JetStream)";
     ONLINE = r"(\d+) of (\d+) (?:meta )?(?:peers|members) (?:are )?online";
     ANSWERING = r"(\d+) of (\d+) (?:meta )?(?:peers|members) (?:are )?answer(?:ing)?\b";
     QUORUM = r"\bquorum (?:is |of )?(\d+)";
@@ -85,7 +85,7 @@ words! {
     NO_ROUTE = r"(?:no server(?: of its cluster)?|nobody) has a route|every route to it closed";
     STUCK = r"answers STATSZ|takes part|monitoring is stuck";
     NEVER_HEARD = r"(?:ever|never) heard of it|never seen";
-    NO_LEADER = r"nobody leads|no leader|no member (?:leads|has claimed)";
+    NO_LEADER = r"nobody leads|no (meta )?leader|electing a|no member (?:leads|has claimed)";
     LED_BY = r"\bled by (\S+)";
     BRING_BACK = r"bring back ([^:|]*)";
 }

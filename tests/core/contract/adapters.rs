@@ -35,7 +35,8 @@ fn check_explained(step: &Step, outgoing: &Outgoing) {
     let finding = own.find(|finding| finding.peer.as_ref().map(|id| id.as_str()) == peer).unwrap();
     let explained =
         event::explain(finding, group, view, findings, check::impact(group, findings), &[]).unwrap();
-    assert!(event.summary.starts_with(&explained.headline), "{}\n{}", event.summary, explained.headline);
+    let description = crate::support::in_full(outgoing.document()).summary;
+    assert!(description.starts_with(&explained.headline), "{description}\n{}", explained.headline);
     assert_eq!(explained.advice, event.advice, "{}", event.summary);
 }
 

@@ -31,6 +31,8 @@ pub struct Seen {
     pub subject: String,
     /// The summary that `nats sub` shows in the headers.
     pub summary: String,
+    /// The summary in full.
+    pub description: String,
     /// The event.
     pub event: AlertEvent,
 }
@@ -219,7 +221,9 @@ fn event(message: &async_nats::Message) -> Seen {
         |key: &String| typed.get(key).is_none() && schema.as_value()["properties"].get(key).is_some();
     sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
     assert_eq!(typed, sent, "the event is not what its schema says");
-    Seen { at: Instant::now(), subject: message.subject.to_string(), summary, event }
+    let document: serde_json::Value = serde_json::from_slice(&message.payload).unwrap_or_default();
+    let description = document["description"].as_str().unwrap_or_default().to_owned();
+    Seen { at: Instant::now(), subject: message.subject.to_string(), summary, description, event }
 }
 
 impl Watch {

@@ -84,13 +84,14 @@ impl Watcher {
 
 #[track_caller]
 fn assert_says(event: &Value, words: &str) {
-    assert!(event["summary"].as_str().unwrap().contains(words), "{event:#}");
+    assert!(event["description"].as_str().unwrap().contains(words), "{event:#}");
 }
 
 #[test]
 fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
     let (mut watcher, events) = Watcher::after_a_crash();
     assert_says(&events[0], "; 2 streams and 2 consumers unavailable, 1 stream without margin");
+    assert_eq!(events[0]["summary"], "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.");
     let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1});
     assert_eq!((&events[0]["impact"]["worst"][0], &events[0]["impact"]["complete"]), (&worst, &json!(true)));
     assert!(

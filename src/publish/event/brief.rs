@@ -1,0 +1,165 @@
+//! The summary of an event, which fits a lock screen: `prod: s3 crashed. Down: LOGS. 2 of 3 peers online.`
+
+use crate::base::name::{printable, thousands};
+use crate::decide::impact::{AssetImpact, assets_in_words};
+
+/// The most characters in the first line of a page.
+pub(crate) const HEADLINE_MAX: usize = 120;
+/// Chat messages put the status before the summary.
+const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
+/// The length of a name, in characters, if there is no room for all of it.
+const NAME_SHORT: usize = 24;
+/// The most streams that a summary names.
+const STREAMS_NAMED_MAX: usize = 3;
+
+/// The parts of a summary. All texts are printable.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Brief<'a> {
+    /// The name of the system for people; empty if it has none.
+    pub(crate) system: &'a str,
+    /// What has happened.
+    pub(crate) headline: &'a str,
+    /// The name of the server that the headline is about.
+    pub(crate) server: Option<&'a str>,
+    pub(crate) impact: Option<&'a AssetImpact>,
+    /// How many peers are online.
+    pub(crate) peers: Option<&'a str>,
+}
+
+impl Brief<'_> {
+    /// Returns the fullest summary that fits. It gives up further streams, then the middle of long names, then
+    /// the number of peers, then the name of the first stream, and at last the end of the headline.
+    pub(crate) fn line(&self) -> String {
+        let whole = (1..=STREAMS_NAMED_MAX).rev().map(|streams| (streams, usize::MAX, true));
+        let forms = whole.chain([(1, NAME_SHORT, true), (1, NAME_SHORT, false), (0, NAME_SHORT, false)]);
+        let mut parts = (String::new(), String::new());
+        for (streams, name_max, peers) in forms {
+            let down = self.impact.and_then(|impact| down(impact, streams, name_max));
+            let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| peers));
+            parts = (self.head(name_max), rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")));
+            if length(&parts.0) + length(&parts.1) <= SUMMARY_MAX {
+                return parts.0 + &parts.1;
+            }
+        }
+        let (head, rest) = parts;
+        let rest = rest.trim_start_matches('.');
+        clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
+    }
+
+    fn head(&self, name_max: usize) -> String {
+        let headline = match self.server {
+            Some(server) => self.headline.replace(server, &elided(server, name_max)),
+            None => self.headline.to_owned(),
+        };
+        if self.system.is_empty() {
+            headline
+        } else {
+            format!("{}: {headline}", elided(self.system, name_max))
+        }
+    }
+}
+
+/// Returns `Down: LOGS and 2 more`. Consumers are counted only if no stream is down.
+fn down(impact: &AssetImpact, named_max: usize, name_max: usize) -> Option<String> {
+    let streams = impact.streams.unavailable;
+    let named = &impact.worst[..impact.worst.len().min(usize::try_from(streams).unwrap_or(usize::MAX))];
+    let names = named.iter().take(named_max).map(|asset| {
+        let is_ambiguous = named.iter().filter(|other| other.stream == asset.stream).count() > 1;
+        let name = if is_ambiguous { asset.to_string() } else { printable(&asset.stream).into_owned() };
+        elided(&name, name_max)
+    });
+    let names: Vec<String> = names.collect();
+    let at_least = if impact.complete { "" } else { "at least " };
+    let what = match streams - names.len() as u64 {
+        _ if names.is_empty() => {
+            let consumers = if streams == 0 { impact.consumers.unavailable } else { 0 };
+            format!("{at_least}{}", assets_in_words(streams, consumers)?)
+        }
+        0 => format!("{at_least}{}", names.join(", ")),
+        more => format!("{} and {at_least}{} more", names.join(", "), thousands(more)),
+    };
+    Some(format!("Down: {what}"))
+}
+
+fn length(text: &str) -> usize {
+    text.chars().count()
+}
+
+/// Cuts the end of a text that has more than `max` characters.
+pub(crate) fn clipped(text: &str, max: usize) -> String {
+    if length(text) <= max {
+        return text.to_owned();
+    }
+    text.chars().take(max.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Cuts the middle of a name that has more than `max` characters: servers often differ only in their ends.
+fn elided(name: &str, max: usize) -> String {
+    let length = length(name);
+    if length <= max {
+        return name.to_owned();
+    }
+    let (start, end) = (max / 2, (max - 1) / 2);
+    name.chars().take(start).chain(['…']).chain(name.chars().skip(length - end)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// An impact with so many streams and consumers down, whose list has these entries.
+    fn impact([streams, consumers]: [u64; 2], complete: bool, worst: &[&str]) -> AssetImpact {
+        let entry = |name: &&str| {
+            let (account, stream) = name.split_once('/').unwrap_or(("APP", name));
+            json!({"account": account, "stream": stream, "replicas": 1, "online": 0})
+        };
+        let counts = |unavailable| json!({"unavailable": unavailable, "no_margin": 900});
+        let worst: Vec<_> = worst.iter().map(entry).collect();
+        let impact = json!({
+            "streams": counts(streams), "consumers": counts(consumers), "complete": complete, "age_ms": 0,
+            "worst": worst,
+        });
+        serde_json::from_value(impact).unwrap()
+    }
+
+    fn line(system: &str, server: &str, what: &str, impact: &AssetImpact) -> String {
+        let (headline, peers) = (&format!("{server} {what}"), Some("2 of 3 peers online"));
+        Brief { system, headline, server: Some(server), impact: Some(impact), peers }.line()
+    }
+
+    #[test]
+    fn only_what_is_down_is_named() {
+        for (impact, down) in [
+            (impact([1, 4], true, &["LOGS", "DEGRADED"]), " Down: LOGS."),
+            (impact([0, 0], true, &["DEGRADED"]), ""),
+            (impact([0, 2], true, &["OF_A_CONSUMER"]), " Down: 2 consumers."),
+            (impact([1_204, 0], true, &["A", "B", "C", "D", "E"]), " Down: A, B, C and 1,201 more."),
+            (impact([2, 0], true, &["A/LOGS", "B/LOGS"]), " Down: A/LOGS, B/LOGS."),
+            (impact([1, 0], false, &["LOGS"]), " Down: at least LOGS."),
+            // With --no-asset-names.
+            (impact([2, 9], true, &[]), " Down: 2 streams."),
+        ] {
+            let wanted = format!("prod: s3 crashed.{down} 2 of 3 peers online.");
+            assert_eq!(line("prod", "s3", "crashed", &impact), wanted);
+        }
+    }
+
+    #[test]
+    fn long_names_keep_their_ends_and_what_has_happened() {
+        let (server, stream) = ("nats-2.nats-headless.messaging.svc.cluster.local", "ORDERS_".repeat(30));
+        assert_eq!(
+            line("prod", server, "crashed", &impact([2, 0], true, &[&stream, "LOGS"])),
+            "prod: nats-2.nats-…uster.local crashed. Down: ORDERS_ORDER…ERS_ORDERS_ and 1 more. 2 of 3 peers online."
+        );
+        for size in 1..300 {
+            let (name, what) = ("é".repeat(size), "is offline (frozen or partitioned)");
+            for what in [what.to_owned(), what.repeat(9)] {
+                let line = line(&name, &name, &what, &impact([99_999, 0], false, &[&name]));
+                assert!(length(&line) <= SUMMARY_MAX && line.contains(" is offline"), "{line}");
+                assert!(line.contains(" Down: "), "{line}");
+            }
+        }
+    }
+}
