@@ -3,21 +3,30 @@
 #
 # If your Alertmanager has a configuration already, keep it: copy the one entry of `routes` to the top of your own
 # `routes`, name your receiver in it, and run `amtool check-config` before you reload. It matches no other alerts.
+#
+# If you use both `forward` and the rules, add this to prometheus.yml. Without it, an offline peer is two incidents,
+# because `forward` labels it with its name and the rules with its id.
+#
+#   alerting:
+#     alert_relabel_configs:
+#       - { source_labels: [alertname, name], regex: 'MetawatchPeerOffline;(.+)', target_label: peer }
 route:
   receiver: nobody
   routes:
     - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"']
       receiver: pager
-      group_by: [alertname, system, job, group]
+      # One group for each fault. Prometheus and `forward` repeat the end of an alert for minutes, and in a group with
+      # an open alert these repetitions notify again.
+      group_by: [alertname, system, job, instance, check, group, peer]
       group_wait: 1s
-      # How long a second crash waits behind the first. The default is 5 minutes.
+      # How long a change or an end waits. The default is 5 minutes.
       group_interval: 2s
       repeat_interval: 4h
       # Prometheus repeats what `forward` has said. Both go into one group, which a pager shows as one incident. An
       # inhibit rule would hide a second crash while `forward` is down, and page when the first alert ends.
       routes:
         - matchers: ['alertname=~"META_001|MetawatchPeerOffline"']
-          group_by: [system, group]
+          group_by: [system, group, peer]
         - matchers: ['alertname=~"META_006|MetawatchQuorumLost"']
           group_by: [system, group]
 
