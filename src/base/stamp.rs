@@ -101,6 +101,11 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((moment, sign * minutes * 60_000_000_000))
 }
 
+/// Returns the time between two readings of wall clocks; zero if they disagree about the order.
+pub(crate) fn between(earlier_ns: i64, later_ns: i64) -> Duration {
+    Duration::from_nanos(u64::try_from(later_ns.saturating_sub(earlier_ns)).unwrap_or(0))
+}
+
 /// Returns a duration in whole milliseconds.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

@@ -5,8 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::base::name::{printable, thousands};
-use crate::base::stamp::{human_duration, millis};
+use super::asset_words::counted;
+use crate::base::name::printable;
+use crate::base::stamp::{between, human_duration, millis};
 use crate::observe::inventory::{Inventory, Placement};
 use crate::observe::view::PeerView;
 
@@ -18,7 +19,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(180);
 pub(crate) struct CatchUp {
     /// The name of the peer.
     pub(crate) peer: String,
-    /// `caught_up`, `catching_up`, `stalled`, or `unknown` if it has not listed its streams since it returned.
+    /// `caught_up`, `catching_up`, `stalled`, or `unknown` if it has not listed its streams since it returned or
+    /// lacks something that it is not catching up with.
     pub(crate) state: String,
     /// How many of its streams are behind.
     pub(crate) streams: u64,
@@ -28,6 +30,12 @@ pub(crate) struct CatchUp {
     pub(crate) percent: u64,
     /// For how long none of those streams has moved, in milliseconds.
     pub(crate) stalled_ms: u64,
+    /// Of how many streams it has no whole replica, without catching up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lacking: Option<u64>,
+    /// Whether a stream on it has lost messages, which META_109 names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_messages: bool,
 }
 
 impl CatchUp {
@@ -38,23 +46,28 @@ impl CatchUp {
 
     /// Returns the state of an answering peer; `None` if it has nothing to catch up.
     pub(crate) fn pending(peer: &PeerView, inventory: &Inventory) -> Option<Self> {
+        let unknown = Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
         let Some(holder) = inventory.measured(peer) else {
-            let shared =
-                |Placement { members, .. }: &Placement| members.len() > 1 && members.contains(&peer.id);
-            let unknown = || Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
-            return inventory.placements.iter().any(shared).then(unknown);
+            let has_some = |it: &Placement| it.members.contains(&peer.id);
+            return inventory.placements.iter().any(has_some).then_some(unknown);
         };
-        let backlog = holder.backlog.as_ref()?;
+        let lacking = inventory.placements.iter().filter(|it| it.condition.is_lacking(peer.id));
+        let lacking = Some(lacking.map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
+        let lost_messages = inventory.losses.iter().any(|loss| loss.runs.contains(&peer.server_id));
+        let found = Self { lacking, lost_messages, ..unknown };
+        let Some(backlog) = &holder.backlog else {
+            return (lacking.is_some() || lost_messages).then_some(found);
+        };
         // Time since the last measurement is no evidence of a stall.
         let stalled = between(backlog.moved_ns, holder.listed_ns);
         let made_up = backlog.peak.saturating_sub(backlog.messages);
         Some(Self {
-            peer: peer.label(),
             state: if stalled >= STALLED_AFTER { "stalled" } else { "catching_up" }.to_owned(),
             streams: backlog.streams,
             messages: backlog.messages,
             percent: (made_up.saturating_mul(100) / backlog.peak.max(1)).min(99),
             stalled_ms: millis(stalled),
+            ..found
         })
     }
 
@@ -67,24 +80,21 @@ impl CatchUp {
         let peer = printable(&self.peer);
         let behind =
             format!("{}, {} behind", counted(self.streams, "stream"), counted(self.messages, "message"));
-        match self.state.as_str() {
-            "caught_up" => format!("{peer} has caught up"),
-            "catching_up" if self.percent == 0 => format!("{peer} is catching up: {behind}"),
-            "catching_up" => format!("{peer} is catching up: {behind} ({} % done)", self.percent),
+        let progress = match self.state.as_str() {
+            "caught_up" => Some("has caught up".to_owned()),
+            "catching_up" if self.percent == 0 => Some(format!("is catching up: {behind}")),
+            "catching_up" => Some(format!("is catching up: {behind} ({} % done)", self.percent)),
             "stalled" => {
                 let stalled = human_duration(Duration::from_millis(self.stalled_ms));
-                format!("{peer} has made no progress in catching up for {stalled}: {behind}")
+                Some(format!("has made no progress in catching up for {stalled}: {behind}"))
             }
-            _ => format!("{peer} may still be catching up"),
-        }
+            _ => None,
+        };
+        let lost = self.lost_messages.then(|| "has lost messages".to_owned());
+        let lacking =
+            self.lacking.map(|streams| format!("has no whole replica of {}", counted(streams, "stream")));
+        let words =
+            [lost, lacking, progress].into_iter().flatten().reduce(|all, part| all + ", and " + &part);
+        format!("{peer} {}", words.as_deref().unwrap_or("may still be catching up"))
     }
-}
-
-/// Returns the time between two readings of wall clocks; zero if they disagree about the order.
-pub(super) fn between(earlier_ns: i64, later_ns: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(later_ns.saturating_sub(earlier_ns)).unwrap_or(0))
-}
-
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
 }

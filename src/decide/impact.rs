@@ -1,6 +1,7 @@
-//! What offline peers mean for streams and consumers, and how far returned ones have caught up.
+//! Which streams and consumers are unavailable or degraded, and how far returned peers have caught up.
 //!
-//! Who is offline comes from META_001. The assets' own leaders call a dead replica current for 9 to 12 s.
+//! The condition of each asset comes from the inventory, and who is offline from META_001.
+//! The assets' own leaders call a dead replica current for 9 to 12 s.
 
 mod keeper;
 mod updates;
@@ -11,17 +12,18 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::asset_words::{assets_in_words, condition_in_words};
 pub(crate) use super::catch_up::CatchUp;
-use super::catch_up::{between, counted};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
 
 use crate::alert::{Alert, AlertTable, Identity};
 use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId, printable, shortened};
-use crate::observe::census::{AccountNames, AssetKey, quorum};
+use crate::observe::census::{AccountNames, AssetKey};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
-use crate::stamp::{Stamp, millis};
+pub(crate) use crate::observe::replication::Harm;
+use crate::stamp::{Stamp, between, millis};
 use crate::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// How many assets an event names.
@@ -29,29 +31,32 @@ const WORST_MAX: usize = 5;
 /// How many streams an advice names, and with how many bytes each.
 const LOSSES_NAMED: (usize, usize) = (3, 80);
 
-/// What the offline peers of a meta group mean for its streams and consumers.
+/// The streams and durable consumers of a meta group that are unavailable or degraded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct AssetImpact {
-    /// How many streams are hurt.
+    /// How many streams are affected.
     pub(crate) streams: Counts,
-    /// How many consumers are hurt.
+    /// How many consumers are affected.
     pub(crate) consumers: Counts,
-    /// Whether the assets of every peer are known. If not, more may be hurt.
+    /// Whether the assets of every peer are known. If not, more may be affected.
     pub(crate) complete: bool,
     /// The age of the oldest part of the inventory, in milliseconds.
     pub(crate) age_ms: u64,
-    /// The first of the hurt assets: unavailable ones, streams, and those with more replicas come first.
+    /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) worst: Vec<HurtAsset>,
+    /// Whether Raft groups may have more voters than replicas, because `RAFTZ` could not be had before 2.15.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) voters_unchecked: bool,
 }
 
-/// Numbers of hurt streams or consumers.
+/// Numbers of affected streams or consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AssetCounts")]
 pub(crate) struct Counts {
-    /// Fewer replicas are online than a quorum.
+    /// They have no quorum or no leader.
     pub(crate) unavailable: u64,
-    /// A replica is offline, and the next one would cost the quorum.
+    /// They are degraded: they work, but the next failure would leave them without a quorum in sync.
     pub(crate) no_margin: u64,
 }
 
@@ -72,6 +77,12 @@ pub(crate) struct HurtAsset {
     pub(crate) replicas: u64,
     /// How many of them are online.
     pub(crate) online: u64,
+    /// How it is affected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) state: Option<Harm>,
+    /// What is wrong with it besides offline servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
 }
 
 /// The reports of the groups about which something is known, by group key.
@@ -85,15 +96,9 @@ pub(crate) struct AssetReport {
     pub(crate) catch_up: BTreeMap<PeerId, CatchUp>,
     pub(crate) online: BTreeSet<PeerId>,
     inventory: Inventory,
+    labels: BTreeMap<PeerId, String>,
     /// Whether assets may be named.
     names: bool,
-}
-
-/// How an asset is hurt; the worse comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Harm {
-    Unavailable,
-    NoMargin,
 }
 
 /// Returns a report for each group that has an inventory and is heard.
@@ -144,40 +149,66 @@ impl AssetReport {
             && group.size.is_some_and(|size| holders.len() as u64 >= size)
             && holders.iter().all(|(peer, holder)| online.contains(peer) || !holder.outdated);
         let oldest = holders.values().map(|holder| holder.listed_ns).min().unwrap_or(inventory.taken_ns);
-        let mut impact = AssetImpact {
+        let impact = AssetImpact {
             complete,
+            voters_unchecked: inventory.voters_unchecked,
             age_ms: millis(between(oldest, now.wall_ns())),
             ..AssetImpact::default()
         };
-        let mut worst = Vec::new();
-        for (placement, harm, left) in hurt(inventory, &online) {
+        let answering = members().filter(|peer| peer.answer == Answer::Member);
+        let catch_up =
+            answering.filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory)?))).collect();
+        let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
+        let labels = flawed.map(|peer| (*peer, group.label_of(*peer))).collect();
+        let mut report = Self { impact, catch_up, online, inventory: inventory.clone(), labels, names };
+        report.impact = report.counted();
+        report
+    }
+
+    /// Returns the impact with its numbers and its worst assets.
+    fn counted(&self) -> AssetImpact {
+        let (mut impact, mut worst) = (self.impact.clone(), Vec::new());
+        for (placement, harm) in self.affected() {
             let (streams, consumers) = placement.totals();
             impact.streams.add(harm, streams);
             impact.consumers.add(harm, consumers);
             let size = std::cmp::Reverse(placement.members.len());
-            let first = placement.keys().take(if names { WORST_MAX } else { 0 });
-            worst.extend(first.map(|key| (harm, key.consumer.is_some(), size, key, left)));
+            let first = placement.keys().take(if self.names { WORST_MAX } else { 0 });
+            worst.extend(first.map(|key| ((harm, key.consumer.is_some(), size, key), placement)));
         }
-        worst.sort_unstable();
+        worst.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let worst = worst.iter().take(WORST_MAX);
-        impact.worst = worst
-            .map(|(.., size, key, left)| HurtAsset::new(key, &inventory.accounts, size.0, *left))
-            .collect();
-        let answering = members().filter(|peer| peer.answer == Answer::Member);
-        let catch_up =
-            answering.filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory)?))).collect();
-        Self { impact, catch_up, online, inventory: inventory.clone(), names }
+        impact.worst =
+            worst.map(|((harm, .., key), placement)| self.describe(key, placement, *harm)).collect();
+        impact
     }
 
-    /// Returns all assets that are hurt in this way, ordered by name.
+    fn affected(&self) -> impl Iterator<Item = (&Placement, Harm)> {
+        let placements = self.inventory.placements.iter();
+        placements.filter_map(|it| Some((it, it.condition.harm(&it.members, &self.online)?)))
+    }
+
+    fn describe(&self, key: &AssetKey, placement: &Placement, harm: Harm) -> HurtAsset {
+        let Placement { members, condition, .. } = placement;
+        let replicas = members.len().saturating_add(condition.unassigned);
+        let label = |peer| self.labels.get(&peer).cloned().unwrap_or_default();
+        HurtAsset {
+            state: Some(harm),
+            reason: condition_in_words(condition, members.len(), label),
+            ..HurtAsset::new(
+                key,
+                &self.inventory.accounts,
+                replicas,
+                members.intersection(&self.online).count(),
+            )
+        }
+    }
+
+    /// Returns all assets that are affected in this way, ordered by name.
     pub(crate) fn list(&self, wanted: Harm) -> Vec<HurtAsset> {
         let mut assets = Vec::new();
-        for (placement, _, left) in hurt(&self.inventory, &self.online).filter(|(_, harm, _)| *harm == wanted)
-        {
-            let size = placement.members.len();
-            assets.extend(
-                placement.keys().map(|key| HurtAsset::new(&key, &self.inventory.accounts, size, left)),
-            );
+        for (placement, harm) in self.affected().filter(|(_, harm)| *harm == wanted) {
+            assets.extend(placement.keys().map(|key| self.describe(&key, placement, harm)));
         }
         assets.sort_unstable();
         assets
@@ -187,8 +218,9 @@ impl AssetReport {
     pub(crate) fn losses(&self, peer: PeerId) -> String {
         let known = self.inventory.holders.get(&peer).is_some_and(|holder| !holder.outdated);
         let stranded = |placement: &&Placement| {
-            placement.members.contains(&peer)
-                && placement.members.iter().all(|member| *member == peer || !self.online.contains(member))
+            let Placement { members, condition, .. } = placement;
+            let is_whole = |member| self.online.contains(member) && !condition.flaws.contains_key(member);
+            members.contains(&peer) && members.iter().all(|member| *member == peer || !is_whole(member))
         };
         let lost = || self.inventory.placements.iter().filter(stranded);
         let (streams, consumers) = lost().map(Placement::totals).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
@@ -198,51 +230,33 @@ impl AssetReport {
             return words.to_owned();
         };
         let (count, bytes) = LOSSES_NAMED;
-        let name = |key| shortened(&HurtAsset::new(&key, &self.inventory.accounts, 1, 0).to_string(), bytes);
+        let name = |key: AssetKey| shortened(&key.label(&self.inventory.accounts), bytes);
         let names: Vec<String> = lost().flat_map(Placement::keys).take(count).map(name).collect();
         let more = if streams + consumers > count as u64 { ", …" } else { "" };
         let names = if self.names { format!(" ({}{more})", names.join(", ")) } else { String::new() };
         let at_least = if known { "" } else { "at least " };
         format!(
-            "{at_least}{assets} with no other replica online would be lost{names}: see `metawatch impact`"
+            "{at_least}{assets} with no other whole replica online would be lost{names}: see `metawatch impact`"
         )
     }
-}
-
-/// Returns the placements that are hurt, each with the number of its members that are online.
-fn hurt<'a>(
-    inventory: &'a Inventory,
-    online: &'a BTreeSet<PeerId>,
-) -> impl Iterator<Item = (&'a Placement, Harm, usize)> {
-    inventory.placements.iter().filter_map(|placement| {
-        let (size, left) = (placement.members.len(), placement.members.intersection(online).count());
-        let harm = if left < quorum(size) { Harm::Unavailable } else { Harm::NoMargin };
-        (left < size && left <= quorum(size)).then_some((placement, harm, left))
-    })
-}
-
-/// Returns `2 streams and 1 consumer`; `None` if there are none.
-pub(crate) fn assets_in_words(streams: u64, consumers: u64) -> Option<String> {
-    let kinds = [(streams, "stream"), (consumers, "consumer")].into_iter().filter(|(count, _)| *count > 0);
-    kinds.map(|(count, noun)| counted(count, noun)).reduce(|one, other| format!("{one} and {other}"))
 }
 
 impl Counts {
     fn add(&mut self, harm: Harm, count: u64) {
         match harm {
             Harm::Unavailable => self.unavailable += count,
-            Harm::NoMargin => self.no_margin += count,
+            Harm::Degraded => self.no_margin += count,
         }
     }
 }
 
 impl AssetImpact {
-    /// Returns the numbers as a part of a sentence; `None` if nothing is known to be hurt.
+    /// Returns the numbers as a part of a sentence; `None` if nothing is known to be affected.
     pub(crate) fn words(&self) -> Option<String> {
         let Self { streams, consumers, .. } = self;
         let parts = [
             assets_in_words(streams.unavailable, consumers.unavailable).map(|assets| assets + " unavailable"),
-            assets_in_words(streams.no_margin, consumers.no_margin).map(|assets| assets + " without margin"),
+            assets_in_words(streams.no_margin, consumers.no_margin).map(|assets| assets + " degraded"),
         ];
         let words = parts.into_iter().flatten().reduce(|one, other| format!("{one}, {other}"))?;
         Some(if self.complete { words } else { format!("at least {words}") })
@@ -258,6 +272,8 @@ impl HurtAsset {
             consumer: key.consumer.as_deref().map(str::to_owned),
             replicas: replicas as u64,
             online: online as u64,
+            state: None,
+            reason: None,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod advice;
 pub mod alert;
+pub(crate) mod asset_words;
 pub mod cadence;
 mod catch_up;
 pub mod check;

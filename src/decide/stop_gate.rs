@@ -1,16 +1,17 @@
 //! Whether servers may stop: the meta group and each asset of three or more replicas must keep a quorum in
-//! sync without them.
-//!
-//! **Invariant:** a replica counts only on its own word and its leader's, so nothing that is missing from a
-//! census can make a stop look safe.
+//! sync without them, and a stream in memory with two replicas a whole copy.
+
+mod assets;
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::impact::HurtAsset;
+pub(crate) use assets::{AssetQuorum, unexplained};
+
 use crate::name::{Name, PeerId, join_some, printable};
-use crate::observe::census::{Asset, AssetKey, Census, Target, keeps_up, quorum};
+use crate::observe::census::{Census, Target};
+use crate::observe::replication::{keeps_up, quorum};
 use crate::stamp::Stamp;
 use crate::view::{Answer, ClusterView, GroupView, Part, PeerView};
 
@@ -26,6 +27,10 @@ pub(crate) struct Stop {
     pub(crate) group: Option<String>,
     /// Whether assets of one or two replicas block, too.
     pub(crate) strict: bool,
+    /// Whether a stream in memory blocks if all its replicas would stop.
+    pub(crate) keep_messages: bool,
+    /// The accounts, and the streams as `ACCOUNT/STREAM`, that do not count.
+    pub(crate) ignore: Vec<String>,
 }
 
 /// The answer in one word.
@@ -50,6 +55,10 @@ pub(crate) struct Ruling {
     pub(crate) changing: Vec<AssetQuorum>,
     /// What could not be seen.
     pub(crate) unknown: Vec<String>,
+    /// The assets that would block or could not be judged, but were to be ignored.
+    pub(crate) ignored: Vec<AssetQuorum>,
+    /// Whether servers are too old to show voters that hold no replica.
+    pub(crate) voters_unchecked: bool,
 }
 
 /// What would be left of a Raft group.
@@ -61,17 +70,6 @@ pub(crate) struct Quorum {
     pub(crate) needed: usize,
     /// Why the other members that stay do not count.
     pub(crate) because: Vec<String>,
-}
-
-/// What would be left of a stream or a consumer.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct AssetQuorum {
-    #[serde(flatten)]
-    pub(crate) asset: HurtAsset,
-    #[serde(flatten)]
-    pub(crate) quorum: Quorum,
-    /// Whether it is a stream in memory of which no whole copy would be left.
-    pub(crate) loses_messages: bool,
 }
 
 impl Quorum {
@@ -142,22 +140,7 @@ impl Stop {
         let case = Case { group, earlier, later, stopping };
         ruling.unknown.extend(case.blind_spots(self.strict, now));
         ruling.meta.push(case.meta());
-        for (key, asset) in &later.assets {
-            let members = asset.members();
-            let size = members.len().max(asset.configured);
-            let in_sync = &case.in_sync(key, asset) - &case.stopping;
-            let is_touched = !members.is_disjoint(&case.stopping);
-            let list = if size < REPLICATED {
-                is_touched.then_some(if self.strict { &mut ruling.blocking } else { &mut ruling.interrupted })
-            } else if case.is_changing(key, asset) {
-                is_touched.then_some(&mut ruling.changing)
-            } else {
-                (in_sync.len() < quorum(size)).then_some(&mut ruling.blocking)
-            };
-            if let Some(list) = list {
-                list.push(case.describe(key, asset, size, &in_sync));
-            }
-        }
+        assets::judge(self, &case, ruling);
     }
 }
 
@@ -234,62 +217,6 @@ impl Case<'_> {
             }
         }
         left
-    }
-
-    fn in_sync(&self, key: &AssetKey, asset: &Asset) -> BTreeSet<PeerId> {
-        match self.earlier.assets.get(key) {
-            Some(earlier) => asset.in_sync(earlier),
-            // It is being created. The members that were asked first could not report it.
-            None => {
-                asset.members().into_iter().filter(|peer| self.later.servers.contains_key(peer)).collect()
-            }
-        }
-    }
-
-    /// Whether it is being scaled, moved or deleted, or is so new that its sequences cannot be compared.
-    fn is_changing(&self, key: &AssetKey, asset: &Asset) -> bool {
-        let has_dropped = |peer| self.later.servers.contains_key(&peer) && asset.replica(peer).is_none();
-        asset.is_changing()
-            || match self.earlier.assets.get(key) {
-                Some(earlier) => earlier.replicas.iter().any(|replica| has_dropped(replica.server)),
-                None => asset.replicas.iter().any(|replica| replica.sequence > 0),
-            }
-    }
-
-    fn describe(
-        &self,
-        key: &AssetKey,
-        asset: &Asset,
-        size: usize,
-        in_sync: &BTreeSet<PeerId>,
-    ) -> AssetQuorum {
-        let members = asset.members();
-        let staying = &members - &self.stopping;
-        let answers = |peer: &&PeerId| self.later.servers.contains_key(peer);
-        let target = asset.target(self.earlier.assets.get(key).unwrap_or(asset));
-        let why = |peer: &PeerId| {
-            let name = self.group.label_of(*peer);
-            match asset.replica(*peer) {
-                None if answers(&peer) => format!("{name} has not created its replica"),
-                None => format!("{name} is offline"),
-                Some(own) if own.sequence < target => {
-                    format!("{name} is at sequence {} of {target}", own.sequence)
-                }
-                Some(_) if asset.leader().is_none() => "it has no leader".to_owned(),
-                Some(_) => format!("{name} does not keep up with the leader"),
-            }
-        };
-        let mut because: BTreeSet<String> = staying.difference(in_sync).map(why).collect();
-        because
-            .extend((members.len() < size).then(|| format!("only {} of its replicas exist", members.len())));
-        let (group, because) = (self.group.key.clone(), because.into_iter().collect());
-        let has_copy =
-            asset.replicas.iter().any(|own| staying.contains(&own.server) && own.sequence >= target);
-        AssetQuorum {
-            asset: HurtAsset::new(key, &self.later.accounts, size, members.iter().filter(answers).count()),
-            quorum: Quorum { group, in_sync: in_sync.len(), needed: quorum(size), because },
-            loses_messages: asset.in_memory && !has_copy,
-        }
     }
 }
 

@@ -3,5 +3,6 @@
 pub(crate) mod census;
 pub mod epoch;
 pub(crate) mod inventory;
+pub(crate) mod replication;
 pub mod view;
 pub mod wire;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset, assets_in_words};
+use crate::decide::asset_words::assets_in_words;
+use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset};
 use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
 use crate::name::{Name, printable, thousands};
 use crate::stamp::human_duration;
@@ -13,7 +14,12 @@ use crate::view::{ClusterView, PeerView};
 /// How many assets of each list `ok-to-stop` names in text.
 const NAMED_MAX: usize = 20;
 
-/// Everything that is hurt, in all meta groups.
+const VOTERS_UNCHECKED: &str = "\
+The voters of the streams could not be checked: that needs RAFTZ (nats-server
+2.10.26 or later, and the permission). A stream from which a peer was removed,
+or that was scaled down, may need more votes than it shows.";
+
+/// Everything that is affected, in all meta groups.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ImpactList {
     v: u32,
@@ -45,11 +51,12 @@ impl ImpactList {
                 sum.no_margin += counts.no_margin;
             }
             sums.complete &= own.complete;
+            sums.voters_unchecked |= own.voters_unchecked;
             sums.age_ms = sums.age_ms.max(own.age_ms);
             let listed =
                 |harm| report.list(harm).into_iter().map(|asset| Listed { asset, group: key.clone() });
             list.unavailable.extend(listed(Harm::Unavailable));
-            list.no_margin.extend(listed(Harm::NoMargin));
+            list.no_margin.extend(listed(Harm::Degraded));
             list.catch_up.extend(report.catch_up.values().cloned());
             let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
             list.offline.extend(peers.filter(|peer| !report.online.contains(&peer.id)).map(PeerView::label));
@@ -59,25 +66,28 @@ impl ImpactList {
     }
 
     pub(crate) fn text(&self) -> String {
-        let nothing = if self.sums.complete { "is hurt" } else { "is known to be hurt" };
-        let mut lines = vec![self.sums.words().unwrap_or_else(|| format!("no stream or consumer {nothing}"))];
+        let nothing = if self.sums.complete { "is affected" } else { "is known to be affected" };
+        let mut lines =
+            vec![self.sums.words().unwrap_or_else(|| format!("no stream or durable consumer {nothing}"))];
         if !self.offline.is_empty() {
             let age = human_duration(Duration::from_millis(self.sums.age_ms));
             lines.push(format!("offline: {}; the inventory is up to {age} old", self.offline.join(", ")));
         }
         if !self.sums.complete {
             lines.push(
-                "More may be hurt: what only a silent server holds is known only to a\n\
+                "More may be affected: what only a silent server holds is known only to a\n\
                  `metawatch run` that took an inventory after it was created."
                     .to_owned(),
             );
         }
+        lines.extend(self.sums.voters_unchecked.then(|| VOTERS_UNCHECKED.to_owned()));
         lines.extend(self.catch_up.iter().map(CatchUp::words));
-        for (title, assets) in [("Unavailable", &self.unavailable), ("Without margin", &self.no_margin)] {
+        for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
             lines.extend(assets.iter().map(|Listed { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));
-                format!("  {name}: {} of {} online", asset.online, asset.replicas)
+                let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
+                format!("  {name}: {} of {} online{reason}", asset.online, asset.replicas)
             }));
         }
         lines.join("\n") + "\n"
@@ -105,11 +115,27 @@ impl<'a> StopReport<'a> {
     pub(crate) fn new(stop: &'a Stop, ruling: &'a Ruling) -> Self {
         let (verdict, servers) = (ruling.safety(), printable(&stop.servers.join(", ")).into_owned());
         let (code, summary) = match verdict {
-            Safety::Safe => (0, format!("OK to stop {servers}")),
+            Safety::Safe => {
+                let losing =
+                    count(ruling.interrupted.iter().chain(&ruling.ignored).filter(|it| it.loses_messages));
+                let loss = losing.map(|streams| format!(", but {streams} in memory will lose messages"));
+                (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
+            }
             Safety::Unsafe => {
                 let meta = (!ruling.meta.iter().all(Quorum::holds)).then(|| "the meta group".to_owned());
-                let blockers: Vec<String> = meta.into_iter().chain(count(&ruling.blocking)).collect();
-                (2, format!("NOT OK to stop {servers}: {} would lack a quorum in sync", blockers.join(", ")))
+                let blocking =
+                    |loses| count(ruling.blocking.iter().filter(move |it| it.loses_messages == loses));
+                let lacking =
+                    meta.into_iter().chain(blocking(false)).reduce(|meta, assets| meta + ", " + &assets);
+                let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
+                let loss = blocking(true).map(|streams| streams + " would lose messages");
+                (
+                    2,
+                    format!(
+                        "NOT OK to stop {servers}: {}",
+                        [quorum, loss].into_iter().flatten().collect::<Vec<_>>().join("; ")
+                    ),
+                )
             }
             Safety::Unknown => {
                 let changing =
@@ -128,7 +154,8 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let Ruling { meta, blocking, interrupted, changing, unknown } = self.ruling;
+        let Ruling { meta, blocking, interrupted, changing, unknown, ignored, voters_unchecked } =
+            self.ruling;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
@@ -136,6 +163,7 @@ impl<'a> StopReport<'a> {
             ("Blocking", blocking),
             ("Being created, scaled, moved or deleted", changing),
             ("Unavailable during the stop, with one or two replicas", interrupted),
+            ("Ignored, and may fail during the stop", ignored),
         ];
         for (title, assets) in lists {
             lines.extend(count(assets).map(|count| format!("\n{title}: {count}")));
@@ -147,13 +175,24 @@ impl<'a> StopReport<'a> {
                 lines.push(format!("  and {more} more; --format json lists all"));
             }
         }
+        if self.verdict == Safety::Unsafe && blocking.iter().any(|entry| entry.broken) {
+            let way_on = "Waiting may not mend this: see `metawatch explain META_107`. To go on without\n\
+                          a stream, which may then fail, add --ignore ACCOUNT[/STREAM].";
+            lines.push(format!("\n{way_on}"));
+        } else if self.verdict == Safety::Unsafe
+            && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
+        {
+            let way_on = "Give such a stream three replicas, or accept its loss: --ignore ACCOUNT/STREAM.";
+            lines.push(format!("\n{way_on}"));
+        }
         if self.verdict == Safety::Safe {
+            lines.extend(voters_unchecked.then(|| format!("\n{VOTERS_UNCHECKED}")));
             lines.push("\nThis is no lock: it holds for now, and only if no other server stops.".to_owned());
         }
         lines.join("\n") + "\n"
     }
 
-    fn line(&self, AssetQuorum { asset, quorum, loses_messages }: &AssetQuorum) -> String {
+    fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
         let name = labelled(asset, (self.ruling.meta.len() > 1).then_some(&quorum.group));
         let loss = if *loses_messages { "; it is in memory and LOSES ITS MESSAGES" } else { "" };
         format!("{name}: {}{loss}", left(quorum))
@@ -165,7 +204,8 @@ fn left(Quorum { in_sync, needed, because, .. }: &Quorum) -> String {
     format!("{in_sync} left in sync, {needed} needed{because}")
 }
 
-fn count(assets: &[AssetQuorum]) -> Option<String> {
-    let consumers = assets.iter().filter(|entry| entry.asset.consumer.is_some()).count();
-    assets_in_words((assets.len() - consumers) as u64, consumers as u64)
+fn count<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>) -> Option<String> {
+    let (streams, consumers): (Vec<_>, Vec<_>) =
+        assets.into_iter().partition(|it| it.asset.consumer.is_none());
+    assets_in_words(streams.len() as u64, consumers.len() as u64)
 }

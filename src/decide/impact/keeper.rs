@@ -3,22 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{AssetReports, between, reports};
+use super::{AssetReports, reports};
 use crate::alert::AlertTable;
 use crate::check::{self, Finding, Verdict};
 use crate::name::Name;
 use crate::observe::census::Target;
-use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large, totals_of};
-use crate::stamp::Stamp;
+use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large};
+use crate::stamp::{Stamp, between};
 use crate::view::{Answer, ClusterView, GroupView};
 
 /// The shortest pause between two surveys, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// After assets were created or deleted, the pause is this long for each replica of the fullest server.
-/// Listing one costs a server up to 40 µs, so constant change costs it 0.2 % of a core.
-const PAUSE_PER_REPLICA: Duration = Duration::from_millis(20);
-/// A catch-up is followed this many times as closely.
+/// Listing one costs a server up to 60 µs, so constant change costs it 0.2 % of a core.
+const PAUSE_PER_REPLICA: Duration = Duration::from_millis(30);
+/// A catch-up or a fault is followed this many times as closely, and less so the longer it lasts.
 const CATCH_UP_FACTOR: u32 = 10;
+/// A new stream is looked at for its first messages this many times as seldom.
+const EMPTY_FACTOR: u32 = 3;
 /// A watcher that takes over an inventory first lets the epochs judge the crash that may be the reason.
 const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long the inventory of a group is kept that the epochs do not show.
@@ -56,8 +58,8 @@ pub(crate) struct InventoryKeeper {
 #[derive(Clone, Debug)]
 struct Pace {
     ended: Stamp,
-    /// The members that answered when it began; none before the first survey.
-    targets: Vec<Target>,
+    /// The ids of the members that answered when it began; none before the first survey.
+    runs: Vec<Name>,
     /// How many surveys in a row lacked a reply.
     failures: u32,
 }
@@ -99,7 +101,7 @@ impl InventoryKeeper {
                 if finding.verdict == Verdict::Fault && peer.answer != Answer::Member {
                     holder.run = None;
                 }
-                if !holder.outdated && totals_of(peer).is_some_and(|totals| totals != holder.totals) {
+                if !holder.outdated && Target::totals_of(peer).is_some_and(|totals| totals != holder.totals) {
                     (holder.outdated, self.changed) = (true, true);
                 }
             }
@@ -115,12 +117,12 @@ impl InventoryKeeper {
         });
         self.paces.retain(|key, _| view.group(key).is_some());
         let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
-            let first = || Pace { ended: now, targets: Vec::new(), failures: 0 };
+            let first = || Pace { ended: now, runs: Vec::new(), failures: 0 };
             let pace = self.paces.entry(group.key.clone()).or_insert_with(first);
             (pace.ended.plus(pace.pause(group, self.inventories.get(&group.key)).min(every)), group)
         });
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
-        self.paces.get_mut(&group.key)?.targets = Target::all_of(group);
+        self.paces.get_mut(&group.key)?.runs = Target::all_of(group).into_iter().map(|it| it.run).collect();
         self.surveying = true;
         Some(Survey::new(group, self.inventories.get(&group.key)))
     }
@@ -151,7 +153,7 @@ impl Pace {
         let retry = quick * 2_u32.pow(self.failures.saturating_sub(1).min(10));
         let Some(holders) = holders else {
             // A peer has returned, and its `resolved` event should say how far behind it is.
-            let is_new = targets.iter().any(|target| !self.targets.contains(target));
+            let is_new = targets.iter().any(|target| !self.runs.contains(&target.run));
             return if is_new { Duration::ZERO } else { retry };
         };
         if self.failures > 0 {
@@ -162,10 +164,16 @@ impl Pace {
         let is_removed = |peer| group.led && group.peer(peer).is_none_or(|peer| !peer.member);
         let changed =
             holders.iter().any(|holder| holder.outdated) || inventory.holders.keys().copied().any(is_removed);
+        let faults = inventory.placements.iter().filter_map(|placement| inventory.unhealthy_for(placement));
+        let is_calm = targets.iter().map(|target| &target.run).eq(&self.runs);
         let pauses = [
-            self.targets.is_empty().then_some(AFTER_TAKEOVER),
-            stalls.min().map(|stalled| quick.max(stalled / CATCH_UP_FACTOR)),
-            changed.then_some(if targets == self.targets { slow.max(PAUSE_MIN) } else { quick }),
+            self.runs.is_empty().then_some(AFTER_TAKEOVER),
+            stalls.chain(faults).min().map(|lasted| quick.max(lasted / CATCH_UP_FACTOR)),
+            inventory.suspects_loss.then_some(quick),
+            inventory
+                .youngest_empty
+                .map(|age| (slow * EMPTY_FACTOR).max(PAUSE_MIN).max(age / CATCH_UP_FACTOR)),
+            changed.then_some(if is_calm { slow.max(PAUSE_MIN) } else { quick }),
         ];
         pauses.into_iter().flatten().min().unwrap_or(Duration::MAX)
     }

@@ -10,8 +10,8 @@ use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 
-/// While an alert is this young, a better inventory updates it. Later only another failure does, so that
-/// consumers that come and go do not repeat a page.
+/// While an alert is this young, an inventory updates it if it shows more streams as unavailable, or is the
+/// first complete one. Otherwise only another failure does, so that consumers that come and go repeat no page.
 const YOUNG: Duration = Duration::from_secs(30);
 
 /// Whether the events of this check carry the impact.
@@ -27,6 +27,7 @@ pub(crate) struct Updates(BTreeMap<Identity, Option<Told>>);
 struct Told {
     counts: [Counts; 2],
     online: BTreeSet<PeerId>,
+    complete: bool,
 }
 
 impl Updates {
@@ -44,6 +45,7 @@ impl Updates {
             Some(Told {
                 counts: [report.impact.streams, report.impact.consumers],
                 online: report.online.clone(),
+                complete: report.impact.complete,
             })
         };
         let told = transitions.iter().map(|transition| &transition.alert.identity);
@@ -70,7 +72,10 @@ impl Updates {
                     peers.any(|other| other.peer == Some(*peer) && other.verdict == Verdict::Fault)
                 };
                 let failed = told.online.difference(&new.online).any(is_confirmed);
-                told.counts != new.counts && (failed || (is_young && told.online == new.online))
+                let is_worse = new.counts[0].unavailable > told.counts[0].unavailable;
+                let is_better_known =
+                    is_young && told.online == new.online && (is_worse || (new.complete && !told.complete));
+                told.counts != new.counts && (failed || is_better_known)
             });
             let is_back = finding.peer.is_some_and(|peer| new.online.contains(&peer));
             if is_news && !is_back && alert.state == State::Firing {

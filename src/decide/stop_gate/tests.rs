@@ -24,11 +24,13 @@ fn ask_while(mut world: World, stop: &Stop, meanwhile: impl Fn(&mut World, usize
         Ok(groups) => Target::all_of(groups[0]),
         Err(why) => return Ruling::cannot_tell(why),
     };
-    let censuses = [0, 1].map(|index| {
+    let mut censuses = [0, 1].map(|index| {
         let census = world.census(Census::new(world.now), &targets);
         meanwhile(&mut world, index);
         census
     });
+    let missing = unexplained(&censuses, &targets);
+    world.explain(&mut censuses[1], missing);
     let (after, mut ruling) = (look(&mut world, &mut history), Ruling::default());
     stop.judge(&after.groups[0], &censuses, world.now, &mut ruling);
     ruling
@@ -48,13 +50,14 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
     let cases = [
         (3, "/state/last_seq", json!(240), "s3 is at sequence 240 of 1000"),
         (1, "/state/last_seq", json!(0), "s1 is at sequence 0 of 1000"),
-        (3, "", Value::Null, "s3 has not created its replica"),
-        (3, "/cluster", json!({"leader": "s3"}), "s3 does not keep up with the leader"),
+        (3, "", Value::Null, "s3 has not created its replica (HEALTHZ: stream not found)"),
+        (3, "/cluster", json!({"leader": "s3"}), "s3 runs no Raft node for it"),
         (3, "/cluster/leader", Value::Null, "s3 does not keep up with the leader"),
         (3, "/cluster/leader", json!("s3"), "it has no leader"),
         (1, "/cluster/replicas/1/active", json!(0), "s3 does not keep up with the leader"),
         (1, "/cluster/replicas/1/active", json!(3_000_000_000_u64), "s3 does not keep up with the leader"),
         (1, "/cluster/replicas/1/lag", json!(100), "s3 does not keep up with the leader"),
+        (3, "/state/messages", json!(700), "s3 lacks 300 messages that another replica has"),
         (1, "/config/num_replicas", json!(5), "only 3 of its replicas exist"),
     ];
     for (server, pointer, value, why) in cases {
@@ -75,6 +78,85 @@ fn small_assets_are_listed_and_block_only_a_strict_stop() {
     // The last replica of three, without a Raft node, looks the same except for its configuration.
     world.change(2, "ONE", "/config/num_replicas", 3);
     assert_eq!(ask(&world, &stop(&[2])).safety(), Unsafe);
+}
+
+#[test]
+fn a_memory_stream_keeps_a_whole_copy() {
+    let keeping = |servers| Stop { keep_messages: true, ..stop(servers) };
+    let answers =
+        |world: &World, servers| [stop(servers), keeping(servers)].map(|it| ask(world, &it).safety());
+    let two = World::new(5, &[("S", &[1, 2])]);
+    assert_eq!((answers(&two, &[1]), answers(&two, &[1, 2])), ([Safe; 2], [Safe, Unsafe]));
+    assert_eq!(answers(&World { dead: [2].into(), ..two.clone() }, &[1]), [Unsafe; 2]);
+    for store in [[0, 0, 0], [1, 999, 999], [1, 1000, 700]] {
+        let mut world = two.clone();
+        world.store(2, "S", store);
+        assert_eq!((answers(&world, &[1]), answers(&world, &[2])), ([Unsafe; 2], [Safe; 2]), "{store:?}");
+        world.change_all("S", "/config/storage", "file");
+        assert_eq!(answers(&world, &[1]), [Safe; 2]);
+    }
+    let mut one = World::new(5, &[("S", &[1])]);
+    assert_eq!((answers(&one, &[1]), answers(&one, &[2])), ([Safe, Unsafe], [Safe; 2]));
+    one.store(1, "S", [1001, 1000, 0]);
+    assert_eq!(answers(&one, &[1]), [Safe; 2]);
+    let in_use = ask_while(one, &keeping(&[1]), |world, _| world.store(1, "S", [1002, 1001, 0]));
+    assert_eq!(in_use.safety(), Unsafe);
+}
+
+#[test]
+fn the_quorum_is_that_of_the_real_voters_or_the_answer_says_so() {
+    let (four, none) = (Some([("ORDERS".to_owned(), 4)].into()), Some([].into()));
+    for (version, voters, server, safety, unchecked) in [
+        ("2.12.8", &four, 2, Unsafe, false),
+        ("2.15.1", &four, 2, Unsafe, false),
+        ("2.12.8", &four, 4, Safe, false),
+        ("2.12.8", &none, 2, Safe, false),
+        ("2.12.8", &None, 2, Unknown, false),
+        ("2.12.8", &None, 4, Safe, false),
+        ("2.15.1", &None, 2, Safe, false),
+        ("2.10.25", &four, 2, Safe, true),
+    ] {
+        let ruling = ask(&World { version, voters: voters.clone(), ..orders() }, &stop(&[server]));
+        assert_eq!(
+            (ruling.safety(), ruling.voters_unchecked),
+            (safety, unchecked),
+            "{version} {voters:?} s{server}"
+        );
+    }
+    assert_eq!(ask(&World { version: "2.12.8", voters: None, ..orders() }, &stop(&[1, 2])).safety(), Unsafe);
+}
+
+#[test]
+fn consumers_that_come_and_go_do_not_block() {
+    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
+    let strict = Stop { strict: true, ..stop(&[2]) };
+    assert_eq!(ask(&world, &strict).safety(), Safe);
+    world.assets.insert("S/job".into(), vec![1, 2, 3]);
+    let half_deleted: fn(&mut World) = |world| world.change(3, "S", "/consumer_detail", json!([]));
+    assert_eq!(ask_while(world.clone(), &strict, |world, _| half_deleted(world)).safety(), Safe);
+    half_deleted(&mut world);
+    assert_eq!(ask_while(world.clone(), &strict, |world, _| world.changes.clear()).safety(), Safe);
+    assert_eq!(ask(&world, &strict).safety(), Unsafe);
+    world.changes.clear();
+    world.assets.insert("S/job".into(), vec![2]);
+    assert_eq!(ask(&world, &strict).safety(), Unsafe);
+}
+
+#[test]
+fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
+    let mut world = World::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
+    world.change(3, "LAB", "", Value::Null);
+    let ignoring = |world: &World, text: &str| ask(world, &Stop { ignore: vec![text.into()], ..stop(&[2]) });
+    for text in ["APP", "AKEY", "APP/LAB", "AKEY/LAB"] {
+        let ruling = ignoring(&world, text);
+        assert_eq!((ruling.safety(), ruling.ignored.len()), (Safe, 2), "{text}");
+    }
+    for text in ["AP", "APP/", "APP/LA", "APP/LAB2", "LAB", "APP/LAB/c"] {
+        assert_eq!(ignoring(&world, text).safety(), Unsafe, "{text}");
+    }
+    // There HEALTHZ could reset a Raft node.
+    let ruling = ask(&World { version: "2.11.4", ..world }, &stop(&[2]));
+    assert_eq!(ruling.blocking[0].quorum.because, ["s3 has not created its replica"]);
 }
 
 #[test]
@@ -143,7 +225,7 @@ fn servers(count: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = Vec<
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
     #[test]
-    fn a_stop_is_safe_exactly_if_every_majority_stays(
+    fn a_stop_is_safe_exactly_if_every_majority_and_a_copy_of_each_pair_stay(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),
     ) {
         let mut world = World { dead: dead.iter().copied().collect(), ..World::new(5, &[("S", &members)]) };
@@ -152,7 +234,10 @@ proptest! {
         behind.into_iter().for_each(|server| world.change(*server, "S", "/state/last_seq", 999));
         let stays = |server: &u8| !dead.contains(server) && !stopped.contains(server);
         let whole = members.iter().filter(|server| stays(server) && Some(*server) != behind).count();
-        let safe = (1..=5).filter(stays).count() >= 3 && (members.len() < 3 || whole * 2 > members.len());
+        let goes = |server: &u8| stopped.contains(server) && !dead.contains(server);
+        let is_kept = members.len() == 1 || whole > 0 || members.iter().all(|server| stopped.contains(server));
+        let is_kept = is_kept || !members.iter().any(goes);
+        let safe = (1..=5).filter(stays).count() >= 3 && if members.len() < 3 { is_kept } else { whole * 2 > members.len() };
         prop_assert_eq!(ask(&world, &stop(&stopped)).safety(), if safe { Safe } else { Unsafe });
     }
 }

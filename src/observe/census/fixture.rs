@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Census, Reply, Target};
+use super::{AssetKey, Census, Envelope, Raftz, Reply, Target};
 use crate::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 use crate::name::PeerId;
 use crate::stamp::Stamp;
@@ -18,21 +18,33 @@ pub(crate) struct World {
     pub(crate) dead: BTreeSet<u8>,
     /// Servers that live, but do not answer us.
     pub(crate) mute: BTreeSet<u8>,
-    /// The members of each `STREAM` or `STREAM/consumer`.
+    /// The members of each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
     /// What a server reports of a stream instead of the usual value at a JSON pointer.
     pub(crate) changes: Vec<(u8, String, &'static str, Value)>,
+    pub(crate) version: &'static str,
+    /// The sizes of the Raft groups that have more voters than members; `None` if `RAFTZ` is refused.
+    pub(crate) voters: Option<BTreeMap<String, usize>>,
+    pub(crate) refuses_healthz: bool,
+    /// The servers that have been restarted, once for each time.
+    pub(crate) restarts: Vec<u8>,
 }
 
 fn peer(server: u8) -> PeerId {
     PeerId::of_server(&format!("s{server}"))
 }
 
+fn answer<D: serde::de::DeserializeOwned>(target: &Target, data: &Value) -> Envelope<D> {
+    Envelope::read(json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes()).unwrap()
+}
+
 impl World {
     pub(crate) fn new(size: u8, assets: &[(&str, &[u8])]) -> Self {
         let assets = assets.iter().map(|(name, members)| ((*name).to_owned(), members.to_vec())).collect();
-        let (dead, mute, changes) = Default::default();
-        Self { now: Stamp::new(0, 1_800_000_000_000_000_000), size, dead, mute, assets, changes }
+        let (dead, mute, changes, restarts) = Default::default();
+        let (now, version, voters) =
+            (Stamp::new(0, 1_800_000_000_000_000_000), "2.15.1", Some(BTreeMap::new()));
+        Self { now, size, dead, mute, assets, changes, version, voters, refuses_healthz: false, restarts }
     }
 
     pub(crate) fn change(
@@ -43,6 +55,30 @@ impl World {
         value: impl Into<Value>,
     ) {
         self.changes.push((server, stream.to_owned(), pointer, value.into()));
+    }
+
+    /// Changes what every member reports of a stream.
+    pub(crate) fn change_all(&mut self, stream: &str, pointer: &'static str, value: impl Into<Value>) {
+        let value = value.into();
+        (1..=self.size).for_each(|server| self.change(server, stream, pointer, value.clone()));
+    }
+
+    /// Sets the first and last sequence and the number of messages of a replica.
+    pub(crate) fn store(&mut self, server: u8, stream: &str, [first, last, messages]: [u64; 3]) {
+        self.change(server, stream, "/state/first_seq", first);
+        self.change(server, stream, "/state/last_seq", last);
+        self.change(server, stream, "/state/messages", messages);
+    }
+
+    /// Returns the time so many seconds ago, as servers write it.
+    pub(crate) fn ago(&self, seconds: u64) -> String {
+        let since_1970 =
+            Duration::from_nanos(self.now.wall_ns().unsigned_abs()) - Duration::from_secs(seconds);
+        humantime::format_rfc3339(std::time::UNIX_EPOCH + since_1970).to_string()
+    }
+
+    fn id(&self, server: u8) -> String {
+        format!("N{server}{}", "R".repeat(self.restarts.iter().filter(|it| **it == server).count()))
     }
 
     fn answering(&self) -> impl Iterator<Item = u8> + '_ {
@@ -63,16 +99,26 @@ impl World {
             "cluster_size": members.len(), "desired": null})
     }
 
+    fn group(&self, server: u8, asset: &str, members: &[u8]) -> Value {
+        let mut cluster = self.cluster(server, members, false);
+        cluster["raft_group"] = json!((members.len() > 1).then_some(asset));
+        cluster
+    }
+
     pub(crate) fn reply(&self, server: u8) -> Value {
         let own = || self.assets.iter().filter(|(_, members)| members.contains(&server));
         let stream = |(name, members): (&String, &Vec<u8>)| {
             let consumers = own().filter_map(|(path, members)| {
                 let name = path.strip_prefix(name)?.strip_prefix('/')?;
-                Some(json!({"name": name, "cluster": self.cluster(server, members, false)}))
+                let config = json!({"durable_name": (!name.starts_with("watch")).then_some(name)});
+                Some(json!({"name": name, "cluster": self.group(server, path, members), "config": config,
+                    "delivered": {"consumer_seq": 1000}}))
             });
-            let mut stream = json!({"name": name, "cluster": self.cluster(server, members, false),
-                "state": {"last_seq": 1000, "messages": 1000}, "consumer_detail": consumers.collect::<Value>(),
-                "config": {"num_replicas": members.len(), "storage": "memory"}});
+            let mut stream = json!({"name": name, "cluster": self.group(server, name, members),
+                "created": "2020-01-01T00:00:00Z", "consumer_detail": consumers.collect::<Value>(),
+                "state": {"first_seq": 1, "first_ts": self.ago(600), "last_seq": 1000, "messages": 1000},
+                "config": {"num_replicas": members.len(), "storage": "memory", "retention": "limits",
+                    "max_age": 0, "mirror": null}});
             for (.., pointer, value) in self.changes.iter().filter(|it| it.0 == server && it.1 == *name) {
                 *stream.pointer_mut(pointer).unwrap() = value.clone();
             }
@@ -82,10 +128,10 @@ impl World {
             own().filter(|(name, _)| !name.contains('/')).map(stream).filter(Value::is_object).collect();
         let all: Vec<u8> = (1..=self.size).collect();
         json!({
-            "server": {"name": format!("s{server}"), "id": format!("N{server}"), "cluster": "c", "ver": "2.15.1",
+            "server": {"name": format!("s{server}"), "id": self.id(server), "cluster": "c", "ver": self.version,
                 "jetstream": true, "seq": self.now.steady_ns()},
             "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
-                "meta_cluster": self.cluster(server, &all, true),
+                "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),
                 "account_details": [{"id": "AKEY", "name": "APP", "stream_detail": streams}]},
         })
     }
@@ -116,6 +162,24 @@ impl World {
                 server.and_then(|server| Reply::read(self.reply(server).to_string().as_bytes())),
             );
         }
+        for target in targets.iter().filter(|target| target.raftz() != Raftz::Absent) {
+            let groups =
+                self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size})));
+            let reply = answer(target, &json!({"AKEY": groups.collect::<serde_json::Map<_, _>>()}));
+            let reply = self.voters.as_ref().map(|_| vec![reply]).ok_or("no permission".to_owned());
+            census.add_voters(target, ["AKEY".into()], reply);
+        }
         census
+    }
+
+    /// Answers `HEALTHZ` about these streams.
+    pub(crate) fn explain(&self, census: &mut Census, streams: Vec<(Target, AssetKey, bool)>) {
+        for (target, key, is_replicated) in streams {
+            if !self.refuses_healthz && target.health_request(&key, is_replicated).is_some() {
+                let code = if self.assets.contains_key(&*key.stream) { 503 } else { 404 };
+                let reply = answer(&target, &json!({"status_code": code, "error": "stream not found"}));
+                census.add_health(target.peer, key, reply);
+            }
+        }
     }
 }

@@ -1,25 +1,37 @@
-//! One server's list of its assets: the reply to `JSZ` with `streams` or `consumer`.
+//! The replies of a census: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it says
+//! about one stream (`HEALTHZ`).
 //!
 //! Unlike [`crate::wire`], this refuses a reply with any flaw: a list with a gap could make a stop look safe.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 use std::sync::Arc;
 
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{Asset, AssetKey, Census, Replica, Reporter, Target, keeps_up};
+use super::{Asset, AssetKey, Census, Config, Health, Replica, Reporter, Row, Target};
 use crate::name::{Name, PeerId, printable, shortened};
+use crate::stamp::parse_wall_ns;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
+/// A message this near to its `max_age` may be gone on a server whose clock is ahead.
+const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
 
 /// A decoded reply.
 #[derive(Deserialize)]
-pub(crate) struct Reply {
+pub(crate) struct Envelope<D> {
     server: Server,
-    data: Option<Data>,
+    #[serde(alias = "statsz")]
+    data: Option<D>,
     error: Option<ApiError>,
 }
+
+pub(crate) type Reply = Envelope<List>;
+/// The Raft groups by account and name.
+pub(crate) type RaftReply = Envelope<BTreeMap<String, BTreeMap<Box<str>, RaftGroup>>>;
+pub(crate) type HealthReply = Envelope<HealthStatus>;
 
 #[derive(Deserialize)]
 struct Server {
@@ -33,7 +45,8 @@ struct ApiError {
 }
 
 #[derive(Deserialize)]
-struct Data {
+pub(crate) struct List {
+    now: Option<Box<str>>,
     streams: u64,
     consumers: u64,
     /// The number of accounts; older servers do not send it.
@@ -60,22 +73,32 @@ struct Account {
 #[derive(Deserialize)]
 struct Stream {
     name: Arc<str>,
+    created: Option<Box<str>>,
     #[serde(default)]
     cluster: Cluster,
-    config: Option<Config>,
+    config: Option<StreamConfig>,
     state: State,
     #[serde(default)]
     consumer_detail: Box<[Consumer]>,
 }
 
 #[derive(Deserialize)]
-struct Config {
+struct StreamConfig {
     num_replicas: usize,
     storage: Name,
+    retention: Option<Name>,
+    #[serde(default)]
+    max_age: i64,
+    #[serde(default)]
+    allow_msg_ttl: bool,
+    mirror: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
 struct State {
+    #[serde(default)]
+    first_seq: u64,
+    first_ts: Option<Box<str>>,
     last_seq: u64,
     messages: u64,
 }
@@ -85,27 +108,61 @@ struct Consumer {
     name: Arc<str>,
     #[serde(default)]
     cluster: Cluster,
+    config: Option<ConsumerConfig>,
+    #[serde(default)]
+    delivered: Position,
+    #[serde(default)]
+    ack_floor: Position,
+}
+
+#[derive(Deserialize)]
+struct ConsumerConfig {
+    durable_name: Option<IgnoredAny>,
+    /// 0 for as many as its stream has.
+    #[serde(default)]
+    num_replicas: usize,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Position {
+    consumer_seq: u64,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Cluster {
     leader: Option<String>,
+    raft_group: Option<Box<str>>,
     replicas: Box<[Row]>,
-    desired: Option<serde::de::IgnoredAny>,
+    desired: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
-struct Row {
-    peer: PeerId,
-    active: i64,
-    #[serde(default)]
-    lag: u64,
-    #[serde(default)]
-    offline: bool,
+pub(crate) struct RaftGroup {
+    size: usize,
 }
 
-impl Reply {
+#[derive(Deserialize)]
+pub(crate) struct HealthStatus {
+    #[serde(default)]
+    status_code: u16,
+    error: Option<String>,
+}
+
+/// The part of `STATSZ` that names the clusters to which a server has gateways.
+#[derive(Deserialize)]
+pub(crate) struct Gateways {
+    #[serde(default)]
+    gateways: Vec<Gateway>,
+}
+
+#[derive(Deserialize)]
+struct Gateway {
+    name: Name,
+}
+
+impl<D: DeserializeOwned> Envelope<D> {
     /// Decodes a reply while it is read, so that its text is never in memory as a whole.
     pub(crate) fn read(json: impl Read) -> Result<Self, String> {
         let mut limited = json.take(BYTES_MAX);
@@ -115,70 +172,156 @@ impl Reply {
         })
     }
 
-    pub(crate) fn is_from(&self, target: &Target) -> bool {
-        self.server.id == target.run
+    pub(crate) fn is_from(&self, run: &Name) -> bool {
+        self.server.id == *run
     }
 
-    fn into_data(self) -> Result<Data, String> {
-        let Some(data) = self.data else {
-            let description = self.error.map(|error| error.description).unwrap_or_default();
-            return Err(format!("it answers with an error ({description})"));
-        };
-        if data.meta_cluster.is_none() {
+    fn into_data(self) -> Result<D, String> {
+        let description = || self.error.map(|error| error.description).unwrap_or_default();
+        self.data.ok_or_else(|| format!("it answers with an error ({})", description()))
+    }
+}
+
+impl Envelope<Gateways> {
+    pub(crate) fn has_gateway_to(&self, cluster: &Name) -> bool {
+        self.data.iter().flat_map(|data| &data.gateways).any(|gateway| gateway.name == *cluster)
+    }
+}
+
+impl List {
+    fn whole(self) -> Result<Self, String> {
+        if self.meta_cluster.is_none() {
             return Err("it has left the meta group".to_owned());
         }
-        if data.account_details.len() < data.total.max(usize::from(data.streams > 0)) {
+        if self.account_details.len() < self.total.max(usize::from(self.streams > 0)) {
             return Err("its reply leaves out accounts".to_owned());
         }
-        Ok(data)
+        Ok(self)
     }
 }
 
 impl Census {
-    /// Adds the reply of a server, or the reason why there is none.
+    /// Adds the list of a server, or the reason why there is none.
     pub(crate) fn add(&mut self, target: &Target, reply: Result<Reply, String>) {
-        let data = match reply.and_then(Reply::into_data) {
-            Ok(data) => data,
+        let list = match reply.and_then(Reply::into_data).and_then(List::whole) {
+            Ok(list) => list,
             Err(why) => {
                 return self.failures.push(format!("{} did not list its streams: {why}", target.name));
             }
         };
-        let led = data.meta_cluster.is_some_and(|meta| meta.leader.is_some());
-        let totals = (data.streams, data.consumers);
-        self.servers.insert(target.peer, Reporter { run: target.run.clone(), totals, led });
-        for Account { id, name, stream_detail } in data.account_details {
+        let reporter = Reporter {
+            run: target.run.clone(),
+            totals: (list.streams, list.consumers),
+            led: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
+            raftz: target.raftz(),
+            accounts: Some(list.account_details.iter().map(|account| account.id.clone()).collect()),
+        };
+        self.servers.insert(target.peer, reporter);
+        let now_ns = wall_ns(list.now.as_deref());
+        for Account { id, name, stream_detail } in list.account_details {
             if *name != *id && !stream_detail.is_empty() {
                 self.accounts.insert(id.clone(), name);
             }
             for stream in stream_detail {
-                let key = AssetKey { account: id.clone(), stream: stream.name, consumer: None };
-                for consumer in stream.consumer_detail {
-                    let key = AssetKey { consumer: Some(consumer.name), ..key.clone() };
-                    self.assets.entry(key).or_default().add(target.peer, consumer.cluster, &State::default());
-                }
-                let asset = self.assets.entry(key).or_default();
-                asset.add(target.peer, stream.cluster, &stream.state);
-                if let Some(config) = stream.config {
-                    asset.configured = asset.configured.max(config.num_replicas);
-                    asset.in_memory |= config.storage.as_str() == "memory";
-                }
+                self.add_stream(target.peer, id.clone(), stream, now_ns);
             }
         }
+    }
+
+    fn add_stream(&mut self, server: PeerId, account: Arc<str>, stream: Stream, now_ns: i64) {
+        let Stream { name, created, cluster, config, state, consumer_detail } = stream;
+        let key = AssetKey { account, stream: name, consumer: None };
+        let configured = config.as_ref().map_or(0, |config| config.num_replicas);
+        // A client makes its ephemeral consumer again, as a KV watch does, and nobody can edit one.
+        let durable = |it: &Consumer| it.config.as_ref().is_none_or(|config| config.durable_name.is_some());
+        for Consumer { name, cluster: own, config, delivered, ack_floor } in
+            consumer_detail.into_iter().filter(durable)
+        {
+            let asset = self.assets.entry(AssetKey { consumer: Some(name), ..key.clone() }).or_default();
+            let inherits = config.is_some_and(|config| [0, configured].contains(&config.num_replicas));
+            if inherits && own.replicas.len() == cluster.replicas.len() {
+                asset.config.replicas = asset.config.replicas.max(configured);
+            }
+            asset.add(
+                server,
+                own,
+                &State::default(),
+                delivered.consumer_seq.saturating_add(ack_floor.consumer_seq),
+            );
+        }
+        let asset = self.assets.entry(key).or_default();
+        let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
+        asset.add(server, cluster, &state, work);
+        asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
+        asset.listed_ns = asset.listed_ns.max(now_ns);
+        if let Some(config) = config {
+            asset.config.add(&config, &state, now_ns);
+        }
+    }
+
+    /// Adds the replies to `RAFTZ` about these accounts, or the reason why there are none.
+    pub(crate) fn add_voters(
+        &mut self,
+        target: &Target,
+        accounts: impl IntoIterator<Item = Arc<str>>,
+        replies: Result<Vec<RaftReply>, String>,
+    ) {
+        let added = replies.and_then(|replies| {
+            for (account, reply) in accounts.into_iter().zip(replies) {
+                let groups = reply.into_data()?.into_values().flatten();
+                let known = self.voters.entry(account).or_default();
+                for (name, RaftGroup { size }) in groups {
+                    known.entry(name).and_modify(|known| *known = size.max(*known)).or_insert(size);
+                }
+            }
+            Ok(())
+        });
+        if let Err(why) = added {
+            self.raftz_failure = Some(format!("{} did not list its Raft groups: {why}", target.name));
+        }
+    }
+
+    /// Adds the reply to `HEALTHZ` about one stream.
+    pub(crate) fn add_health(&mut self, server: PeerId, stream: AssetKey, reply: HealthReply) {
+        let Ok(HealthStatus { status_code, error }) = reply.into_data() else { return };
+        let error = error.map(|error| printable(&shortened(&error, 300)).into_owned());
+        let health = if status_code == 404 { Health::Unassigned } else { Health::Assigned(error) };
+        self.health.insert((stream, server), health);
+    }
+}
+
+fn wall_ns(text: Option<&str>) -> i64 {
+    text.and_then(parse_wall_ns).unwrap_or(0)
+}
+
+impl Config {
+    fn add(&mut self, config: &StreamConfig, state: &State, now_ns: i64) {
+        let age_ns = || now_ns.saturating_sub(wall_ns(state.first_ts.as_deref()));
+        let is_queue = config.retention.as_ref().is_some_and(|retention| retention.as_str() != "limits");
+        self.replicas = self.replicas.max(config.num_replicas);
+        self.in_memory |= config.storage.as_str() == "memory";
+        self.is_mirror |= config.mirror.is_some();
+        self.is_expiring |= config.allow_msg_ttl
+            || (config.max_age > 0 && state.messages > 0 && age_ns() > config.max_age - EXPIRY_MARGIN_NS);
+        self.removes_locally |= is_queue || config.allow_msg_ttl;
     }
 }
 
 impl Asset {
-    fn add(&mut self, server: PeerId, cluster: Cluster, state: &State) {
-        // A replica without a leader lists itself, too.
-        let others = cluster.replicas.iter().filter(|row| row.peer != server);
+    fn add(&mut self, server: PeerId, cluster: Cluster, state: &State, work: u64) {
         self.migrating |= cluster.desired.is_some();
         self.replicas.reserve_exact(1);
         self.replicas.push(Replica {
             server,
             leader: cluster.leader.as_deref().map(PeerId::of_server),
-            others: others.map(|row| (row.peer, !row.offline && keeps_up(row.active, row.lag))).collect(),
+            // A replica without a leader lists itself, too.
+            others: cluster.replicas.iter().filter(|row| row.peer != server).copied().collect(),
+            has_raft_node: cluster.raft_group.is_some() || !cluster.replicas.is_empty(),
+            first: state.first_seq,
             sequence: state.last_seq,
             messages: state.messages,
+            work,
         });
+        self.raft_group = self.raft_group.take().or(cluster.raft_group);
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::name::PeerId;
-use crate::observe::census::{AssetKey, Census};
+use crate::observe::census::AssetKey;
+use crate::observe::replication::{JudgedAsset, ReplicaState};
 
 /// What one server still has to catch up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,29 +23,18 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Returns the backlog of each server that still lacks what another one held in the earlier census.
-    pub(super) fn measure(earlier: &Census, later: &Census) -> BTreeMap<PeerId, Self> {
-        let mut backlogs = BTreeMap::<PeerId, Self>::new();
-        for (key, asset) in later.streams() {
-            let Some(before) = earlier.assets.get(key) else { continue };
-            let target = asset.target(before);
-            let stored = asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
-            for member in asset.members().into_iter().filter(|member| later.servers.contains_key(member)) {
-                let sequence = match (asset.replica(member), before.replica(member)) {
-                    (Some(replica), _) if replica.sequence < target => replica.sequence,
-                    (None, None) => 0,
-                    // It has caught up, or the stream is being deleted.
-                    _ => continue,
-                };
-                let backlog = backlogs.entry(member).or_default();
-                backlog.streams += 1;
-                // Messages that have expired need not be copied.
-                backlog.messages = backlog.messages.saturating_add((target - sequence).min(stored));
-                backlog.moved_ns = earlier.began.wall_ns();
-                backlog.sequences.insert(key.clone(), sequence);
-            }
+    /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader nothing
+    /// catches up.
+    pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {
+        let behind =
+            stream.replicas.iter().filter(|(_, own)| own.state == ReplicaState::Behind && !stream.is_stuck);
+        for (peer, replica) in behind {
+            let backlog = backlogs.entry(*peer).or_default();
+            backlog.streams += 1;
+            backlog.messages = backlog.messages.saturating_add(replica.lacks);
+            backlog.moved_ns = now_ns;
+            backlog.sequences.insert(stream.key.clone(), replica.sequence);
         }
-        backlogs
     }
 
     /// Continues the last measurement. Any replica that moves is progress, since a server limits how many

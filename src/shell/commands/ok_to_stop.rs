@@ -18,12 +18,14 @@ use crate::tools::asset_reports::StopReport;
 pub(super) const HELP: &str = "\
 Examples:
   metawatch ok-to-stop s2
-  metawatch ok-to-stop s2 --wait 10m && systemctl restart nats-server
+  metawatch ok-to-stop s2 --keep-messages --wait 10m && systemctl restart nats
+  metawatch ok-to-stop s2 --ignore LAB --ignore APP/SCRATCH
   metawatch ok-to-stop s4 s5 --strict --format json
 
 Exit codes:
-  0  the meta group, and every stream and consumer of three or more replicas,
-     keep a quorum in sync without these servers
+  0  the meta group, and every stream and durable consumer of three or more
+     replicas, keep a quorum in sync without these servers, and every memory
+     stream of two replicas a whole copy
   2  they do not
   3  cannot tell
 
@@ -35,9 +37,15 @@ pub(crate) struct StopArgs {
     /// Names of the servers that would stop together
     #[arg(value_name = "SERVER", required = true)]
     names: Vec<String>,
-    /// Also refuse if they hold a stream or consumer of one or two replicas
+    /// Also refuse if they hold a stream or durable consumer of one or two replicas
     #[arg(long)]
     strict: bool,
+    /// Also refuse if a memory stream would lose its messages because all its replicas stop
+    #[arg(long)]
+    keep_messages: bool,
+    /// Leave out an account, or a stream with its consumers; can be repeated
+    #[arg(long, value_name = "ACCOUNT[/STREAM]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    ignore: Vec<String>,
     /// Keep asking for up to this long, until the stop is safe
     #[arg(long, value_name = "DURATION", value_parser = wait)]
     wait: Option<Duration>,
@@ -54,8 +62,8 @@ fn wait(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopArgs { names, strict, wait, group, format } = args;
-    let stop = Stop { servers: names, group, strict };
+    let StopArgs { names, strict, keep_messages, ignore, wait, group, format } = args;
+    let stop = Stop { servers: names, group, strict, keep_messages, ignore };
     let mut said = String::new();
     let progress = |ruling: &Ruling| {
         let line = StopReport::new(&stop, ruling).progress();

@@ -3,17 +3,26 @@
 //! A server disconnects a client that is sent more than `max_pending`, and that must not be the connection of
 //! the epochs. Replies are decoded on another thread, because the epochs share this one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_nats::{HeaderMap, Message};
+use async_nats::{Client, HeaderMap, Message};
 use flate2::read::GzDecoder;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
 use super::request::Request;
-use crate::observe::census::{Census, Detail, Reply, Target};
+use crate::diagnosis::Question;
+use crate::name::{Name, bytes};
+use crate::observe::census::{AssetKey, Census, Detail, Envelope, Gateways, Raftz, Reply, Target};
+
+/// How many small requests a server gets at once.
+const AT_ONCE: usize = 8;
+/// About how many streams a server is asked in one round.
+const HEALTH_MAX: usize = 256;
 
 /// Runs work that grows with the number of assets on another thread.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -25,7 +34,7 @@ pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// Adds the replies of these servers to a census. Each may take as long as `patience`.
+/// Adds the lists of these servers to a census. Each reply may take as long as `patience`.
 pub(crate) async fn take(
     link: &mut Link,
     mut census: Census,
@@ -34,8 +43,7 @@ pub(crate) async fn take(
     patience: Duration,
 ) -> Census {
     for target in targets {
-        let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(patience)));
-        let reply = timeout(patience, ask(link, target, detail)).await.unwrap_or_else(late);
+        let reply = list(link, target, detail, patience).await;
         let target = target.clone();
         census = aside(move || {
             census.add(&target, reply);
@@ -46,31 +54,114 @@ pub(crate) async fn take(
     census
 }
 
-async fn ask(link: &mut Link, target: &Target, detail: Detail) -> Result<Reply, String> {
+/// Adds the sizes of the Raft groups to a census. The first failure ends that, since the next is likely the same.
+pub(crate) async fn count_voters(
+    link: &mut Link,
+    census: &mut Census,
+    targets: &[Target],
+    patience: Duration,
+) {
+    for target in targets.iter().filter(|target| target.raftz() != Raftz::Absent) {
+        if census.raftz_failure.is_some() || !census.failures.is_empty() {
+            return;
+        }
+        let accounts = census.replicated_accounts(target.peer);
+        let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
+        let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, patience).await;
+        census.add_voters(target, accounts, replies);
+    }
+}
+
+/// Adds what servers say about streams that they do not list, where they can be asked without harm. Each stream
+/// comes with whether it is replicated.
+pub(crate) async fn explain(
+    link: &mut Link,
+    census: &mut Census,
+    streams: Vec<(Target, AssetKey, bool)>,
+    patience: Duration,
+) {
+    let mut by_server = BTreeMap::<_, Vec<_>>::new();
+    for (target, key, is_replicated) in streams {
+        let payload = target.health_request(&key, is_replicated);
+        by_server.entry((target.peer, target.run)).or_default().extend(payload.map(|payload| (key, payload)));
+    }
+    for ((peer, run), streams) in by_server {
+        let (keys, payloads): (Vec<_>, Vec<_>) = streams.into_iter().take(HEALTH_MAX).unzip();
+        let replies = ask_all(link, &Question::Health(run.clone()).subject(), payloads, &run, patience).await;
+        for (key, reply) in keys.into_iter().zip(replies.unwrap_or_default()) {
+            census.add_health(peer, key, reply);
+        }
+    }
+}
+
+/// A server closes a leaf link over which a message above its `max_payload` arrives. Routes and gateways have no
+/// such limit (nats-server, `server/leafnode.go`).
+async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Duration) -> Result<Reply, String> {
+    let own = link.client.server_info();
+    let is_near = own.server_id == target.run.as_str()
+        || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
+    if !is_near && target.may_exceed(own.max_payload) {
+        let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
+        let run = Name::new(&own.server_id);
+        let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, patience);
+        if !asked.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
+            return Err(format!(
+                "it was not asked, because a reply above max_payload ({}) would cut a leaf link on the way: \
+                 connect to a server of its cluster",
+                bytes(own.max_payload as u64)
+            ));
+        }
+    }
+    let replies = ask_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, patience).await?;
+    replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
+}
+
+/// Sends requests to the server with this id, and returns its replies in the same order.
+async fn ask_all<D: DeserializeOwned + Send + 'static>(
+    link: &mut Link,
+    subject: &str,
+    payloads: Vec<String>,
+    run: &Name,
+    patience: Duration,
+) -> Result<Vec<Envelope<D>>, String> {
     while link.events.try_recv().is_ok() {}
+    let client = link.client.clone();
+    let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(patience)));
+    let asked = stream::iter(payloads).map(|payload| timeout(patience, ask(&client, subject, payload, run)));
+    let replies = asked.buffered(AT_ONCE).map(|reply| reply.unwrap_or_else(late)).try_collect();
+    // The refusal of an earlier request may still be on its way.
+    let concerns_us = |refused: &str| refused == subject || !refused.starts_with("$SYS.");
+    tokio::select! {
+        biased;
+        replies = replies => replies,
+        why = broken(link, concerns_us) => Err(why),
+    }
+}
+
+async fn ask<D: DeserializeOwned + Send + 'static>(
+    client: &Client,
+    subject: &str,
+    payload: String,
+    run: &Name,
+) -> Result<Envelope<D>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("Accept-Encoding", "gzip");
-    let request = Request { headers: Some(headers), ..Request::new(PING_JSZ, target.request(detail)) };
-    let mut replies = request.send(&link.client).await?;
+    let mut replies =
+        Request { headers: Some(headers), ..Request::new(subject, payload) }.send(client).await?;
     loop {
-        let message = tokio::select! {
-            biased;
-            message = replies.next() => message,
-            why = broken(link) => return Err(why),
-        };
-        let message = message.ok_or("nobody takes the request")?;
-        let reply = aside(move || decode(&message)).await?;
-        if reply.is_from(target) {
+        let message = replies.next().await.ok_or("nobody takes the request")?;
+        let reply = aside(move || decode::<D>(&message)).await?;
+        if reply.is_from(run) {
             return Ok(reply);
         }
     }
 }
 
 /// Returns, with the reason, once the connection shows that no reply will come.
-pub(super) async fn broken(link: &mut Link) -> String {
+pub(super) async fn broken(link: &mut Link, concerns_us: impl Fn(&str) -> bool) -> String {
     loop {
         match link.events.recv().await {
-            Some(LinkEvent::PermissionDenied { subject, .. }) => {
+            Some(LinkEvent::PermissionDenied { subject, .. }) if concerns_us(&subject) => {
                 return format!("no permission for {subject}");
             }
             Some(LinkEvent::Disconnected | LinkEvent::Closed) | None => {
@@ -81,11 +172,11 @@ pub(super) async fn broken(link: &mut Link) -> String {
     }
 }
 
-fn decode(message: &Message) -> Result<Reply, String> {
+fn decode<D: DeserializeOwned>(message: &Message) -> Result<Envelope<D>, String> {
     let encoding = message.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
     if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
-        Reply::read(GzDecoder::new(&*message.payload))
+        Envelope::read(GzDecoder::new(&*message.payload))
     } else {
-        Reply::read(&*message.payload)
+        Envelope::read(&*message.payload)
     }
 }

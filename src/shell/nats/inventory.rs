@@ -4,7 +4,7 @@ mod exchange;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 use super::census::{self, aside};
 use super::config::ConnectConfig;
@@ -13,6 +13,7 @@ use crate::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports};
 use crate::observe::census::{Census, Detail};
 use crate::observe::inventory::{Inventories, Survey, Surveyed, is_too_large};
+use crate::observe::replication;
 use crate::pipeline::Step;
 use crate::shell::clock::Clock;
 
@@ -47,13 +48,23 @@ impl Surveyor {
     }
 
     async fn survey(&mut self, mut survey: Survey) -> Surveyed {
-        let census = self.census(&survey, Detail::Consumers).await;
-        let (uneven, census) = aside(move || (census.is_uneven(), census)).await;
-        let mut later = None;
-        if uneven {
+        let (census, patience) = (self.census(&survey, Detail::Configurations).await, self.config.timeout);
+        let (doubts, vanished, mut census, survey) = aside(move || {
             survey.targets.retain(|target| census.servers.contains_key(&target.peer));
-            sleep(survey.allowance()).await;
-            later = Some(self.census(&survey, Detail::Streams).await);
+            (replication::doubts(&census), survey.vanished(&census), census, survey)
+        })
+        .await;
+        let again = self.clock.instant(self.clock.now().plus(survey.allowance()));
+        if (!survey.targets.is_empty() || !vanished.is_empty())
+            && let Ok(link) = self.link().await
+        {
+            census::count_voters(link, &mut census, &survey.targets, patience).await;
+            census::explain(link, &mut census, vanished, patience).await;
+        }
+        let mut later = None;
+        if let Some(detail) = doubts {
+            sleep_until(again).await;
+            later = Some(self.census(&survey, detail).await);
         }
         aside(move || survey.finish(&census, later.as_ref().unwrap_or(&census))).await
     }
@@ -72,11 +83,10 @@ pub(crate) async fn look(
     }
     let mut surveyor = Surveyor { config: config.clone(), clock: Clock::new(), beside: None, link: None };
     let mut inventories = Inventories::new();
-    // A watcher knows more than the servers only about those that do not answer.
-    if view.groups.iter().any(|group| group.size != Some(group.answering))
-        && let Ok(link) = surveyor.link().await
-    {
-        inventories = exchange::fetch(link, prefix).await.unwrap_or_default();
+    // Only a watcher knows what silent servers hold, and what a server had before its restart.
+    let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
+    if let Ok(link) = surveyor.link().await {
+        inventories = exchange::fetch(link, prefix, has_failed).await.unwrap_or_default();
     }
     for group in &view.groups {
         let surveyed = surveyor.survey(Survey::new(group, inventories.get(&group.key))).await;

@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
 use crate::base::rules::Rules;
-use crate::decide::stop_gate::{Ruling, Safety, Stop};
+use crate::decide::stop_gate::{Ruling, Safety, Stop, unexplained};
 use crate::observe::census::{Census, Detail, Target};
+use crate::observe::replication;
 use crate::observe::view::{self, ClusterView, History};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -107,12 +108,20 @@ impl Gate {
         let (clock, timeout) = (self.clock, self.config.timeout);
         let preferred = self.poller().await?.address();
         let link = &mut connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?;
-        let earlier = census::take(link, Census::new(clock.now()), targets, Detail::Consumers, timeout).await;
+        let mut earlier =
+            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, timeout).await;
+        census::count_voters(link, &mut earlier, targets, timeout).await;
         // The answer is "cannot tell" already.
         let targets = if earlier.failures.is_empty() { targets } else { &[] };
+        let (doubts, earlier) = census::aside(move || (replication::doubts(&earlier), earlier)).await;
         sleep_until(clock.instant(earlier.began.plus(APART))).await;
-        let later =
-            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, timeout).await;
-        Ok([earlier, later])
+        let detail = doubts.unwrap_or(Detail::Streams);
+        let later = census::take(link, Census::new(clock.now()), targets, detail, timeout).await;
+        let mut both = [earlier, later];
+        if doubts.is_some() {
+            let missing = unexplained(&both, targets);
+            census::explain(link, &mut both[1], missing, timeout).await;
+        }
+        Ok(both)
     }
 }

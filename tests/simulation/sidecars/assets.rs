@@ -39,7 +39,7 @@ impl Story {
         let streams: Value = own.map(detail).collect();
         reply["data"]["account_details"] = json!([{"id": "APP", "name": "APP", "stream_detail": streams}]);
         let reply = Reply::read(reply.to_string().as_bytes())?;
-        if reply.is_from(target) { Ok(reply) } else { Err("another run replied".to_owned()) }
+        if reply.is_from(&target.run) { Ok(reply) } else { Err("another run replied".to_owned()) }
     }
 
     pub(super) fn refresh_assets(&mut self, who: usize, survey: Survey) {

@@ -29,7 +29,7 @@ const PAGE_MAX: usize = 64 << 10;
 const BYTES_MAX: usize = 64 << 20;
 /// How long a watcher may take for a page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to begin. The watcher that gets a request may be on the very host that has failed.
+/// How often to begin while a server has failed. The watcher that gets a request may be on the very host that has failed.
 const TRIES: usize = 3;
 
 fn subject(prefix: &str) -> String {
@@ -65,10 +65,10 @@ fn pack(inventories: &Inventories) -> std::io::Result<Vec<u8>> {
 }
 
 /// Returns the inventories of any watcher; `None` if none answers.
-pub(super) async fn fetch(link: &mut Link, prefix: &str) -> Option<Inventories> {
+pub(super) async fn fetch(link: &mut Link, prefix: &str, has_failed: bool) -> Option<Inventories> {
     let client = link.client.clone();
     let tries = async {
-        for _ in 0..TRIES {
+        for _ in 0..if has_failed { TRIES } else { 1 } {
             let packed = pages(&client, prefix).await?;
             let json = GzDecoder::new(&*packed).take(BYTES_MAX as u64);
             if let Ok(inventories) = serde_json::from_reader(BufReader::new(json)) {
@@ -79,7 +79,7 @@ pub(super) async fn fetch(link: &mut Link, prefix: &str) -> Option<Inventories> 
     };
     tokio::select! {
         inventories = tries => inventories,
-        _ = broken(link) => None,
+        _ = broken(link, |refused| !refused.starts_with("$SYS.")) => None,
     }
 }
 

@@ -113,7 +113,7 @@ fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
     watcher.world.assets.retain(|name, _| !name.starts_with("R3"));
     assert_eq!(watcher.run(5), [] as [Value; 0]);
     assert_eq!(watcher.names(Harm::Unavailable), ["APP/R1", "APP/R1/c", "APP/R2"]);
-    assert!(watcher.names(Harm::NoMargin).is_empty() && watcher.report().impact.complete);
+    assert!(watcher.names(Harm::Degraded).is_empty() && watcher.report().impact.complete);
 }
 
 #[test]

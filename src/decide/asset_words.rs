@@ -1,0 +1,62 @@
+//! The words about streams and consumers that the impact, the checks and the gate share.
+
+use crate::name::{PeerId, shortened, thousands};
+use crate::observe::replication::{Condition, ReplicaState};
+
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
+}
+
+/// Returns `2 streams and 1 consumer`; `None` if there are none.
+pub(crate) fn assets_in_words(streams: u64, consumers: u64) -> Option<String> {
+    let kinds = [(streams, "stream"), (consumers, "consumer")].into_iter().filter(|(count, _)| *count > 0);
+    kinds.map(|(count, noun)| counted(count, noun)).reduce(|one, other| format!("{one} and {other}"))
+}
+
+/// Returns `APP/ORDERS and 2 more` for the first of so many assets, short enough for a headline.
+pub(super) fn some_names(first: &str, count: u64) -> String {
+    let more = (count > 1).then(|| format!(" and {} more", thousands(count - 1)));
+    shortened(first, 48) + &more.unwrap_or_default()
+}
+
+/// Returns the state of the replica on a server as a sentence.
+pub(super) fn replica_in_words(server: &str, state: ReplicaState) -> String {
+    let words = match state {
+        ReplicaState::InSync => "is in sync",
+        ReplicaState::Offline => "is offline",
+        ReplicaState::Missing => "has not created its replica",
+        ReplicaState::NoRaftNode => "runs no Raft node for it",
+        ReplicaState::Behind => "is behind",
+        ReplicaState::Holes => "lacks messages that another replica has",
+        ReplicaState::Lagging => "does not keep up with the leader",
+        ReplicaState::Leaderless => return "it has no leader".to_owned(),
+    };
+    format!("{server} {words}")
+}
+
+/// Returns what is wrong with the members of an asset as a whole.
+pub(super) fn membership_in_words(
+    members: usize,
+    unassigned: usize,
+    stale_voters: usize,
+) -> impl Iterator<Item = String> {
+    let voters = members.saturating_add(stale_voters);
+    let missing = (unassigned > 0).then(|| format!("only {members} of its replicas exist"));
+    let stale =
+        (stale_voters > 0).then(|| format!("its Raft group has {voters} voters for {members} replicas"));
+    missing.into_iter().chain(stale)
+}
+
+/// Returns what is wrong with an asset besides offline servers; `None` if nothing is.
+pub(super) fn condition_in_words(
+    condition: &Condition,
+    members: usize,
+    label: impl Fn(PeerId) -> String,
+) -> Option<String> {
+    let leader = condition.leaderless.then(|| replica_in_words("", ReplicaState::Leaderless));
+    let flaws = condition.flaws.iter().map(|(peer, state)| replica_in_words(&label(*peer), *state));
+    let mut parts: Vec<String> = flaws.collect();
+    parts.sort();
+    parts.extend(membership_in_words(members, condition.unassigned, condition.stale_voters));
+    leader.into_iter().chain(parts).reduce(|all, part| all + "; " + &part)
+}

@@ -1,0 +1,118 @@
+//! Which servers a census asks, and what each of them can be asked without harm.
+
+use serde_json::{Value, json};
+
+use super::AssetKey;
+use crate::name::{Name, PeerId};
+use crate::view::{Answer, GroupView, PeerView};
+use crate::wire::version;
+
+/// The most that a list needs when it is compressed, in bytes: its head, and each replica. With random names
+/// and ordinary configurations, 57 to 83 were measured.
+const LIST_BYTES: (u64, u64) = (2_000, 200);
+
+/// How much the servers are asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Detail {
+    /// Streams only, which costs a server a third or less.
+    Streams,
+    Consumers,
+    /// Also the configurations, which doubles the reply.
+    Configurations,
+}
+
+/// What `RAFTZ` is worth on a server. Before 2.15, a Raft group can keep a voter that `JSZ` does not list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Raftz {
+    /// It keeps no such voters, but may have inherited them.
+    Optional,
+    /// It is older than 2.10.26.
+    Absent,
+    Needed,
+}
+
+/// A server to ask.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) peer: PeerId,
+    pub(crate) name: Name,
+    /// The id of the run that must answer. Other servers may match the name, too.
+    pub(crate) run: Name,
+    pub(crate) cluster: Name,
+    domain: Name,
+    version: Option<(u32, u32, u32)>,
+    /// Its numbers of streams and consumers in the epoch.
+    pub(crate) totals: Option<(u64, u64)>,
+}
+
+impl Target {
+    /// Returns the members of a group that answer.
+    pub(crate) fn all_of(group: &GroupView) -> Vec<Self> {
+        let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member && !peer.outsider);
+        let targets = answering.filter_map(|peer| {
+            let version = peer.load.as_ref().and_then(|load| version(load.version.as_str()));
+            Some(Self {
+                peer: peer.id,
+                name: peer.name.clone()?,
+                run: peer.server_id.clone(),
+                cluster: peer.cluster.clone(),
+                domain: group.domain.clone(),
+                version: version.map(|(major, minor, patch, _)| (major, minor, patch)),
+                totals: Self::totals_of(peer),
+            })
+        });
+        targets.collect()
+    }
+
+    /// Returns the numbers of streams and consumers that a peer reports in this epoch.
+    pub(crate) fn totals_of(peer: &PeerView) -> Option<(u64, u64)> {
+        let usage = peer.load.as_ref()?.usage;
+        usage.streams.get().zip(usage.consumers.get())
+    }
+
+    pub(crate) fn raftz(&self) -> Raftz {
+        match self.version {
+            Some(version) if version >= (2, 15, 0) => Raftz::Optional,
+            Some(version) if version < (2, 10, 26) => Raftz::Absent,
+            _ => Raftz::Needed,
+        }
+    }
+
+    /// Whether its list may be larger than this when it is compressed.
+    pub(crate) fn may_exceed(&self, bytes: usize) -> bool {
+        let ((head, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
+        streams.saturating_add(consumers).saturating_mul(each).saturating_add(head) > bytes as u64
+    }
+
+    /// Returns the payload for `PING.JSZ`. The server's own subject would need another permission.
+    pub(crate) fn list_request(&self, detail: Detail) -> String {
+        self.addressed(json!({
+            "streams": true,
+            "consumer": detail >= Detail::Consumers,
+            "config": detail == Detail::Configurations,
+            // It counts accounts, 1,024 by default. Paging loses some on 2.10.25.
+            "limit": 1_000_000,
+        }))
+    }
+
+    /// Returns the payload for `PING.RAFTZ`.
+    pub(crate) fn voters_request(&self, account: &str) -> String {
+        self.addressed(json!({"account": account}))
+    }
+
+    /// Returns the payload for its `HEALTHZ` about one stream; `None` if that could change the server. Before
+    /// 2.11.5 the check may reset a Raft node, and before 2.10.25 it also starts streams (nats-server,
+    /// `server/jetstream_cluster.go`, `isStreamHealthy`).
+    pub(crate) fn health_request(&self, key: &AssetKey, is_replicated: bool) -> Option<String> {
+        let harmless = if is_replicated { (2, 11, 5) } else { (2, 10, 25) };
+        (self.version? >= harmless).then(|| json!({"account": key.account, "stream": key.stream}).to_string())
+    }
+
+    fn addressed(&self, mut request: Value) -> String {
+        // Without `exact_match`, and on servers that do not know it, any part of a name matches.
+        request["server_name"] = json!(self.name.as_str().split('…').next());
+        request["exact_match"] = json!(!self.name.may_be_cut());
+        request["domain"] = json!(if self.domain.may_be_cut() { "" } else { self.domain.as_str() });
+        request.to_string()
+    }
+}

@@ -1,0 +1,268 @@
+//! A survey: from the last inventory and two censuses to the next inventory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{BROKEN_AFTER, Backlog, Holder, Inventory, LOSS_SHOWN, Loss, LostStream, Placement, Sequences};
+use crate::name::{Name, PeerId};
+use crate::observe::census::{AccountNames, AssetKey, Census, Health, Raftz, Reporter, Target};
+use crate::observe::replication::{self, Change, Condition, JudgedAsset, ReplicaState};
+use crate::stamp::{Stamp, between};
+use crate::view::GroupView;
+
+/// An order to refresh the inventory of one group. It owns its input, so that another thread can do the work.
+#[derive(Clone, Debug)]
+pub(crate) struct Survey {
+    group: Name,
+    pub(crate) targets: Vec<Target>,
+    /// The members that have no streams, and need not list them.
+    empty: Vec<(Target, Reporter)>,
+    /// All members, if a leader's list shows them.
+    members: Option<BTreeSet<PeerId>>,
+    before: Inventory,
+}
+
+/// The result of a survey.
+#[derive(Debug)]
+pub(crate) struct Surveyed {
+    pub(crate) group: Name,
+    pub(crate) inventory: Inventory,
+    /// A sentence about each server that was asked in vain.
+    pub(crate) failures: BTreeSet<String>,
+}
+
+impl Survey {
+    pub(crate) fn new(group: &GroupView, before: Option<&Inventory>) -> Self {
+        let (empty, targets): (Vec<_>, Vec<_>) =
+            Target::all_of(group).into_iter().partition(|target| target.totals == Some((0, 0)));
+        let reporter = |target: Target| {
+            let led = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
+            let (run, raftz) = (target.run.clone(), target.raftz());
+            (target, Reporter { run, totals: (0, 0), led, raftz, accounts: None })
+        };
+        let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);
+        let members = group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id);
+        Self {
+            group: group.key.clone(),
+            targets,
+            empty: empty.into_iter().map(reporter).collect(),
+            members: listed.then(|| members.collect()),
+            before: before.cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Begins a census, to which the replies of the targets are to be added.
+    pub(crate) fn begin(&self, now: Stamp) -> Census {
+        let servers = self.empty.iter().map(|(target, reporter)| (target.peer, reporter.clone()));
+        Census { servers: servers.collect(), ..Census::new(now) }
+    }
+
+    /// Returns how long a replica gets to reach what another one holds; one that needs longer is catching up.
+    /// After a return that is brief, because the `resolved` event does not wait.
+    pub(crate) fn allowance(&self) -> Duration {
+        let has_returned = |target: &Target| {
+            self.before.holders.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
+        };
+        Duration::from_millis(if self.targets.iter().any(has_returned) { 20 } else { 500 })
+    }
+
+    /// Returns the streams that did not come back with a server, each with that server and with whether it is
+    /// replicated. Only `HEALTHZ` tells them from those that were deleted.
+    pub(crate) fn vanished(&self, census: &Census) -> Vec<(Target, AssetKey, bool)> {
+        let targets = || self.targets.iter().chain(self.empty.iter().map(|(target, _)| target));
+        let streams = self.unlisted(census).filter(|(key, _)| key.consumer.is_none());
+        let asked = streams.filter_map(|(key, Placement { members, condition, .. })| {
+            let answers = |it: &&Target| members.contains(&it.peer) && census.servers.contains_key(&it.peer);
+            Some((targets().find(answers)?.clone(), key, members.len() > 1 || condition.unassigned > 0))
+        });
+        asked.collect()
+    }
+
+    /// Returns the new inventory. `later` is a second census if the first left doubts, and else the first again.
+    pub(crate) fn finish(self, census: &Census, later: &Census) -> Surveyed {
+        let mut draft = Draft::new(&self, census);
+        replication::judge(census, later).for_each(|asset| draft.add_listed(&asset));
+        let mut kept = BTreeSet::new();
+        let (streams, consumers): (Vec<_>, Vec<_>) =
+            self.unlisted(census).partition(|(key, _)| key.consumer.is_none());
+        for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
+            kept.extend(draft.add_unlisted_stream(&key, placement).then_some(key));
+        }
+        // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
+        for (key, placement) in consumers {
+            let would_list = |peer| census.servers.get(peer).is_some_and(|server| server.led);
+            let is_hidden =
+                census.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
+            if is_hidden || kept.contains(&key.stream()) {
+                draft.add_unlisted(key, placement);
+            }
+        }
+        let inventory = draft.finish(later);
+        let failures = census.failures.iter().chain(&later.failures).cloned().collect();
+        Surveyed { group: self.group, inventory, failures }
+    }
+
+    fn is_member(&self, peer: &PeerId) -> bool {
+        self.members.as_ref().is_none_or(|members| members.contains(peer))
+    }
+
+    /// Whether a server has been running and online since it last listed its assets.
+    fn has_stayed(&self, peer: PeerId, run: &Name) -> bool {
+        self.before.holders.get(&peer).is_some_and(|holder| holder.run.as_ref() == Some(run))
+    }
+
+    /// Returns the remembered assets that the census lacks, except those that a server gave up while it ran.
+    fn unlisted<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
+        let undecided = self.before.placements.iter().filter(|Placement { members, condition, .. }| {
+            let would_list = |peer: &PeerId| {
+                census.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
+                    && condition.flaws.get(peer) != Some(&ReplicaState::Missing)
+            };
+            members.iter().any(|peer| self.is_member(peer)) && !members.iter().any(would_list)
+        });
+        let keys = undecided.flat_map(|placement| placement.keys().map(move |key| (key, placement)));
+        keys.filter(|(key, _)| !census.assets.contains_key(key))
+    }
+}
+
+/// An inventory that is being made.
+struct Draft<'a> {
+    survey: &'a Survey,
+    census: &'a Census,
+    now_ns: i64,
+    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this.
+    unhealthy: BTreeMap<AssetKey, (i64, bool)>,
+    placements: BTreeMap<(BTreeSet<PeerId>, Condition, Option<i64>), Placement>,
+    accounts: AccountNames,
+    backlogs: BTreeMap<PeerId, Backlog>,
+    sequences: Sequences,
+    loss: Loss,
+    youngest_empty: Option<Duration>,
+    voters_unchecked: bool,
+}
+
+impl<'a> Draft<'a> {
+    fn new(survey: &'a Survey, census: &'a Census) -> Self {
+        let now_ns = census.began.wall_ns();
+        let is_calm = census.servers.iter().all(|(peer, server)| survey.has_stayed(*peer, &server.run));
+        let lasting =
+            survey.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
+        let unhealthy = lasting
+            .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
+        Self {
+            survey,
+            census,
+            now_ns,
+            unhealthy: unhealthy.collect(),
+            placements: BTreeMap::new(),
+            accounts: census.accounts.clone(),
+            backlogs: BTreeMap::new(),
+            sequences: Sequences::default(),
+            loss: Loss { found_ns: now_ns, ..Loss::default() },
+            youngest_empty: None,
+            voters_unchecked: false,
+        }
+    }
+
+    fn since_ns(&self, key: &AssetKey, is_broken: bool) -> i64 {
+        self.unhealthy
+            .get(key)
+            .filter(|(_, was)| *was == is_broken)
+            .map_or(self.now_ns, |(since_ns, _)| *since_ns)
+    }
+
+    fn place(&mut self, key: AssetKey, members: BTreeSet<PeerId>, condition: Condition) {
+        let since_ns = (!condition.is_healthy()).then(|| self.since_ns(&key, condition.is_broken()));
+        self.placements.entry((members, condition, since_ns)).or_default().add(key);
+    }
+
+    fn lose<'p>(
+        &mut self,
+        key: &AssetKey,
+        members: impl Iterator<Item = &'p PeerId>,
+        sequences: Option<(u64, u64)>,
+    ) {
+        let runs = members.filter_map(|peer| Some(self.census.servers.get(peer)?.run.clone()));
+        self.loss.add(LostStream { label: key.label(&self.accounts), sequences }, runs);
+    }
+
+    fn add_listed(&mut self, asset: &JudgedAsset<'_>) {
+        self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), Condition::of(asset));
+        if asset.change == Some(Change::Created) {
+            return self.sequences.keep(asset.key, &self.survey.before.sequences);
+        }
+        self.voters_unchecked |= asset.uncounted != Raftz::Optional;
+        if asset.key.consumer.is_some() {
+            return;
+        }
+        Backlog::add(&mut self.backlogs, asset, self.now_ns);
+        if let Some(earlier) = self.sequences.follow(asset, &self.survey.before.sequences) {
+            self.lose(asset.key, asset.replicas.keys(), Some((earlier, asset.sequence)));
+        }
+        let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
+        self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
+    }
+
+    /// Adds a stream that no server lists, unless it is gone. Returns whether it was added.
+    fn add_unlisted_stream(&mut self, key: &AssetKey, placement: &Placement) -> bool {
+        if let Some(name) = self.survey.before.accounts.get(&key.account) {
+            self.accounts.entry(key.account.clone()).or_insert_with(|| name.clone());
+        }
+        let Placement { members, .. } = placement;
+        let all_know =
+            members.iter().all(|peer| self.census.servers.get(peer).is_some_and(|server| server.led));
+        match members.iter().find_map(|peer| self.census.health.get(&(key.clone(), *peer))) {
+            Some(Health::Unassigned) => return false,
+            // Nothing would ever show that it was deleted, so it is told once and forgotten.
+            None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
+                self.lose(key, members.iter(), None);
+                return false;
+            }
+            Some(Health::Assigned(_)) | None => {}
+        }
+        self.sequences.keep(key, &self.survey.before.sequences);
+        self.add_unlisted(key.clone(), placement);
+        true
+    }
+
+    fn add_unlisted(&mut self, key: AssetKey, Placement { members, condition, .. }: &Placement) {
+        let answering = members.iter().filter(|peer| self.census.servers.contains_key(peer));
+        let flaws = answering.map(|peer| (*peer, ReplicaState::Missing)).collect();
+        self.place(key, members.clone(), Condition { flaws, leaderless: false, ..condition.clone() });
+    }
+
+    fn finish(mut self, later: &Census) -> Inventory {
+        let (before, taken_ns) = (&self.survey.before, self.now_ns);
+        let mut holders = before.holders.clone();
+        holders.retain(|peer, _| self.survey.is_member(peer));
+        for (peer, reporter) in &self.census.servers {
+            let run = later.servers.get(peer).map(|reporter| reporter.run.clone());
+            let earlier = holders.remove(peer).filter(|holder| holder.run == run).and_then(|old| old.backlog);
+            let backlog =
+                self.backlogs.remove(peer).map(|backlog| Arc::new(backlog.after(earlier.as_deref())));
+            let totals = reporter.totals;
+            holders.insert(*peer, Holder { listed_ns: taken_ns, run, totals, outdated: false, backlog });
+        }
+        let placements = self.placements.into_iter();
+        let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
+        Inventory {
+            taken_ns,
+            holders,
+            placements: placements
+                .map(|((members, condition, since_ns), assets)| Placement {
+                    members,
+                    condition,
+                    since_ns,
+                    ..assets
+                })
+                .collect(),
+            accounts: Arc::new(self.accounts),
+            voters_unchecked: self.voters_unchecked,
+            suspects_loss: self.sequences.are_in_doubt(),
+            sequences: Arc::new(self.sequences),
+            losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
+            youngest_empty: self.youngest_empty,
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! The one judgement of each replica and each asset. Impact, catch-up, the checks and the gate only read it.
+//!
+//! The servers are asked one after the other, so a census shows no single moment. A replica is therefore compared
+//! with what the others held in an *earlier* census.
+//!
+//! **Invariant:** a replica is in sync only on its own word and its leader's, so nothing that is missing from a
+//! census can make it look so.
+
+mod condition;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use condition::{Condition, Harm};
+
+use super::census::{Asset, AssetKey, Census, Config, Detail, Raftz, Replica};
+use crate::name::PeerId;
+
+/// A leader hears each follower once a second.
+const CONTACT_MAX: Duration = Duration::from_secs(3);
+/// A follower of a busy group is always some Raft entries behind.
+const LAG_MAX: u64 = 100;
+
+/// Whether a leader's row shows a follower that keeps up with the Raft log. The row's `current` does not: it
+/// stays true for 9 to 12 s after a crash.
+pub(crate) fn keeps_up(active_ns: i64, lag: u64) -> bool {
+    active_ns > 0 && Duration::from_nanos(active_ns.unsigned_abs()) < CONTACT_MAX && lag < LAG_MAX
+}
+
+/// Returns how many of so many voters form a quorum.
+pub(crate) fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// The state of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ReplicaState {
+    InSync,
+    /// Its server does not answer.
+    Offline,
+    /// Its server answers, and does not list it.
+    Missing,
+    /// Its server has the store, but takes no part in the Raft group.
+    NoRaftNode,
+    /// Its last sequence is below what another one had earlier. A leader shows no lag for that.
+    Behind,
+    /// It has the last sequence, but not all messages before it. No server repairs that.
+    Holes,
+    /// It holds what the others hold, but the asset has no leader.
+    Leaderless,
+    /// It does not follow the leader, or the leader does not show it as keeping up.
+    #[serde(other)]
+    Lagging,
+}
+
+/// One replica, judged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JudgedReplica {
+    pub(crate) state: ReplicaState,
+    pub(crate) sequence: u64,
+    pub(crate) messages: u64,
+    /// How many messages it lacks, if it is behind or has holes.
+    pub(crate) lacks: u64,
+}
+
+/// Why an asset cannot be judged yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Only the later census has it.
+    Created,
+    /// It is being scaled or moved.
+    Members,
+    /// A server has given up its replica between the two, or still has a copy that is no longer assigned to it.
+    Deleted,
+}
+
+/// One stream or consumer, judged.
+#[derive(Clone, Debug)]
+pub(crate) struct JudgedAsset<'a> {
+    pub(crate) key: &'a AssetKey,
+    pub(crate) replicas: BTreeMap<PeerId, JudgedReplica>,
+    /// The configured number of replicas; 0 if it is not known.
+    pub(crate) configured: usize,
+    /// The size of its Raft group, which can be larger than the number of its replicas.
+    pub(crate) voters: usize,
+    /// Why `voters` may be too low; [`Raftz::Optional`] if it is not.
+    pub(crate) uncounted: Raftz,
+    pub(crate) has_leader: bool,
+    /// Whether it had no leader in either census, although enough replicas run to elect one.
+    pub(crate) is_stuck: bool,
+    pub(crate) change: Option<Change>,
+    /// The highest sequence of its replicas, and the one that each must have reached.
+    pub(crate) sequence: u64,
+    pub(crate) target: u64,
+    /// Whether it is a mirror without messages. Only its leader has a sequence then, which counts as 0.
+    pub(crate) is_empty_mirror: bool,
+    /// Whether it is a stream in memory that holds messages or is being written to.
+    pub(crate) has_messages_in_memory: bool,
+    /// When a stream was created, and when it was listed, by the clocks of the servers.
+    pub(crate) created_ns: i64,
+    pub(crate) listed_ns: i64,
+}
+
+/// Returns what a second census must list to settle the doubts of the first; `None` if there are none.
+pub(crate) fn doubts(census: &Census) -> Option<Detail> {
+    let doubtful = judge(census, census).filter(JudgedAsset::is_doubtful);
+    doubtful.map(|asset| if asset.key.consumer.is_some() { Detail::Consumers } else { Detail::Streams }).max()
+}
+
+/// Judges all assets. `earlier` has the configurations and the voters. `later` lists at least what [`doubts`]
+/// asks for; without doubts it can be `earlier` again.
+pub(crate) fn judge<'a>(earlier: &'a Census, later: &'a Census) -> impl Iterator<Item = JudgedAsset<'a>> {
+    let known = earlier.assets.iter().filter_map(move |(key, before)| {
+        let once = || Evidence { key, before, asset: before, earlier, latest: earlier }.judge();
+        // A consumer that was sound is not looked at again: its client may be deleting it by now.
+        if let Some(sound) = key.consumer.as_ref().map(|_| once()).filter(|it| !it.is_doubtful()) {
+            return Some(sound);
+        }
+        match later.assets.get(key) {
+            Some(asset) => Some(Evidence { key, before, asset, earlier, latest: later }.judge()),
+            None if before.replicas.iter().any(|own| later.servers.contains_key(&own.server)) => None,
+            None => Some(once()),
+        }
+    });
+    let is_new = |key: &AssetKey| key.consumer.is_none() && !earlier.assets.contains_key(key);
+    let new = later.assets.iter().filter(move |(key, _)| is_new(key)).map(move |(key, asset)| JudgedAsset {
+        change: Some(Change::Created),
+        ..Evidence { key, before: asset, asset, earlier, latest: later }.judge()
+    });
+    known.chain(new)
+}
+
+impl ReplicaState {
+    /// Whether the replica can vote.
+    pub(crate) fn votes(self) -> bool {
+        !matches!(self, Self::Offline | Self::Missing | Self::NoRaftNode)
+    }
+
+    /// Whether this is a fault of the replica itself, on a server that answers.
+    pub(crate) fn is_flaw(self) -> bool {
+        !matches!(self, Self::InSync | Self::Offline | Self::Leaderless)
+    }
+
+    /// Whether this is a flaw that waiting does not mend.
+    pub(crate) fn is_broken(self) -> bool {
+        matches!(self, Self::Missing | Self::NoRaftNode | Self::Holes)
+    }
+}
+
+impl JudgedAsset<'_> {
+    /// Returns the servers whose replica is in a state for which `is` holds.
+    pub(crate) fn members(&self, is: impl Fn(ReplicaState) -> bool) -> impl Iterator<Item = PeerId> {
+        self.replicas.iter().filter(move |(_, replica)| is(replica.state)).map(|(peer, _)| *peer)
+    }
+
+    fn is_doubtful(&self) -> bool {
+        self.is_stuck || self.members(ReplicaState::is_flaw).next().is_some()
+    }
+}
+
+/// What two censuses say about one asset.
+struct Evidence<'a> {
+    key: &'a AssetKey,
+    before: &'a Asset,
+    asset: &'a Asset,
+    earlier: &'a Census,
+    /// The census from which `asset` is.
+    latest: &'a Census,
+}
+
+impl<'a> Evidence<'a> {
+    fn judge(&self) -> JudgedAsset<'a> {
+        let Self { key, before, asset, earlier, latest } = *self;
+        let (members, config) = (asset.members(), before.config);
+        let sequence = highest(asset, config);
+        // The stream may have been created anew since.
+        let target = highest(before, config).min(sequence);
+        let is_replicated = members.len().max(config.replicas) > 1;
+        let leader = leader_of(asset, is_replicated);
+        let judged = |peer| (peer, self.replica(peer, leader, target, is_replicated));
+        let replicas: BTreeMap<_, _> = members.iter().copied().map(judged).collect();
+        let counted = earlier.voters.get(&key.account);
+        let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
+        let voters = members.len().max(size.copied().unwrap_or(0));
+        let needs = members.iter().filter_map(|peer| Some(earlier.servers.get(peer)?.raftz)).max();
+        let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
+        let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
+        JudgedAsset {
+            key,
+            replicas,
+            configured: config.replicas,
+            voters,
+            uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(Raftz::Optional),
+            has_leader: leader.is_some(),
+            is_stuck: can_elect
+                && lacks_leader(before, earlier, is_replicated)
+                && lacks_leader(asset, latest, is_replicated),
+            change: self.change(members.len(), leader),
+            sequence,
+            target,
+            is_empty_mirror: is_empty_mirror(asset, config),
+            has_messages_in_memory: config.in_memory && (holds_messages || sequence > target),
+            created_ns: asset.created_ns,
+            listed_ns: asset.listed_ns,
+        }
+    }
+
+    fn replica(
+        &self,
+        peer: PeerId,
+        leader: Option<&Replica>,
+        target: u64,
+        is_replicated: bool,
+    ) -> JudgedReplica {
+        let Some(own) = self.asset.replica(peer) else {
+            let answers = self.latest.servers.contains_key(&peer);
+            let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
+            return JudgedReplica { state, sequence: 0, messages: 0, lacks: 0 };
+        };
+        let holes = self.holes(peer);
+        let (state, lacks) = match leader {
+            _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
+            _ if own.sequence < target => {
+                // Messages that have expired need not be copied.
+                let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
+                (ReplicaState::Behind, (target - own.sequence).min(stored))
+            }
+            _ if holes > 0 => (ReplicaState::Holes, holes),
+            None => (ReplicaState::Leaderless, 0),
+            Some(leader) if leader.server == peer => (ReplicaState::InSync, 0),
+            Some(leader) if leader.sequence >= target && self.follows(own, leader) => {
+                (ReplicaState::InSync, 0)
+            }
+            Some(_) => (ReplicaState::Lagging, 0),
+        };
+        JudgedReplica { state, sequence: own.sequence, messages: own.messages, lacks }
+    }
+
+    /// A healthy follower's lag is the rate times the round trip, so what the leader has written between the
+    /// censuses does not count.
+    fn follows(&self, own: &Replica, leader: &Replica) -> bool {
+        let written =
+            self.before.replica(leader.server).map_or(0, |then| leader.work.saturating_sub(then.work));
+        let row = leader.others.iter().find(|row| row.peer == own.server && !row.offline);
+        own.leader == Some(leader.server)
+            && row.is_some_and(|row| keeps_up(row.active, row.lag.saturating_sub(written)))
+    }
+
+    /// Returns how many messages a replica lacked in the earlier census that another one still has in the later.
+    /// What is removed in the ordinary way has left the others by then.
+    fn holes(&self, peer: PeerId) -> u64 {
+        let Some((then, now)) = self.before.replica(peer).zip(self.asset.replica(peer)) else { return 0 };
+        let Config { is_expiring, removes_locally, .. } = self.before.config;
+        let others =
+            self.asset.replicas.iter().filter(|it| it.server != peer && it.sequence >= then.sequence);
+        let lacked = others.map(|other| {
+            let expired = if is_expiring { then.first.saturating_sub(other.first.max(1)) } else { 0 };
+            then.removed().min(now.removed()).saturating_sub(other.removed().saturating_add(expired))
+        });
+        // One replica of a queue may keep messages that were acknowledged. Those are no loss of the others.
+        if removes_locally { lacked.min() } else { lacked.max() }.unwrap_or(0)
+    }
+
+    fn change(&self, members: usize, leader: Option<&Replica>) -> Option<Change> {
+        let Self { before, asset, latest, .. } = self;
+        let has_dropped = |peer| latest.servers.contains_key(&peer) && asset.replica(peer).is_none();
+        let is_disputed = leader.is_some_and(|leader| leader.members().count() != members);
+        let has_orphan =
+            before.config.replicas <= 1 && members > 1 && asset.replicas.iter().all(|own| !own.has_raft_node);
+        if has_orphan || before.replicas.iter().any(|replica| has_dropped(replica.server)) {
+            Some(Change::Deleted)
+        } else {
+            let is_moving = asset.migrating || is_disputed || (1..members).contains(&before.config.replicas);
+            is_moving.then_some(Change::Members)
+        }
+    }
+}
+
+fn is_empty_mirror(asset: &Asset, config: Config) -> bool {
+    config.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0)
+}
+
+/// Returns the highest sequence of the replicas.
+fn highest(asset: &Asset, config: Config) -> u64 {
+    let sequences = asset.replicas.iter().map(|replica| replica.sequence);
+    sequences.max().filter(|_| !is_empty_mirror(asset, config)).unwrap_or(0)
+}
+
+/// Returns the replica that leads, if exactly one does. One without a Raft node names itself, too.
+fn leader_of(asset: &Asset, is_replicated: bool) -> Option<&Replica> {
+    let claims = |own: &&Replica| own.leader == Some(own.server) && (own.has_raft_node || !is_replicated);
+    let mut claimants = asset.replicas.iter().filter(claims);
+    claimants.next().filter(|_| claimants.next().is_none())
+}
+
+/// Whether an asset has no leader, other than in the seconds in which its replicas still wait for a dead one.
+fn lacks_leader(asset: &Asset, census: &Census, is_replicated: bool) -> bool {
+    let waits = |own: &Replica| own.leader.is_some_and(|leader| !census.servers.contains_key(&leader));
+    leader_of(asset, is_replicated).is_none() && !asset.replicas.iter().all(waits)
+}

@@ -1,0 +1,82 @@
+//! What is remembered of the judgement of an asset, and what that means once it is known who is online.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Change, JudgedAsset, ReplicaState, quorum};
+use crate::name::PeerId;
+
+/// How an asset differs from a healthy one on the same servers. Who is offline is no part of it, because every
+/// epoch knows that better.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Condition {
+    /// The replicas that are not in sync.
+    pub(crate) flaws: BTreeMap<PeerId, ReplicaState>,
+    /// How many of the configured replicas are assigned to no server.
+    pub(crate) unassigned: usize,
+    /// How many voters its Raft group has that hold no replica, and never vote.
+    pub(crate) stale_voters: usize,
+    /// Whether it elects no leader although it could.
+    pub(crate) leaderless: bool,
+}
+
+/// How an asset is affected; the worse comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Harm {
+    /// It has no quorum or no leader.
+    Unavailable,
+    /// It works, but the next failure would leave it without a quorum in sync.
+    #[serde(other)]
+    Degraded,
+}
+
+impl Condition {
+    pub(crate) fn of(asset: &JudgedAsset<'_>) -> Self {
+        if matches!(asset.change, Some(Change::Created | Change::Deleted)) {
+            return Self::default();
+        }
+        let states = asset.replicas.iter().map(|(peer, replica)| (*peer, replica.state));
+        Self {
+            flaws: states.filter(|(_, state)| state.is_flaw()).collect(),
+            unassigned: asset.configured.saturating_sub(asset.replicas.len()),
+            stale_voters: asset.voters - asset.replicas.len(),
+            leaderless: asset.is_stuck,
+        }
+    }
+
+    pub(crate) fn is_healthy(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether more is wrong than replicas that catch up.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.leaderless
+            || self.unassigned > 0
+            || self.stale_voters > 0
+            || self.flaws.values().any(|state| state.is_broken())
+    }
+
+    /// Whether the replica on this server lacks messages and is not being brought up to date.
+    pub(crate) fn is_lacking(&self, peer: PeerId) -> bool {
+        let is_stuck = |state| state == ReplicaState::Behind && self.leaderless;
+        self.flaws.get(&peer).is_some_and(|state| state.is_broken() || is_stuck(*state))
+    }
+
+    /// Returns how an asset in this condition is affected while these servers are online.
+    pub(crate) fn harm(&self, members: &BTreeSet<PeerId>, online: &BTreeSet<PeerId>) -> Option<Harm> {
+        let states = || members.intersection(online).map(|peer| self.flaws.get(peer));
+        let voting = states().filter(|flaw| flaw.is_none_or(|state| state.votes())).count();
+        let in_sync = states().filter(Option::is_none).count();
+        let needed = quorum(members.len().saturating_add(self.stale_voters));
+        let is_whole = in_sync == members.len() && self.unassigned == 0 && self.stale_voters == 0;
+        if self.leaderless || voting < needed {
+            Some(Harm::Unavailable)
+        } else {
+            (!is_whole && in_sync <= needed).then_some(Harm::Degraded)
+        }
+    }
+}
