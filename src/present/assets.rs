@@ -1,17 +1,17 @@
-//! What is hurt and what still catches up, as the outputs show it.
+//! What is affected and what still catches up, as the outputs show it.
 
 use std::cmp::Reverse;
 
 use serde::Serialize;
 
 use crate::base::name::Name;
-use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp};
+use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp, Harm};
 use crate::observe::view::ClusterView;
 
 /// How many lines a report gets.
 const LINES_MAX: usize = 20;
 
-/// The streams and consumers of the groups about which something is known, the most hurt first.
+/// The streams and consumers of the groups about which something is known, the most affected first.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Assets {
     assets: Vec<GroupAssets>,
@@ -22,7 +22,7 @@ pub(crate) struct Assets {
 #[derive(Clone, Debug, Serialize)]
 struct GroupAssets {
     group: Name,
-    /// The impact in words; `null` if nothing is known to be hurt.
+    /// The impact in words; `null` if nothing is known to be affected.
     summary: Option<String>,
     impact: AssetImpact,
     catch_up: Vec<Progress>,
@@ -67,11 +67,16 @@ impl Assets {
     fn sentences(&self) -> impl Iterator<Item = (&'static str, String)> {
         let sentences = self.assets.iter().flat_map(|one| {
             let group = if self.of_several_groups { format!("{}: ", one.group) } else { String::new() };
-            let worst =
-                one.impact.worst.iter().map(ToString::to_string).reduce(|all, name| all + ", " + &name);
-            let hurt = [("impact", one.summary.clone()), ("worst", worst)];
+            let named = |harm| {
+                let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(harm));
+                assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)
+            };
+            // What is only degraded is named if nothing is down.
+            let degraded = || named(Harm::Degraded).map(|names| ("at risk", Some(names)));
+            let worst = named(Harm::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
+            let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
             let behind = one.catch_up.iter().map(|progress| ("behind", Some(progress.summary.clone())));
-            hurt.into_iter()
+            affected
                 .chain(behind)
                 .filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
         });

@@ -56,7 +56,7 @@ fn every_output_has_the_impact_right_after_its_verdict() {
         [nagios::render(report), text::render(report, plain), table::render(&assessment, Shown::All, plain)]
     {
         let lines: Vec<&str> = page.lines().collect();
-        assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  worst   APP/R1"), "{page}");
+        assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  down    APP/R1"), "{page}");
         assert_eq!(lines[1], format!("  impact  {HURT}"));
     }
     let series = "\nmetawatch_streams_unavailable{domain=\"\",group=\"default\"} 1\n";

@@ -21,6 +21,24 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
     ]
 }
 
+/// Returns the advice for streams that stay without a leader or a replica on running servers.
+pub(super) fn for_broken_assets() -> Vec<Advice> {
+    vec![
+        run("list them, with what is wrong", "metawatch impact"),
+        say("read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream"),
+        say("do not stop a server that holds a whole replica of these streams"),
+    ]
+}
+
+/// Returns the advice for streams whose messages are gone.
+pub(super) fn for_lost_messages() -> Vec<Advice> {
+    vec![
+        say("tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them"),
+        say("if a stream is on disk, check `store_dir` and the log of its server, and restore it from a backup"),
+        say("give streams that must survive a server three replicas"),
+    ]
+}
+
 /// Returns the advice for a member whose memory storage is nearly full.
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
