@@ -12,7 +12,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::asset_words::{assets_in_words, condition_in_words};
+pub(crate) use super::asset_words::assets_in_words;
+use super::asset_words::condition_in_words;
 pub(crate) use super::catch_up::CatchUp;
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};

@@ -76,9 +76,7 @@ impl Assets {
             let worst = named(Harm::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
             let behind = one.catch_up.iter().map(|progress| ("behind", Some(progress.summary.clone())));
-            affected
-                .chain(behind)
-                .filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
+            affected.chain(behind).filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
         });
         sentences.take(LINES_MAX)
     }

@@ -25,7 +25,9 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
 pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
         run("list them, with what is wrong", "metawatch impact"),
-        say("read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream"),
+        say(
+            "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
+        ),
         say("do not stop a server that holds a whole replica of these streams"),
     ]
 }
@@ -33,8 +35,12 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
-        say("tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them"),
-        say("if a stream is on disk, check `store_dir` and the log of its server, and restore it from a backup"),
+        say(
+            "tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them",
+        ),
+        say(
+            "if a stream is on disk, check `store_dir` and the log of its server, and restore it from a backup",
+        ),
         say("give streams that must survive a server three replicas"),
     ]
 }

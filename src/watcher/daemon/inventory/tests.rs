@@ -90,14 +90,15 @@ fn assert_says(event: &Value, words: &str) {
 #[test]
 fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
     let (mut watcher, events) = Watcher::after_a_crash();
-    assert_says(&events[0], "; 2 streams and 2 consumers unavailable, 1 stream without margin");
+    assert_says(&events[0], "; 2 streams and 2 consumers unavailable, 1 stream degraded");
     assert_eq!(events[0]["summary"], "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.");
-    let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1});
+    let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1,
+        "state": "unavailable"});
     assert_eq!((&events[0]["impact"]["worst"][0], &events[0]["impact"]["complete"]), (&worst, &json!(true)));
     assert!(
-        watcher
-            .removal()
-            .starts_with("1 stream and 2 consumers with no other replica online would be lost (APP/R1,")
+        watcher.removal().starts_with(
+            "1 stream and 2 consumers with no other whole replica online would be lost (APP/R1,"
+        )
     );
     watcher.run(40);
     watcher.world.dead.insert(4);
