@@ -208,7 +208,10 @@ impl Screen {
                 let text = span.tone.map(|tone| self.style.paint(tone, &span.text));
                 bytes.extend_from_slice(text.as_deref().unwrap_or(&span.text).as_bytes());
             }
-            queue!(bytes, Clear(ClearType::UntilNewLine))?;
+            // After a full line the cursor stays on its last column, which this would erase.
+            if line.width() < frame.size.columns {
+                queue!(bytes, Clear(ClearType::UntilNewLine))?;
+            }
         }
         if frame.lines.len() < self.lines.len() {
             queue!(bytes, Clear(ClearType::FromCursorDown))?;
