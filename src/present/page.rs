@@ -3,8 +3,10 @@
 //! The script inserts all data as text, never as markup. Without scripts, the page shows the same as a
 //! terminal and reloads itself.
 
+use crate::present::report::words::{VERDICTS, WITNESSES};
 use crate::screen::{Size, Viewer};
 use crate::status::SystemStatus;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The exact script of the page, so that a content security policy can name its hash.
@@ -47,9 +49,17 @@ pub(super) fn around(document: &str, text: &str, version: &str) -> String {
         ("text", escaped(text)),
         ("version", escaped(version)),
         ("status", in_script(document)),
+        ("words", in_script(&words())),
         ("script", SCRIPT.to_owned()),
     ];
     filled(PAGE, &parts)
+}
+
+/// Returns what people read for the words of the document, so that the page says what a terminal says.
+fn words() -> String {
+    let verdicts = BTreeMap::from(VERDICTS.map(|(verdict, text)| (verdict.to_string(), text)));
+    let witnesses = BTreeMap::from(WITNESSES.map(|(witness, text)| (witness.to_string(), text)));
+    serde_json::json!({ "verdicts": verdicts, "witnesses": witnesses }).to_string()
 }
 
 /// Inserts each part into its place in one pass, so that placeholders inside a part are not replaced.
@@ -114,7 +124,7 @@ mod tests {
         let page = page(None, "1.0", 0);
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
         assert!(page.contains("waiting for the first epoch"));
-        let places = ["{{style}}", "{{text}}", "{{status}}", "{{script}}", "{{version}}"];
+        let places = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];
         assert!(places.iter().all(|place| !page.contains(place)));
         let own = page.replace("http://www.w3.org/2000/svg", "");
         assert!(!own.contains("http://") && !own.contains("https://") && !own.contains("//cdn"));

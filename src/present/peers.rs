@@ -1,16 +1,17 @@
 //! The peers of a group as a table, for `view` with and without `--watch`.
 
 use crate::name::printable;
-use crate::present::text::line::{Line, Span};
+use crate::present::report::words::{VERDICTS, WITNESSES, for_people};
+use crate::present::text::line::{Line, Span, filled};
 use crate::report::style::{Tone, width};
 use crate::status::PeerStatus;
 
 /// The space between two columns.
 const GAP: usize = 2;
 /// The largest width of a cell. Longer text is cut.
-const CELL_MAX: usize = 28;
-/// The witnesses stand in the same line if at least this many columns are left for them.
-const SAYS_MIN: usize = 12;
+const CELL_MAX: usize = 34;
+/// What stands before the evidence, in the lines below a peer.
+const BELOW: &str = "    ";
 
 /// A column.
 struct Column {
@@ -45,8 +46,8 @@ fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 fn verdict(peer: &PeerStatus) -> String {
-    let cause = peer.cause.map_or_else(String::new, |cause| format!(" ({cause})"));
-    format!("{}{cause}", peer.verdict)
+    let cause = peer.cause.map_or_else(String::new, |cause| format!(" ({cause})").replace('_', " "));
+    format!("{}{cause}", for_people(&VERDICTS, &peer.verdict.to_string()))
 }
 
 /// Returns the table for a screen of this width. Without one, nothing is cut, and the ids are shown.
@@ -74,14 +75,9 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
         let Some((index, _)) = first.max_by_key(|(_, (column, _))| column.goes) else { break };
         shown.remove(index);
     }
-    let left = columns.saturating_sub(total(&shown) + GAP);
-    let says = left >= SAYS_MIN && peers.iter().any(|peer| !says(peer).is_empty());
     let mut heads = Line::default();
     for (column, wide) in &shown {
         heads.push(Some(Tone::Faint), &format!("  {:<wide$}", column.head));
-    }
-    if says {
-        heads.push(Some(Tone::Faint), "  EVIDENCE");
     }
     let mut lines = vec![trimmed(heads)];
     for peer in peers {
@@ -93,14 +89,11 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
             line.push((column.kind == Kind::Coloured).then_some(tone), &text);
             line.push(None, &" ".repeat(wide - width(&text)));
         }
-        let remark = self::says(peer);
-        if says {
-            line.push(None, &format!("  {remark}"));
-        }
         lines.push(trimmed(line.cut(columns)));
-        if !says && !remark.is_empty() {
-            let mut below = Line::plain("    ");
-            below.push(Some(Tone::Faint), &remark);
+        let evidence = filled(&printable(&evidence(peer)), columns.saturating_sub(BELOW.len()));
+        for piece in evidence.iter().filter(|piece| !piece.is_empty()) {
+            let mut below = Line::plain(BELOW);
+            below.push(Some(Tone::Faint), piece);
             lines.push(below);
         }
     }
@@ -108,9 +101,9 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
 }
 
 /// Returns the witnesses against a peer, and what the other servers say if they disagree.
-fn says(peer: &PeerStatus) -> String {
-    let parts = [peer.witnesses.join(", "), peer.says.clone()];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
+fn evidence(peer: &PeerStatus) -> String {
+    let witnesses = peer.witnesses.iter().map(|witness| for_people(&WITNESSES, witness));
+    witnesses.chain([peer.says.as_str()]).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
 /// Removes blanks at the end of a line.

@@ -8,7 +8,7 @@ use super::report::words::no_answer;
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
 use super::text::style::{Cell, Style, Tone, ago, columns};
-use crate::check::{Finding, Verdict};
+use crate::check::Finding;
 pub use crate::compat::present::table_report as report;
 use crate::event::snapshot::part;
 use crate::event::{self, Snapshot};
@@ -105,9 +105,8 @@ fn overview(groups: &[&Group<'_>], assessment: &Assessment<'_>, style: Style) ->
     for group in groups {
         let (view, impact) = (group.view, group.impact());
         let unwell = || group.judged().filter(|judged| judged.status != Status::Ok);
-        let otherwise = if group.status == Status::Ok { Verdict::Clear } else { Verdict::Unknown };
-        let verdict = unwell().map(|judged| judged.verdict).max().unwrap_or(otherwise);
-        let worst = unwell().filter(|judged| judged.verdict == verdict).map(|judged| judged.finding);
+        let verdict = unwell().map(|judged| judged.verdict).max();
+        let worst = unwell().filter(|judged| Some(judged.verdict) == verdict).map(|judged| judged.finding);
         let names = join_some(
             worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
         );
@@ -116,7 +115,9 @@ fn overview(groups: &[&Group<'_>], assessment: &Assessment<'_>, style: Style) ->
         let numbers =
             [known(view.size), known(impact.online), known(impact.failures_left), view.answering.to_string()];
         let cells = [view.key.to_string(), leader].into_iter().chain(numbers).map(Cell::plain);
-        rows.push(cells.chain([Cell::toned(group.status, format!("{verdict}{names}"))]).collect());
+        rows.push(
+            cells.chain([Cell::toned(group.status, format!("{}{names}", group.status.as_str()))]).collect(),
+        );
     }
     let hint = "--group NAME shows one group in full, --problems only groups with problems";
     format!("{head}\n{}{hint}\n\n", columns(&rows, "  ", style))

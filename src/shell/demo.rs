@@ -251,7 +251,7 @@ impl<'a> Demo<'a> {
                . {folder}/env\n  \
                metawatch view                      the peers, and their state\n  \
                metawatch check                     one verdict, and an exit code\n  \
-               metawatch impact                    the streams and consumers that are hurt\n  \
+               metawatch impact                    the streams and consumers that are affected\n  \
                metawatch ok-to-stop s2             whether s2 may stop now\n  \
                metawatch listen                    alerts as they come\n  \
                nats sub 'metawatch.alert.>'        the same, with the nats CLI\n  \

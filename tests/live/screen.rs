@@ -91,6 +91,22 @@ impl Terminal {
     }
 }
 
+/// Counts how often a line was erased after it had been filled. The cursor of xterm is then still on the last
+/// column, whose character is lost; that of our emulator has moved on.
+fn erasures_of_the_last_column(written: &[u8], columns: u16, rows: u16) -> usize {
+    let mut screen = vt100::Parser::new(rows, columns, 0);
+    let (mut full_lines, mut erased) = (0, 0);
+    for (at, byte) in written.iter().enumerate() {
+        screen.process(&[*byte]);
+        if screen.screen().cursor_position().1 == columns {
+            full_lines += 1;
+            erased += usize::from(written[at + 1..].starts_with(b"\x1b[K"));
+        }
+    }
+    assert!(full_lines > 0, "no line reached the last column");
+    erased
+}
+
 #[tokio::test]
 async fn the_screen_follows_an_outage_and_the_keys() {
     let mut cluster = three().await;
@@ -102,12 +118,20 @@ async fn the_screen_follows_an_outage_and_the_keys() {
     cluster.kill(&follower).unwrap();
     let offline = format!("{follower} is offline (crashed)");
     let text = terminal
-        .expect(&["1 OPEN INCIDENT", &offline, "failures left: 0", "fault (crashed)", "start s"])
+        .expect(&[
+            "1 OPEN INCIDENT",
+            &offline,
+            "failures left: 0",
+            "offline (crashed)",
+            "it does not answer",
+            "start s",
+        ])
         .await;
     assert!(text.contains("CRITICAL"), "{text}");
     // The length of the reasons decides whether the events are on the first page.
     terminal.type_in("\x1b[6~").await;
     terminal.expect(&["LAST EVENTS"]).await;
+    assert_eq!(erasures_of_the_last_column(&terminal.written, 80, 24), 0, "{text}");
     terminal.type_in("\x1b[5~").await;
     terminal.expect(&["1 OPEN INCIDENT"]).await;
     terminal.type_in("o").await;

@@ -153,6 +153,12 @@ pub(crate) fn unshown(alert: &Alert) -> String {
         Some(id) => label(Some(&alert.subject_name), id),
         None => format!("meta group {}", alert.identity.group),
     };
-    let state = if alert.state == State::Firing { "fault" } else { "suspected" };
+    let is_about_a_peer_online =
+        check::by_code(alert.identity.check).is_some_and(check::is_about_peers_online);
+    let state = match alert.state {
+        State::Firing if is_about_a_peer_online => "offline".to_owned(),
+        State::Firing => format!("{} is firing", alert.identity.check),
+        State::Suspected | State::Resolved => "suspected".to_owned(),
+    };
     format!("last known state of {subject}: {state}; no server reports it now")
 }

@@ -23,6 +23,9 @@
   const tone = word => tones[word] || 'unknown';
   const verdicts = { clear: 'ok', gone: 'unknown', unknown: 'unknown', suspect: 'warning', fault: 'critical' };
   const words = text => String(text).replaceAll('_', ' ');
+  const forPeople = JSON.parse(byId('words').textContent);
+  const verdict = word => forPeople.verdicts[word] || words(word);
+  const witness = word => forPeople.witnesses[word] || words(word);
   const known = value => (value === null || value === undefined ? '?' : String(value));
   const plural = (count, one) => `${count} ${one}${count === 1 ? '' : 's'}`;
 
@@ -76,12 +79,14 @@
 
   const said = (opinions, more, routes) => {
     const lines = [];
-    const one = ([name, word]) => [el('b', { class: 'name' }, name), `: ${words(word)}`];
-    const list = entries => entries.map((entry, at) => [at ? ', ' : '', one(entry)]);
+    const list = (entries, says) => Object.entries(entries).map(([name, word], at) =>
+      [at ? '; ' : '', el('b', { class: 'name' }, name), says(word)]);
     if (Object.keys(opinions).length) {
-      lines.push(el('div', {}, 'Lists: ', list(Object.entries(opinions)), more ? ` and ${more} more` : ''));
+      lines.push(el('div', {}, list(opinions, word => ` lists it as ${words(word)}`), more ? `; and ${more} more` : ''));
     }
-    if (Object.keys(routes).length) lines.push(el('div', {}, 'Route to it: ', list(Object.entries(routes))));
+    if (Object.keys(routes).length) {
+      lines.push(el('div', {}, list(routes, word => ` has ${word === 'held' ? 'a' : 'no'} route to it`)));
+    }
     return lines;
   };
 
@@ -118,18 +123,20 @@
     const because = (one.cause && one.cause.because) || [];
     const says = one.diagnosis.map(d => el('li', {}, el('b', { class: 'name' }, d.server), `: ${d.says} (${d.asked})`));
     const evidence = one.evidence || {};
-    const witnesses = (evidence.witnesses || []).map(words).join(', ');
+    const witnesses = (evidence.witnesses || []).map(witness).join('; ');
     const why = [
       because.length > 0 && [el('h4', {}, 'Because'), el('ul', {}, because.map(text => el('li', {}, text)))],
       says.length > 0 && [el('h4', {}, 'The servers say'), el('ul', {}, says)],
       (witnesses || one.evidence) && [el('h4', {}, 'Evidence'), el('div', { class: 'said' },
-        witnesses && el('div', {}, 'Witnesses: ', witnesses),
+        witnesses && el('div', {}, witnesses),
         said(evidence.reporters || {}, 0, evidence.routes || {}))],
     ];
     const next = one.advice.map((advice, step) => el('li', {}, advice.do,
       advice.command && command(advice.command, `${one.incident} ${step}`)));
+    const cause = one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : '';
+    const runbook = el('li', {}, 'read the runbook', command(`metawatch explain ${one.check}${cause}`, `${one.incident} runbook`));
     const body = el('div', { class: 'lists' }, el('div', {}, why),
-      next.length > 0 && el('div', {}, el('h4', {}, 'Next'), el('ol', {}, next)));
+      el('div', {}, el('h4', {}, 'Next'), el('ol', {}, next, runbook)));
     return el('article', { class: `card incident ${bad ? 'bad' : ''}` },
       el('div', { class: 'top' },
         pill(`${bad ? 'CRITICAL' : 'WARNING'} ${one.state}`, bad ? 'critical' : 'warning'),
@@ -149,7 +156,7 @@
 
   const harms = ({ streams, consumers }) => [
     ['Streams unavailable', streams.unavailable, 'bad'], ['Consumers unavailable', consumers.unavailable, 'bad'],
-    ['Streams without margin', streams.no_margin, 'warn'], ['Consumers without margin', consumers.no_margin, 'warn'],
+    ['Streams degraded', streams.no_margin, 'warn'], ['Consumers degraded', consumers.no_margin, 'warn'],
   ];
   const assets = () => {
     const asset = one => el('li', {},
@@ -171,7 +178,7 @@
   const peer = (group, one) => {
     const kind = verdicts[one.verdict] || 'unknown';
     const lines = said(one.opinions, one.more_opinions, one.routes);
-    const against = [one.witnesses.map(words).join(', '), one.says].filter(Boolean).join('; ');
+    const against = [...one.witnesses.map(witness), one.says].filter(Boolean).join('; ');
     const name = one.name === null ? `peer ${one.id}` : one.name;
     return el('tr', {},
       el('td', {}, el('b', { class: `name ${kind === 'ok' ? '' : `fg-${kind}`}` }, name)),
@@ -179,7 +186,7 @@
       el('td', {}, one.state),
       el('td', { class: 'num', 'data-label': 'Contact' }, one.contact),
       el('td', { class: 'num', 'data-label': 'Lag' }, one.lag === null ? '–' : one.lag),
-      el('td', { class: 'verdict' }, pill(one.verdict, kind), one.cause && el('span', { class: 'cause' }, words(one.cause))),
+      el('td', { class: 'verdict' }, pill(verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, words(one.cause))),
       el('td', { class: 'wide' }, against && el('div', { class: 'said' }, against),
         lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'what each server says', el('div', { class: 'said' }, lines))));
   };
@@ -187,7 +194,7 @@
     const left = one.failures_left;
     const dots = one.peers.slice(0, 24).map(peer => el('i', {
       class: `fg-${verdicts[peer.verdict] || 'unknown'} ${peer.verdict === 'clear' ? '' : 'hollow'}`,
-      title: `${peer.name === null ? peer.id : peer.name}: ${peer.verdict}`,
+      title: `${peer.name === null ? peer.id : peer.name}: ${verdict(peer.verdict)}`,
     }));
     const where = [one.clusters.length ? `${one.clusters.length === 1 ? 'cluster' : 'clusters'} ${one.clusters.join(', ')}` : '',
       one.domain ? `domain ${one.domain}` : '', one.rescue ? 'quorum lowered by an operator (rescue)' : '',

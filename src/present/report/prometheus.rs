@@ -221,7 +221,7 @@ const ASSET_METRICS: [(&str, &str, AssetValue); 9] = [
     ("metawatch_consumers_no_margin", "Consumers that lack a replica and fail with the next.", |of| {
         of.impact.consumers.no_margin
     }),
-    ("metawatch_inventory_complete", "Whether all assets are known; if not, more may be hurt.", |of| {
+    ("metawatch_inventory_complete", "Whether all assets are known; if not, more may be affected.", |of| {
         of.impact.complete.into()
     }),
     ("metawatch_inventory_age_seconds", "The age of the oldest part of the inventory.", |of| {

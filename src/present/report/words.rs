@@ -4,11 +4,44 @@ use std::time::Duration;
 
 use super::style::ago;
 pub use crate::compat::present::peer_state as state;
-use crate::name::thousands;
+use crate::decide::check::{Verdict, Witness};
+use crate::name::{join_some, thousands};
 use crate::view::{Answer, Contact, Opinion, PeerView, Route};
 
 /// How many reporters one line names.
 const NAMED_MAX: usize = 8;
+
+/// What people read for the verdict on a peer. Documents keep the words of [`Verdict`].
+pub(crate) const VERDICTS: [(Verdict, &str); 5] = [
+    (Verdict::Clear, "online"),
+    (Verdict::Gone, "removed"),
+    (Verdict::Unknown, "unknown"),
+    (Verdict::Suspect, "suspected"),
+    (Verdict::Fault, "offline"),
+];
+
+/// What people read for each witness against a peer.
+pub(crate) const WITNESSES: [(Witness, &str); 14] = [
+    (Witness::Flag, "the leader flags it as offline"),
+    (Witness::Contact, "the leader has lost contact with it"),
+    (Witness::Silence, "it does not answer"),
+    (Witness::Disconnected, "no server is connected to it"),
+    (Witness::Disabled, "its JetStream is off"),
+    (Witness::Announced, "it announced its stop"),
+    (Witness::Hearsay, "other peers list it as offline"),
+    (Witness::Unlisted, "the leader does not list it"),
+    (Witness::Standstill, "its followers receive nothing from it"),
+    (Witness::OutOfStorage, "its storage is full"),
+    (Witness::Leaderless, "the group has no leader"),
+    (Witness::Short, "too few peers are online for a quorum"),
+    (Witness::Disagreement, "the peers name different leaders"),
+    (Witness::Unheard, "no peer of the group answers"),
+];
+
+/// Returns what people read for a word of the documents.
+pub(crate) fn for_people<'a>(table: &[(impl ToString, &'a str)], word: &'a str) -> &'a str {
+    table.iter().find(|(known, _)| known.to_string() == word).map_or(word, |(_, text)| text)
+}
 
 /// Returns which servers did not answer: `no answer: s1, s2 and 8 more`. Only the first ones are named.
 pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
@@ -57,9 +90,8 @@ pub fn opinions(peer: &PeerView) -> String {
     let mut parts: Vec<String> = Vec::new();
     if offline > 0 && offline < peer.opinions.len() {
         let word = |opinion: Opinion| if opinion == Opinion::Offline { "offline" } else { "online" };
-        parts.extend(
-            peer.opinions.iter().take(NAMED_MAX).map(|(name, opinion)| format!("{name}: {}", word(*opinion))),
-        );
+        let named = peer.opinions.iter().take(NAMED_MAX);
+        parts.extend(named.map(|(name, opinion)| format!("{name} lists it as {}", word(*opinion))));
     }
     if peer.answer == Answer::None && !peer.symptoms.routes.is_empty() {
         let held: Vec<String> = peer
@@ -70,13 +102,15 @@ pub fn opinions(peer: &PeerView) -> String {
             .take(NAMED_MAX)
             .map(|(name, _)| name.to_string())
             .collect();
-        parts.push(if held.is_empty() {
-            "no route".to_owned()
-        } else {
-            format!("route from {}", held.join(" "))
-        });
+        match held.as_slice() {
+            // A witness says this.
+            [] if peer.symptoms.disconnected_epochs > 0 => {}
+            [] => parts.push("no server has a route to it".to_owned()),
+            [one] => parts.push(format!("{one} has a route to it")),
+            _ => parts.push(format!("{} have a route to it", join_some(held))),
+        }
     }
-    parts.join(", ")
+    parts.join("; ")
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::keys::{Controls, Sort};
 use super::{Size, since};
 use crate::name::printable;
 use crate::present::text::line::{Line, filled, whole_parts};
+use crate::publish::event::explain_command;
 use crate::report::Status;
 use crate::report::style::{Tone, ago};
 use crate::report::words::no_answer;
@@ -135,6 +136,8 @@ fn incident_lines(
             labelled("", command, columns, Some(Tone::Strong), lines);
         }
     }
+    let cause = incident.cause.as_ref().map(|cause| cause.kind.to_string());
+    labelled("runbook", &explain_command(&about.check, cause.as_deref()), columns, None, lines);
 }
 
 /// Adds a text such as `    because  …`, wrapped to as many lines as it needs.

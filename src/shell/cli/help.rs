@@ -3,11 +3,11 @@
 pub(crate) const TOP: &str = "\
 Examples:
   metawatch check --context system    one verdict and an exit code
-  metawatch view --context system     the state of every peer of the meta group
   metawatch run --context system      watch, and publish alerts on NATS
-  metawatch doctor --context system   what `run` is missing, and how to add it
-  metawatch listen --context system   print the alerts of `run`
   metawatch forward --context system --webhook URL    send them to a pager
+  metawatch doctor --context system   what `run` is missing, and how to add it
+  metawatch explain META_001          what to do about an alert
+  metawatch ok-to-stop s2 --context system    whether a server may stop now
 
 The connection flags are those of the nats CLI; --help lists them.
 For help on a command: metawatch COMMAND --help";
@@ -15,14 +15,15 @@ For help on a command: metawatch COMMAND --help";
 pub(crate) const TOP_LONG: &str = "\
 Examples:
   metawatch check --context system    one verdict and an exit code
-  metawatch view --context system     the state of every peer of the meta group
   metawatch run --context system      watch, and publish alerts on NATS
-  metawatch doctor --context system   what `run` is missing, and how to add it
-  metawatch listen --context system   print the alerts of `run`
   metawatch forward --context system --webhook URL    send them to a pager
+  metawatch doctor --context system   what `run` is missing, and how to add it
+  metawatch explain META_001          what to do about an alert
+  metawatch ok-to-stop s2 --context system    whether a server may stop now
 
 metawatch must log in as a user of the system account: only there can it reach all servers.
 The connection flags, their variables and the contexts are those of the nats CLI.
+An epoch is one round in which metawatch asks all servers.
 
 Exit codes:
   check: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN (also without a connection)
@@ -115,7 +116,7 @@ Examples:
 
 Exit codes:
   0  OK        every peer of every meta group is confirmed to be online
-  1  WARNING   a peer may be offline, but only one witness says so; or another
+  1  WARNING   a peer may be offline, but only one sign points to it; or another
                check warns: see --checks
   2  CRITICAL  a peer is offline, the quorum is lost, there are two leaders, or
                the storage is nearly full

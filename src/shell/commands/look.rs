@@ -23,7 +23,7 @@ const ASSETS_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AssetFlags {
-    /// Do not ask which streams and consumers are hurt, or still catch up
+    /// Do not ask which streams and consumers are affected, or still catch up
     #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     no_impact: bool,

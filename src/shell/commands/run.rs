@@ -34,7 +34,7 @@ pub(crate) struct WatcherFlags {
     #[arg(long, env = "METAWATCH_INVENTORY", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION|off", value_parser = inventory_options)]
     inventory: Option<InventoryOptions>,
-    /// Count hurt streams and consumers, but leave their names out of alerts and views
+    /// Count affected streams and consumers, but leave their names out of alerts and views
     #[arg(long, env = "METAWATCH_NO_ASSET_NAMES", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     no_asset_names: bool,

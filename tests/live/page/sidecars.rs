@@ -137,12 +137,14 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         browser.helper.tell(json!(["open", format!("http://{reserve}/")])).await;
         browser.wait("document.querySelector('.track .fg-critical') !== null").await;
         let text = browser.text().await;
-        for words in [&offline, "Streams without margin", "open for", "(this page)", host.trim()] {
+        for words in [&offline, "Streams degraded", "open for", "(this page)", host.trim()] {
             assert!(text.contains(words), "no {words:?} in {text}");
         }
         browser.picture("reserve").await;
         cluster.boot(&lost).unwrap();
-        browser.wait("document.title.startsWith('OK') && /lasted .*without margin: 4/.test(document.body.innerText)").await;
+        browser
+            .wait("document.title.startsWith('OK') && /lasted .*degraded: 4/.test(document.body.innerText)")
+            .await;
         let tracks = "[...document.querySelectorAll('.track:has(.fg-critical)')].map(track => track.previousSibling.innerText)";
         assert_eq!(browser.helper.tell(json!(["tell", tracks])).await, json!([lost]));
         assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
