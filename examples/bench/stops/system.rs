@@ -118,7 +118,7 @@ impl<'a> System<'a> {
         let stream = &mut self.streams[index];
         let finding = if stream.exposed && !stream.destroyed { Finding::Lost } else { Finding::LostByFault };
         stream.exposed &= lost > 0 || stream.broken;
-        if lost > 0 {
+        if lost > 0 && !stream.given_up {
             stream.broken = true;
             let text = format!("{} {how} {lost} acknowledged messages", stream.label());
             *self.tally.messages.entry(finding).or_default() += lost;

@@ -31,6 +31,9 @@ impl System<'_> {
             self.delete(0).await?;
         }
         self.settle().await?;
+        let running = self.running();
+        let server = self.pick(&running).unwrap_or_default();
+        self.wait_for_gate(&server, true).await?;
         self.wait_for_inventory().await;
         let mut suspects = self.inject(fault).await?;
         let mut is_healthy = fault == Fault::None;
@@ -89,7 +92,7 @@ impl System<'_> {
         Ok(None)
     }
 
-    /// Asks as an operator would who gives up the only copies in memory, but only if the gate names them.
+    /// Asks as an operator would who gives up the only copies in memory, but only after a refusal.
     async fn gate(&mut self, server: &str, wait: Duration) -> io::Result<Value> {
         let (urls, snapshot) = (self.cluster.urls(), self.snapshot().await);
         let is_doomed = |stream: &&Stream| {
@@ -123,7 +126,7 @@ impl System<'_> {
         for (index, stream) in self.streams.iter_mut().enumerate() {
             let is_held = snapshot.may_hold(server, &stream.name);
             if answer["given_up"].as_array().is_some_and(|names| names.contains(&json!(stream.name))) {
-                stream.broken = true;
+                (stream.given_up, stream.broken) = (true, true);
             } else if is_held {
                 stream.exposed = true;
                 self.tally.covered.insert((stream.kind, stream.in_memory, stream.replicas));
@@ -157,6 +160,7 @@ impl System<'_> {
             let text =
                 format!("{} had no ack for {gap:.1?} after {how} of {server}", self.streams[index].label());
             if !has_resumed {
+                self.streams[index].broken = true;
                 self.note(Finding::NoQuorum, &text);
             } else if gap > GAP_MAX {
                 self.note(Finding::Slow, &text);

@@ -95,6 +95,8 @@ pub(super) struct Stream {
     pub(super) ledger: Ledger,
     /// Whether a server with a replica was allowed to stop since the last audit.
     pub(super) exposed: bool,
+    /// Whether its only copy was stopped with `--ignore`.
+    pub(super) given_up: bool,
     /// Whether a fault has destroyed every copy.
     pub(super) destroyed: bool,
     /// Whether it is known to be broken for good.
@@ -116,7 +118,7 @@ impl Stream {
         let consumers =
             consumers.iter().map(|(own, replicas)| (format!("{name}/{own}"), *replicas)).collect();
         let (ledger, clients) = (Ledger::default(), JoinSet::new());
-        let (exposed, destroyed, broken) = (false, false, false);
+        let [exposed, given_up, destroyed, broken] = [false; 4];
         Self {
             name,
             kind,
@@ -125,6 +127,7 @@ impl Stream {
             consumers,
             ledger,
             exposed,
+            given_up,
             destroyed,
             broken,
             config,
