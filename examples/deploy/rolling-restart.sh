@@ -1,5 +1,5 @@
 #!/bin/sh
-# Restarts NATS servers one after the other, each as soon as that costs no quorum.
+# Restarts NATS servers one after the other, each as soon as that costs no quorum and no messages.
 #
 #   rolling-restart.sh COMMAND SERVER...
 #   rolling-restart.sh 'ssh "$1" sudo systemctl restart nats-server' s1 s2 s3
@@ -9,11 +9,13 @@
 # Needs metawatch and jq. The login comes from the nats context, or from NATS_URL, NATS_CREDS and the like;
 # give the addresses of several servers.
 #
-#   WAIT=600   how many seconds each step may take
-#   STRICT=1   refuse servers that hold streams or consumers of one or two replicas
+#   WAIT=600              how many seconds each step may take
+#   STRICT=1              refuse servers that hold streams or consumers of one or two replicas
+#   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream in memory, which empties it
+#   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #
 # It ends at the first step that fails. It takes no lock: run one at a time.
-set -eu
+set -euf
 
 if [ $# -lt 2 ]; then
   echo "usage: $0 COMMAND SERVER..." >&2
@@ -28,6 +30,26 @@ fail() {
   exit 3
 }
 
+is_on() {
+  case $1 in
+    '' | 0 | false | no | off) return 1 ;;
+  esac
+}
+
+# ok_to_stop SERVER [FLAG...]
+ok_to_stop() {
+  name=$1
+  shift
+  for ignored in ${IGNORE:-}; do
+    set -- "$@" "--ignore=$ignored"
+  done
+  metawatch ok-to-stop --wait "${limit}s" "$@" -- "$name"
+}
+
+strict='' keep=''
+if is_on "${STRICT:-0}"; then strict=1; fi
+if is_on "${KEEP_MESSAGES:-1}"; then keep=1; fi
+
 # Prints the id of a server, which changes at every start; nothing unless exactly one has that name.
 id_of() {
   metawatch view --quiet --format json |
@@ -39,7 +61,7 @@ for server; do
 done
 
 for server; do
-  metawatch ok-to-stop --wait "${limit}s" ${STRICT:+--strict} -- "$server"
+  ok_to_stop "$server" ${strict:+--strict} ${keep:+--keep-messages}
   before=$(id_of "$server")
   [ -n "$before" ] || fail "$server no longer answers"
   echo "restarting $server"
@@ -53,6 +75,6 @@ for server; do
 done
 
 for server; do
-  metawatch ok-to-stop --wait "${limit}s" -- "$server" >/dev/null || fail "replicas are still catching up"
+  ok_to_stop "$server" >/dev/null || fail "replicas are still catching up"
 done
 echo "done: each of these servers could stop again"

@@ -134,13 +134,18 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
     let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
     app.create(&all, "memory").await.unwrap();
     app.fill(&all, 2_000).await.unwrap();
+    let only_copy = [("ONLY".to_owned(), 1)];
+    app.create(&only_copy, "memory").await.unwrap();
+    app.fill(&only_copy, 1).await.unwrap();
+    let info = app.insist("$JS.API.STREAM.INFO.ONLY", &json!({})).await.unwrap();
+    let holder = info["cluster"]["leader"].as_str().unwrap();
     let stored = async || {
         app.insist("$JS.API.STREAM.INFO.R3_0", &json!({})).await.unwrap()["state"]["messages"].take()
     };
     let (before, wanted, urls) = (stored().await, cluster.folder().join("wanted"), cluster.urls());
     let path =
         format!("{}:{}", Path::new(BINARY).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let script = |servers: &[&str]| {
+    let script = |servers: &[&str], settings: &[(&str, &str)]| {
         let mut command =
             Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
         // The command returns at once, and the test restarts the server.
@@ -151,12 +156,24 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
             ("NATS_USER", "admin"),
             ("NATS_PASSWORD", "admin"),
         ]);
-        command.env("WAIT", "90").kill_on_drop(true).output()
+        command.env("WAIT", "90").envs(settings.iter().copied()).kill_on_drop(true).output()
     };
-    let mistyped = script(&["s1", "s9"]).await.unwrap();
+    let mistyped = script(&["s1", "s9"], &[]).await.unwrap();
     assert_eq!((mistyped.status.code(), wanted.exists()), (Some(3), false), "{mistyped:?}");
+    eventually(async || {
+        let output = script(&[holder], &[("WAIT", "1")]).await.unwrap();
+        assert!(!wanted.exists(), "{output:?}");
+        let names_it = String::from_utf8_lossy(&output.stdout).contains("ONLY");
+        (output.status.code() == Some(2) && names_it, json!(format!("{output:?}")))
+    })
+    .await;
+    // The command fails, because it cannot write there.
+    let let_go = script(&[holder], &[("KEEP_MESSAGES", "0"), ("WANTED", "")]).await.unwrap();
+    assert!(String::from_utf8_lossy(&let_go.stderr).contains("the command failed"), "{let_go:?}");
     let rolled = async {
-        let output = script(&["s1", "s2", "s3"]).await.unwrap();
+        // With --strict, the consumer of one replica would block.
+        let output =
+            script(&["s1", "s2", "s3"], &[("STRICT", "0"), ("IGNORE", "LAB APP/ONLY")]).await.unwrap();
         assert!(output.status.success(), "{output:?}");
     };
     let restarts = async {
