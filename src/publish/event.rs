@@ -90,9 +90,11 @@ pub struct AlertEvent {
     /// Why this event was sent.
     #[serde(deserialize_with = "schema::any_reason")]
     pub reason: Reason,
-    /// The id of the incident: one life from the first suspicion to the resolution.
+    /// The id of the incident. A fault that returns within the flap window reopens it, so `resolved` may be
+    /// followed by further events.
     pub incident: String,
-    /// Counts the events of the incident, from 1, without gaps.
+    /// Counts the events of the incident, from 1, also after it is reopened. It has no gaps on the alert
+    /// subjects. The critical subjects carry only some of the events.
     pub seq: u64,
     /// When the first evidence was seen, by the watcher's clock. RFC 3339, UTC.
     pub since: String,
