@@ -86,6 +86,22 @@ pub(crate) struct HurtAsset {
     pub(crate) reason: Option<String>,
 }
 
+/// An account, a stream, or both; by default all. As JSON, it is a request on `<prefix>.impact`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Selection {
+    /// Its id or its name.
+    account: Option<String>,
+    stream: Option<String>,
+}
+
+impl Selection {
+    pub(crate) fn has(&self, account: &str, account_name: Option<&str>, stream: &str) -> bool {
+        self.account.as_deref().is_none_or(|wanted| wanted == account || Some(wanted) == account_name)
+            && self.stream.as_deref().is_none_or(|wanted| wanted == stream)
+    }
+}
+
 /// The reports of the groups about which something is known, by group key.
 pub(crate) type AssetReports = BTreeMap<Name, AssetReport>;
 
@@ -213,6 +229,15 @@ impl AssetReport {
         }
         assets.sort_unstable();
         assets
+    }
+
+    /// Whether any selected asset is known, affected or not.
+    pub(crate) fn holds(&self, selection: &Selection) -> bool {
+        let Inventory { placements, accounts, .. } = &self.inventory;
+        let mut keys = placements.iter().flat_map(Placement::keys);
+        keys.any(|key| {
+            selection.has(&key.account, accounts.get(&key.account).map(String::as_str), &key.stream)
+        })
     }
 
     /// Returns what a removal of this peer would cost.

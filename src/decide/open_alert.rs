@@ -80,7 +80,8 @@ pub(crate) fn forbidding<'a>(
     let is_a_repair = critical().any(|alert| !alert.peers().is_disjoint(stopping));
     // A member that does not answer is already missing from every quorum.
     let is_counted_on = |id: &PeerId| {
-        !stopping.contains(id) && group.peer(*id).is_some_and(|peer| peer.answer == Answer::Member)
+        !stopping.contains(id)
+            && group.peer(*id).is_some_and(|peer| peer.member && peer.answer == Answer::Member)
     };
     let forbids = |alert: &&OpenAlert| {
         let peers = alert.peers();

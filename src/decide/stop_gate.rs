@@ -3,12 +3,13 @@
 
 mod assets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use assets::{AssetQuorum, unexplained};
 
+use super::open_alert::{OpenAlert, forbidding};
 use crate::name::{Name, PeerId, join_some, printable};
 use crate::observe::census::{Census, Target};
 use crate::observe::replication::{keeps_up, quorum};
@@ -18,8 +19,9 @@ use crate::view::{Answer, ClusterView, GroupView, Part, PeerView};
 /// With fewer replicas, an asset loses its quorum with any of them.
 const REPLICATED: usize = 3;
 
-/// What is asked.
-#[derive(Clone, Debug, Default)]
+/// What is asked. As JSON, it is a request on `<prefix>.ok-to-stop`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Stop {
     /// The names of the servers that would stop together.
     pub(crate) servers: Vec<String>,
@@ -47,6 +49,8 @@ pub(crate) enum Safety {
 pub(crate) struct Ruling {
     /// The meta groups that were judged.
     pub(crate) meta: Vec<Quorum>,
+    /// A running watcher's critical alerts that forbid the stop.
+    pub(crate) alerts: Vec<OpenAlert>,
     /// The assets that forbid the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
     /// The assets of one or two replicas that are unavailable during the stop, unless they block.
@@ -86,7 +90,8 @@ impl Ruling {
     pub(crate) fn safety(&self) -> Safety {
         if !self.unknown.is_empty() || self.meta.is_empty() {
             Safety::Unknown
-        } else if !self.blocking.is_empty() || !self.meta.iter().all(Quorum::holds) {
+        } else if !self.blocking.is_empty() || !self.alerts.is_empty() || !self.meta.iter().all(Quorum::holds)
+        {
             Safety::Unsafe
         } else if self.changing.is_empty() {
             Safety::Safe
@@ -97,6 +102,10 @@ impl Ruling {
 }
 
 impl Stop {
+    fn peers(&self) -> BTreeSet<PeerId> {
+        self.servers.iter().map(|name| PeerId::of_server(name)).collect()
+    }
+
     /// Returns the meta groups to judge, or why a name cannot be placed.
     pub(crate) fn groups<'a>(&self, view: &'a ClusterView) -> Result<Vec<&'a GroupView>, String> {
         let is_meant = |group: &&GroupView| self.group.as_ref().is_none_or(|key| key == group.key.as_str());
@@ -136,11 +145,43 @@ impl Stop {
         now: Stamp,
         ruling: &mut Ruling,
     ) {
-        let stopping = self.servers.iter().map(|name| PeerId::of_server(name)).collect();
-        let case = Case { group, earlier, later, stopping };
+        let case = Case { group, earlier, later, stopping: self.peers() };
         ruling.unknown.extend(case.blind_spots(self.strict, now));
         ruling.meta.push(case.meta());
         assets::judge(self, &case, ruling);
+    }
+}
+
+/// All that was gathered for one or more stops.
+pub(crate) struct Evidence {
+    /// The view in which the names are looked up.
+    pub(crate) view: ClusterView,
+    /// By meta group: two censuses, and the view that followed them.
+    pub(crate) groups: BTreeMap<Name, ([Census; 2], ClusterView)>,
+}
+
+impl Evidence {
+    /// Judges one of the stops that it was gathered for. `alerts` are those of a running watcher.
+    pub(crate) fn judge(&self, stop: &Stop, alerts: &[OpenAlert]) -> Ruling {
+        let groups = match stop.groups(&self.view) {
+            Ok(groups) => groups,
+            Err(why) => return Ruling::cannot_tell(why),
+        };
+        let mut ruling = Ruling::default();
+        for key in groups.iter().map(|group| &group.key) {
+            let gathered = self.groups.get(key);
+            match gathered.and_then(|(censuses, after)| Some((censuses, after, after.group(key)?))) {
+                Some((censuses, after, group)) => {
+                    ruling.alerts.extend(forbidding(alerts, group, &stop.peers()).into_iter().cloned());
+                    stop.judge(group, censuses, after.epoch.opened, &mut ruling);
+                }
+                None => ruling.unknown.push(format!("the meta group {key} no longer answers")),
+            }
+            if gathered.is_some_and(|(_, after)| after.epoch.counts.conflicting > 0) {
+                ruling.unknown.push("servers give contradicting answers under one name".to_owned());
+            }
+        }
+        ruling
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::decide::asset_words::assets_in_words;
-use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset};
+use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset, Selection};
 use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
 use crate::name::{Name, printable, thousands};
 use crate::stamp::human_duration;
@@ -63,6 +63,21 @@ impl ImpactList {
         }
         list.offline.sort();
         list
+    }
+
+    /// Keeps the selected assets, and counts only them.
+    pub(crate) fn only(mut self, selection: &Selection) -> Self {
+        let count = |list: &mut Vec<Listed>| {
+            list.retain(|Listed { asset, .. }| {
+                selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
+            });
+            let consumers = list.iter().filter(|listed| listed.asset.consumer.is_some()).count();
+            ((list.len() - consumers) as u64, consumers as u64)
+        };
+        let AssetImpact { streams, consumers, .. } = &mut self.sums;
+        (streams.unavailable, consumers.unavailable) = count(&mut self.unavailable);
+        (streams.no_margin, consumers.no_margin) = count(&mut self.no_margin);
+        self
     }
 
     pub(crate) fn text(&self) -> String {
@@ -129,13 +144,12 @@ impl<'a> StopReport<'a> {
                     meta.into_iter().chain(blocking(false)).reduce(|meta, assets| meta + ", " + &assets);
                 let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
                 let loss = blocking(true).map(|streams| streams + " would lose messages");
-                (
-                    2,
-                    format!(
-                        "NOT OK to stop {servers}: {}",
-                        [quorum, loss].into_iter().flatten().collect::<Vec<_>>().join("; ")
-                    ),
-                )
+                let alert = ruling
+                    .alerts
+                    .first()
+                    .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
+                let reasons: Vec<String> = [quorum, loss, alert].into_iter().flatten().collect();
+                (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
             }
             Safety::Unknown => {
                 let changing =
@@ -154,11 +168,14 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let Ruling { meta, blocking, interrupted, changing, unknown, ignored, voters_unchecked } =
+        let Ruling { meta, alerts, blocking, interrupted, changing, unknown, ignored, voters_unchecked } =
             self.ruling;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
+        lines.extend(
+            alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
+        );
         let lists = [
             ("Blocking", blocking),
             ("Being created, scaled, moved or deleted", changing),

@@ -26,7 +26,7 @@ Exit codes:
   0  the meta group, and every stream and durable consumer of three or more
      replicas, keep a quorum in sync without these servers, and every memory
      stream of two replicas a whole copy
-  2  they do not
+  2  they do not, or a running watcher has a critical alert about another server
   3  cannot tell
 
 It needs no watcher and changes nothing. It is no lock: two callers can each
@@ -52,6 +52,10 @@ pub(crate) struct StopArgs {
     /// The meta group that is meant, if servers of several domains share a name
     #[arg(long, value_name = "DOMAIN")]
     group: Option<String>,
+    /// The --prefix of a running watcher, whose critical alerts count
+    #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
+    prefix: String,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -62,7 +66,7 @@ fn wait(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopArgs { names, strict, keep_messages, ignore, wait, group, format } = args;
+    let StopArgs { names, strict, keep_messages, ignore, wait, group, prefix, format } = args;
     let stop = Stop { servers: names, group, strict, keep_messages, ignore };
     let mut said = String::new();
     let progress = |ruling: &Ruling| {
@@ -72,8 +76,9 @@ pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8
             said = line;
         }
     };
-    let asked =
-        block_on(async { stop_gate::ask(&place.config()?, &stop, wait.unwrap_or_default(), progress).await });
+    let asked = block_on(async {
+        stop_gate::ask(&place.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
+    });
     let (ruling, failure) = match asked {
         Ok(ruling) => (ruling, None),
         Err(failure) => (Ruling::cannot_tell(failure.to_string()), Some(failure)),

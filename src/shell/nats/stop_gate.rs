@@ -1,19 +1,23 @@
 //! Gathers the evidence on whether servers may stop: an epoch, two censuses, and another epoch.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use tokio::time::{sleep, sleep_until, timeout_at};
 
 use crate::base::rules::Rules;
-use crate::decide::stop_gate::{Ruling, Safety, Stop, unexplained};
+use crate::decide::stop_gate::{Evidence, Ruling, Safety, Stop, unexplained};
 use crate::observe::census::{Census, Detail, Target};
 use crate::observe::replication;
 use crate::observe::view::{self, ClusterView, History};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::ask_watcher::critical_alerts;
 use crate::shell::nats::census;
+use crate::shell::nats::collect::CollectorOptions;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{Retry, connect};
+use crate::shell::nats::connect::{Retry, Roamer, connect};
 use crate::shell::nats::poller::{Polled, Poller};
 
 /// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
@@ -23,17 +27,18 @@ const APART: Duration = Duration::from_millis(1_100);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each ruling that is not
-/// the last.
+/// the last. The critical alerts of a watcher under `prefix` count, if one answers.
 pub(crate) async fn ask(
     config: &ConnectConfig,
     stop: &Stop,
+    prefix: &str,
     wait: Duration,
     mut progress: impl FnMut(&Ruling),
 ) -> Result<Ruling, Failure> {
     let clock = Clock::new();
     let until = clock.now().plus(wait);
-    let mut gate = Gate { config: config.watching_every(APART), clock, poller: None };
-    let mut last = gate.attempt(stop).await;
+    let mut gate = Gate::new(config, clock);
+    let mut last = gate.attempt(stop, prefix).await;
     while !clock.now().has_reached(until) {
         match &last {
             Ok(ruling) if ruling.safety() == Safety::Safe => break,
@@ -43,7 +48,7 @@ pub(crate) async fn ask(
         }
         let next = async {
             sleep(PAUSE).await;
-            gate.attempt(stop).await
+            gate.attempt(stop, prefix).await
         };
         let Ok(next) = timeout_at(clock.instant(until), next).await else { break };
         last = next;
@@ -56,42 +61,67 @@ fn may_pass(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
+/// Asks the servers once, for all of these stops.
+pub(crate) async fn gather(config: &ConnectConfig, stops: &[Stop]) -> Result<Evidence, Failure> {
+    let (mut gate, mut history) = (Gate::new(config, Clock::new()), History::default());
+    let view = gate.view(&mut history).await?;
+    gate.evidence(view, history, stops).await
+}
+
 struct Gate {
     config: ConnectConfig,
     clock: Clock,
-    poller: Option<Poller>,
+    connection: Option<(Roamer, Poller)>,
 }
 
 impl Gate {
-    async fn poller(&mut self) -> Result<&mut Poller, Failure> {
-        let poller = match self.poller.take() {
-            Some(poller) => poller,
-            None => Poller::connect(&self.config, self.clock).await?,
-        };
-        Ok(self.poller.insert(poller))
+    fn new(config: &ConnectConfig, clock: Clock) -> Self {
+        Self { config: config.watching_every(APART), clock, connection: None }
     }
 
-    async fn attempt(&mut self, stop: &Stop) -> Result<Ruling, Failure> {
+    async fn connection(&mut self) -> Result<&mut (Roamer, Poller), Failure> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => {
+                let link = connect(&self.config, Retry::Once).await?;
+                (
+                    link.roamer(),
+                    Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await,
+                )
+            }
+        };
+        Ok(self.connection.insert(connection))
+    }
+
+    async fn poller(&mut self) -> Result<&mut Poller, Failure> {
+        Ok(&mut self.connection().await?.1)
+    }
+
+    async fn attempt(&mut self, stop: &Stop, prefix: &str) -> Result<Ruling, Failure> {
         let mut history = History::default();
         let view = self.view(&mut history).await?;
-        let groups = match stop.groups(&view) {
-            Ok(groups) => groups,
-            Err(why) => return Ok(Ruling::cannot_tell(why)),
-        };
-        let mut ruling = Ruling::default();
-        for group in groups {
-            let censuses = self.censuses(&Target::all_of(group)).await?;
-            // A server may have died after its reply, while the others were asked.
-            let after = self.view(&mut history).await?;
-            match after.group(&group.key) {
-                Some(group) => stop.judge(group, &censuses, after.epoch.opened, &mut ruling),
-                None => ruling.unknown.push(format!("the meta group {} no longer answers", group.key)),
-            }
-            if after.epoch.counts.conflicting > 0 {
-                ruling.unknown.push("servers give contradicting answers under one name".to_owned());
+        // The view has led to the server that reaches most others. The watcher is asked there, beside the censuses.
+        let link = self.connection().await?.0.clone();
+        let evidence = self.evidence(view, history, std::slice::from_ref(stop));
+        let (evidence, alerts) = tokio::join!(evidence, critical_alerts(&link, prefix));
+        Ok(evidence?.judge(stop, &alerts.unwrap_or_default()))
+    }
+
+    async fn evidence(
+        &mut self,
+        view: ClusterView,
+        mut history: History,
+        stops: &[Stop],
+    ) -> Result<Evidence, Failure> {
+        let mut groups = BTreeMap::new();
+        for group in stops.iter().flat_map(|stop| stop.groups(&view).unwrap_or_default()) {
+            if let Entry::Vacant(entry) = groups.entry(group.key.clone()) {
+                let censuses = self.censuses(&Target::all_of(group)).await?;
+                // A server may have died after its reply, while the others were asked.
+                entry.insert((censuses, self.view(&mut history).await?));
             }
         }
-        Ok(ruling)
+        Ok(Evidence { view, groups })
     }
 
     async fn view(&mut self, history: &mut History) -> Result<ClusterView, Failure> {
