@@ -35,7 +35,7 @@ use crate::shell::nats::poller::Poller;
 use crate::shell::peer_channel::PeerChannel;
 use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
 use crate::shell::record::{Recorder, Rotation};
-use crate::shell::service::{Request, Requests, Service};
+use crate::shell::service::{Request, Requests, Rounds, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
 use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
 use crate::system::SystemId;
@@ -122,6 +122,7 @@ pub(crate) async fn watch(
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
+    let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -146,7 +147,8 @@ pub(crate) async fn watch(
         follow_ups: FollowUpTask::new(client.clone()).recorded_in(answers),
         annex_files,
         inventory,
-        requests: Requests::new(clock),
+        requests: Requests::new(clock).with_rounds(&rounds),
+        rounds,
         clients: Vec::new(),
         services: Vec::new(),
         daemon,
@@ -264,6 +266,7 @@ struct Driver {
     follow_ups: FollowUpTask,
     inventory: InventoryTasks,
     requests: Requests,
+    rounds: Rounds,
     /// The connections that the micro service is offered on.
     clients: Vec<Client>,
     /// The service on each of `clients`, by index. Empty while this watcher does not answer requests.
@@ -326,6 +329,7 @@ impl Driver {
                 }
                 Some(saved) = self.annex_files.saved() => Next::Input(saved),
                 request = self.requests.next() => Next::Request(request),
+                Some(()) = self.rounds.epoch_wanted() => Next::Wake(Wake::CheckWanted),
             };
             self.offer();
             input = match next {
@@ -363,7 +367,10 @@ impl Driver {
             && let Some(outcome) = self.daemon.last_outcome()
         {
             let alerts = self.daemon.pipeline().alert_table();
-            self.requests.answer_waiting(outcome, self.daemon.epochs(), alerts);
+            self.rounds.epoch_ended(outcome, alerts);
+            if self.requests.answer_waiting(outcome, self.daemon.epochs(), alerts) {
+                self.wake_next(Wake::CheckWanted);
+            }
         }
         let news = ended.is_some() || self.daemon.role() != role;
         let (roster, client) = (&self.peers.roster, self.clients.first());

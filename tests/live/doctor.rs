@@ -19,13 +19,15 @@ use crate::cluster::{Cluster, Layout, Node, tested_version};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Subjects for which the permission is optional.
-const OPTIONAL: [&str; 6] = [
+const OPTIONAL: [&str; 8] = [
     "$JS.EVENT.ADVISORY.DOMAIN",
     "$SRV",
     "metawatch.view",
     "metawatch.alerts",
     "metawatch.check",
     "metawatch.history",
+    "metawatch.impact",
+    "metawatch.ok-to-stop",
 ];
 static OWN: [&str; 6] =
     ["--alert-user", "alerts", "--alert-password", "alerts", "--alert-inbox-prefix", "_METAWATCH"];

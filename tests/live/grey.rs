@@ -61,6 +61,7 @@ async fn the_third_crash_is_a_loop() {
     let event = expect(&mut watch, "META_103", State::Firing).await;
     assert_eq!(event.severity, Severity::Critical);
     assert!(event.summary.contains(&format!(": {victim} is in a crash loop: 3 unannounced")), "{event:?}");
+    super::service::assets::check_crash_loop(&mut cluster, &victim).await;
 }
 
 #[tokio::test]

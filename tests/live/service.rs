@@ -1,5 +1,7 @@
 //! The micro service: the requests that a running watcher answers.
 
+pub(super) mod assets;
+
 use std::time::Duration;
 
 use async_nats::Client;
@@ -107,7 +109,14 @@ async fn every_watcher_is_found_as_a_service_and_one_of_them_answers() {
     let subjects: Vec<_> = info["endpoints"].as_array().unwrap().iter().map(|one| &one["subject"]).collect();
     assert_eq!(
         subjects,
-        ["metawatch.view", "metawatch.alerts", "metawatch.check", "metawatch.history"],
+        [
+            "metawatch.view",
+            "metawatch.alerts",
+            "metawatch.check",
+            "metawatch.history",
+            "metawatch.impact",
+            "metawatch.ok-to-stop"
+        ],
         "{info:#}"
     );
     let stats = ask_all(&client, "$SRV.STATS.metawatch").await;

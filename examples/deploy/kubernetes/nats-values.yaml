@@ -40,6 +40,8 @@ metawatch:
       - metawatch.alerts
       - metawatch.check
       - metawatch.history
+      - metawatch.impact
+      - metawatch.ok-to-stop
     allow_responses: true
   container:
     name: metawatch

@@ -7,6 +7,7 @@ use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Severity, Verdict};
 use crate::decide::open_alert::{Explanation, OpenAlert};
 use crate::present::assessment::{Assessment, Judged};
+use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns what the assessed epoch shows of an alert.
 pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> Explanation {
@@ -15,6 +16,25 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> Explanation
         FindingReport::new(judged, group, group.impact(), assessment);
     let peers = assessment.judgements.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
     Explanation { summary: Some(summary), cause, advice, peers }
+}
+
+/// Returns the critical alerts as a command would get them.
+pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
+    let open = assessment.incidents.iter().map(|alert| {
+        let ActiveIncident { check, group, peer, name, state, severity, since, .. } =
+            ActiveIncident::of(alert);
+        OpenAlert {
+            check,
+            group,
+            peer,
+            name,
+            state,
+            severity,
+            since,
+            explanation: explain(assessment, alert),
+        }
+    });
+    open.take_while(OpenAlert::is_critical).collect()
 }
 
 impl CheckReport {

@@ -1,5 +1,5 @@
 //! The NATS micro service `metawatch`: anyone can request the cluster view, the active alerts, the verdict
-//! of a new epoch, or the history.
+//! of a new epoch, the history, the impact, or whether servers may stop.
 //!
 //! It only reads. Requests wait in a short queue for the watcher, which answers them between two epochs. If
 //! several watchers run, any one of them answers. One that has just taken over answers after its first epoch.
@@ -7,6 +7,8 @@
 
 pub(in crate::shell) mod history;
 mod micro;
+mod question;
+mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,18 +29,23 @@ use crate::event::heartbeat::{ActiveIncident, Status, worst_first};
 use crate::event::{Extended, LIST_MAX, Monitor};
 use crate::pipeline::{Outcome, Settings};
 use crate::present::assessment::Assessment;
+use crate::present::assets::Assets;
+use crate::present::report::Report;
 use crate::present::report::open_alerts::explain;
 use crate::report::CheckReport;
 use crate::report::table::{self, Shown};
 use crate::shell::clock::Clock;
 use crate::shell::connect::{LinkEvent, Operation};
 use micro::{Endpoint, Micro, PendingRequest, QUEUE, Refusal, Response, Verb};
+use question::Question;
+use rounds::Queue;
+pub(crate) use rounds::Rounds;
 
 /// How many requests may wait for the watcher, and how many for an epoch. Further ones are told to try again
 /// later.
 const WAITING_MAX: usize = 64;
 /// How many replies may wait for the connection: one for everything that waited, and as many refusals.
-const ANSWERS_MAX: usize = 4 * WAITING_MAX;
+const ANSWERS_MAX: usize = 8 * WAITING_MAX;
 /// The largest body of a request, in bytes.
 const BODY_MAX: usize = 1_024;
 /// The most alerts in one reply; further ones are only counted.
@@ -55,10 +62,42 @@ enum Topic {
     Check,
     /// The open and closed incidents, as `metawatch history --format json` prints them.
     History,
+    /// The affected streams and consumers, as `metawatch impact --format json` prints them.
+    Impact,
+    /// Whether servers may stop, as `metawatch ok-to-stop --format json` prints it.
+    OkToStop,
 }
 
-const TOPICS: [(&str, Topic); 4] =
-    [("view", Topic::View), ("alerts", Topic::Alerts), ("check", Topic::Check), ("history", Topic::History)];
+impl Topic {
+    /// Whether the first release had it. Logins that were written for a release lack the later topics, which is
+    /// no reason for a warning.
+    fn is_basic(self) -> bool {
+        matches!(self, Self::View | Self::Alerts | Self::Check)
+    }
+
+    /// Returns what to do if its answer is too large.
+    fn smaller(self) -> &'static str {
+        match self {
+            Self::View => "run `metawatch view --format json`",
+            Self::Check => "run `metawatch check --format json`",
+            Self::Alerts => "read `active` in the heartbeats",
+            Self::History => r#"ask for less, as in {"since":"24h"}"#,
+            Self::Impact => {
+                r#"ask for less, as in {"account":"APP","stream":"ORDERS"}, or run `metawatch impact`"#
+            }
+            Self::OkToStop => "run `metawatch ok-to-stop`",
+        }
+    }
+}
+
+const TOPICS: [(&str, Topic); 6] = [
+    ("view", Topic::View),
+    ("alerts", Topic::Alerts),
+    ("check", Topic::Check),
+    ("history", Topic::History),
+    ("impact", Topic::Impact),
+    ("ok-to-stop", Topic::OkToStop),
+];
 
 /// A request that waits for its reply.
 #[derive(Debug)]
@@ -107,6 +146,8 @@ pub struct Requests {
     denied: BTreeSet<&'static str>,
     /// A second on the steady clock, and how often the history was told in it.
     histories: (i64, u32),
+    /// Where requests for the impact and for stops go. Without it they are not offered.
+    rounds: Option<Queue>,
 }
 
 impl Requests {
@@ -123,7 +164,13 @@ impl Requests {
             stands_by: false,
             denied: BTreeSet::new(),
             histories: (0, 0),
+            rounds: None,
         }
+    }
+
+    /// Offers what these rounds answer, too.
+    pub(crate) fn with_rounds(self, rounds: &Rounds) -> Self {
+        Self { rounds: Some(rounds.queue.clone()), ..self }
     }
 
     /// Returns the next request.
@@ -158,13 +205,20 @@ impl Requests {
         false
     }
 
-    /// Answers all requests that waited for an epoch.
-    pub(crate) fn answer_waiting(&mut self, outcome: &Outcome, epochs: u64, alerts: &AlertTable) {
+    /// Answers the requests that waited for this epoch. Returns true if some need another one: a verdict must not
+    /// rest on replies from before its request.
+    pub(crate) fn answer_waiting(&mut self, outcome: &Outcome, epochs: u64, alerts: &AlertTable) -> bool {
         self.answered.clear();
         for asked in std::mem::take(&mut self.waiting) {
-            let answer = self.answer(asked.topic, outcome, epochs, alerts);
-            asked.respond(answer);
+            if asked.topic == Topic::Check && !outcome.step.view.epoch.opened.has_reached(asked.pending.came)
+            {
+                self.waiting.push(asked);
+            } else {
+                let answer = self.answer(asked.topic, outcome, epochs, alerts);
+                asked.respond(answer);
+            }
         }
+        !self.waiting.is_empty()
     }
 
     /// Returns the answer from the result of this epoch.
@@ -175,11 +229,22 @@ impl Requests {
         epochs: u64,
         alerts: &AlertTable,
     ) -> Result<Bytes, Refusal> {
+        let assets = || Assets::new(&outcome.assets, &outcome.step.view);
         let written = || match topic {
-            Topic::View => written(&table::document(&Assessment::new(outcome, alerts), Shown::All)),
+            Topic::View => {
+                let base = table::document(&Assessment::new(outcome, alerts), Shown::All);
+                written(&Extended { base, more: assets() })
+            }
             Topic::Alerts => written(&overview(outcome, alerts)),
-            Topic::History => refusal(501, "this watcher keeps no history"),
-            Topic::Check => written(&CheckReport::whole(&Assessment::new(outcome, alerts), epochs)),
+            Topic::Check => {
+                let assets = &assets();
+                let check =
+                    &CheckReport::whole(&Assessment::new(outcome, alerts).with_assets(assets), epochs);
+                written(&Report { check, assets })
+            }
+            Topic::History | Topic::Impact | Topic::OkToStop => {
+                refusal(501, "this watcher does not offer that")
+            }
         };
         self.answered.entry(topic).or_insert_with(written).clone()
     }
@@ -198,9 +263,8 @@ impl Requests {
     pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
-        // The history can be asked for on the subject of the alerts, too.
-        let own = own.filter(|name| *name != "history");
-        let ours = subject.starts_with("$SRV.") || TOPICS.iter().any(|(name, _)| own == Some(name));
+        let is_basic = TOPICS.iter().any(|(name, topic)| own == Some(name) && topic.is_basic());
+        let ours = subject.starts_with("$SRV.") || is_basic;
         if ours && self.denied.insert(connection) {
             let hint = format!(
                 "let the user subscribe to \"$SRV.>\", \"{prefix}.view\", \"{prefix}.alerts\" and \
@@ -230,9 +294,13 @@ impl Requests {
             policy: policy.clone(),
             clock: self.clock,
             ask: self.ask.clone(),
+            rounds: self.rounds.clone(),
             answers: answers.clone(),
         };
-        let tasks: Vec<EndpointTask> = TOPICS.into_iter().map(task_of).collect();
+        let is_offered = |(_, topic): &(_, Topic)| {
+            self.rounds.is_some() || !matches!(topic, Topic::Impact | Topic::OkToStop)
+        };
+        let tasks: Vec<EndpointTask> = TOPICS.into_iter().filter(is_offered).map(task_of).collect();
         // The last token of an inbox is unique.
         let inbox = client.new_inbox();
         let id = inbox.rsplit('.').next().unwrap_or(&inbox).to_owned();
@@ -320,6 +388,7 @@ struct EndpointTask {
     policy: ReplyPolicy,
     clock: Clock,
     ask: mpsc::Sender<Request>,
+    rounds: Option<Queue>,
     answers: mpsc::Sender<Response>,
 }
 
@@ -341,10 +410,17 @@ impl EndpointTask {
                 answers: self.answers.clone(),
                 refused: self.policy.refused.clone(),
             };
-            if !may_carry(&message.payload) {
-                asked.respond(refusal(400, "a request must be empty or a small JSON object"));
-            } else if let Err(error) = self.ask.try_send(asked) {
-                error.into_inner().respond(refusal(429, BUSY));
+            match (self.topic, &self.rounds) {
+                (Topic::Impact, Some(rounds)) => rounds.push(Question::impact(&message.payload), asked),
+                (Topic::OkToStop, Some(rounds)) => rounds.push(Question::ok_to_stop(&message.payload), asked),
+                _ if !may_carry(&message.payload) => {
+                    asked.respond(refusal(400, "a request must be empty or a small JSON object"));
+                }
+                _ => {
+                    if let Err(error) = self.ask.try_send(asked) {
+                        error.into_inner().respond(refusal(429, BUSY));
+                    }
+                }
             }
         }
     }
@@ -354,7 +430,8 @@ impl Request {
     fn respond(self, answer: Result<Bytes, Refusal>) {
         let answer = answer.and_then(|body| match body.len() {
             size if size > self.limit => {
-                refusal(507, &format!("the answer has {size} bytes, and the server allows {}", self.limit))
+                let (limit, smaller) = (self.limit, self.topic.smaller());
+                refusal(507, &format!("the answer has {size} bytes, and max_payload is {limit}: {smaller}"))
             }
             _ => Ok(body),
         });

@@ -197,6 +197,8 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
         format!("{prefix}.alerts"),
         format!("{prefix}.check"),
         format!("{prefix}.history"),
+        format!("{prefix}.impact"),
+        format!("{prefix}.ok-to-stop"),
     ] {
         let tried = subject.clone();
         rights.push(right(

@@ -16,13 +16,15 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::ReplyPolicy;
+use crate::base::name::printable;
 use crate::event::Monitor;
 use crate::shell::clock::Clock;
 use crate::stamp::Stamp;
 
 /// The name of the service.
 const NAME: &str = "metawatch";
-const DESCRIPTION: &str = "Watches the JetStream meta group: view, alerts, check, history";
+const DESCRIPTION: &str =
+    "Watches the JetStream meta group: view, alerts, check, history, impact, ok-to-stop";
 /// The queue group. If several watchers run, one of them answers.
 pub(super) const QUEUE: &str = "q";
 
@@ -233,9 +235,12 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc
             Ok(body) => client.publish(pending.reply, body).await,
             Err(Refusal { code, why }) => {
                 let mut headers = HeaderMap::new();
-                headers.insert("Nats-Service-Error", why.as_str());
+                // It may quote the request. `nats req --raw` shows only the body.
+                let why = printable(&why);
+                let body = serde_json::json!({"error": {"code": code, "description": why}}).to_string();
+                headers.insert("Nats-Service-Error", &*why);
                 headers.insert("Nats-Service-Error-Code", code.to_string().as_str());
-                client.publish_with_headers(pending.reply, headers, "".into()).await
+                client.publish_with_headers(pending.reply, headers, body.into()).await
             }
         };
         if let Err(error) = sent {

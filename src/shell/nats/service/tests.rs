@@ -70,6 +70,22 @@ fn what_does_not_fit_into_a_message_is_an_error() {
     assert!(sent.try_recv().expect("an answer").1.is_ok());
     let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
     assert_eq!((refused.code, requests.refused()), (507, 1));
+    assert!(refused.why.ends_with("max_payload is 10: run `metawatch view --format json`"), "{refused:?}");
+}
+
+#[test]
+fn a_verdict_rests_on_no_epoch_that_opened_before_its_request() {
+    let (mut requests, alerts) = (Requests::new(Clock::new()), AlertTable::default());
+    let (answers, sent) = mpsc::channel(1);
+    let mut late = asked(Topic::Check, 100_000, answers, &requests);
+    late.pending.came = Stamp::new(1, 1);
+    assert!(requests.take(late, None, 0, &alerts));
+    let mut step = step();
+    requests.epoch_ended(&step, 1, &alerts);
+    assert_eq!(sent.len(), 0);
+    step.view.epoch.opened = Stamp::new(2, 2);
+    requests.epoch_ended(&step, 2, &alerts);
+    assert_eq!(sent.len(), 1);
 }
 
 #[test]
@@ -147,6 +163,8 @@ fn a_missing_right_is_said_once_for_each_connection() {
         ("m.view", "one"),
         ("m.check", "two"),
         ("m.watcher.*", "three"),
+        ("m.impact", "three"),
+        ("m.ok-to-stop", "three"),
         ("$SRVX", "three"),
     ] {
         requests.receive_link_news(&denied(subject), connection, "m");

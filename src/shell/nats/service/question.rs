@@ -1,0 +1,129 @@
+//! The requests that need a fresh list of streams and consumers, and their answers.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::micro::Refusal;
+use super::{BODY_MAX, refusal, written};
+use crate::base::name::shortened;
+use crate::decide::impact::{AssetReports, Selection};
+use crate::decide::stop_gate::Stop;
+use crate::observe::view::ClusterView;
+use crate::tools::asset_reports::ImpactList;
+
+/// What an entry of a list may say of an asset that must not be named. Reasons can quote names.
+const NAMELESS: [&str; 8] =
+    ["group", "state", "replicas", "online", "in_sync", "needed", "loses_messages", "broken"];
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Question {
+    Impact(Selection),
+    OkToStop(Stop),
+}
+
+impl Question {
+    pub(super) fn impact(body: &[u8]) -> Result<Self, Refusal> {
+        let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
+        read(body, r#"{} or {"account":"APP","stream":"ORDERS"}"#).map(Self::Impact)
+    }
+
+    pub(super) fn ok_to_stop(body: &[u8]) -> Result<Self, Refusal> {
+        let example = r#"{"servers":["s2"]}"#;
+        let stop: Stop = read(body, example)?;
+        if stop.servers.is_empty() || stop.ignore.iter().any(String::is_empty) {
+            return Err(malformed("a name is missing", example));
+        }
+        Ok(Self::OkToStop(stop))
+    }
+
+    /// Whether its answer would show that an account or a stream exists.
+    pub(super) fn names_assets(&self) -> bool {
+        match self {
+            Self::Impact(selection) => *selection != Selection::default(),
+            Self::OkToStop(stop) => !stop.ignore.is_empty(),
+        }
+    }
+}
+
+fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Refusal> {
+    if body.len() > BODY_MAX {
+        return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
+    }
+    // A struct can be read from an array, too.
+    if !body.trim_ascii().starts_with(b"{") {
+        return Err(malformed("the request is no JSON object", example));
+    }
+    serde_json::from_slice(body).map_err(|error| malformed(&error.to_string(), example))
+}
+
+fn malformed(why: &str, example: &str) -> Refusal {
+    Refusal { code: 400, why: format!("{}; write it like {example}", shortened(why, 200)) }
+}
+
+/// Returns the answer of `metawatch impact` for a selection.
+pub(super) fn impact(
+    selection: &Selection,
+    view: &ClusterView,
+    reports: &AssetReports,
+    names: bool,
+) -> Result<Bytes, Refusal> {
+    if reports.is_empty() {
+        return refusal(503, "no member of a meta group has listed its streams; ask again");
+    }
+    // An empty list for a mistyped name would be an all-clear.
+    if *selection != Selection::default() && !reports.values().any(|report| report.holds(selection)) {
+        let why =
+            "no such account or stream is known: check the spelling, or send {} for all that is affected";
+        return refusal(404, why);
+    }
+    answer(&ImpactList::new(view, reports).only(selection), names)
+}
+
+/// Writes an answer, with or without the names of assets.
+pub(super) fn answer(document: &impl Serialize, names: bool) -> Result<Bytes, Refusal> {
+    if names {
+        return written(document);
+    }
+    let mut document = serde_json::to_value(document).unwrap_or_default();
+    remove_names(&mut document);
+    written(&document)
+}
+
+fn remove_names(value: &mut Value) {
+    match value {
+        Value::Object(asset) if asset.contains_key("account") => {
+            asset.retain(|key, _| NAMELESS.contains(&key.as_str()));
+        }
+        Value::Object(fields) => fields.values_mut().for_each(remove_names),
+        Value::Array(entries) => entries.iter_mut().for_each(remove_names),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_request_is_told_what_would_work() {
+        let long = format!(r#"{{"servers":["{}"]}}"#, "s".repeat(BODY_MAX));
+        for (body, why) in [
+            ("", "no JSON object"),
+            ("s2", "no JSON object"),
+            (r#"[["s2"]]"#, "no JSON object"),
+            ("{}", "a name is missing"),
+            (r#"{"servers":"s2"}"#, "expected a sequence"),
+            (r#"{"servers":["s2"],"ignore":[""]}"#, "a name is missing"),
+            (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
+            (&long, "more than 1024 bytes"),
+        ] {
+            let refused = Question::ok_to_stop(body.as_bytes()).expect_err("a refusal");
+            let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"like {"servers":["s2"]}"#);
+            assert!(refused.code == 400 && is_clear, "{body}: {refused:?}");
+        }
+        assert!(Question::impact(br#"{"steam":"A"}"#).is_err_and(|refused| refused.why.contains("`stream`")));
+        assert_eq!(Question::impact(b" "), Ok(Question::Impact(Selection::default())));
+    }
+}

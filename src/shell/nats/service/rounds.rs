@@ -1,0 +1,188 @@
+//! Answers `impact` and `ok-to-stop` in rounds. A round takes the requests that wait, asks the servers once for
+//! all of them, and is followed by a rest.
+//!
+//! **Invariant:** a round asks the servers only after it has taken its requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::micro::Refusal;
+use super::question::{self, Question};
+use super::{BUSY, Request, STANDS_BY, refusal};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::AlertTable;
+use crate::decide::impact::{AssetReports, InventoryOptions};
+use crate::decide::open_alert::OpenAlert;
+use crate::decide::stop_gate::{Ruling, Stop};
+use crate::observe::inventory::{PEERS_MAX, is_too_large};
+use crate::pipeline::Outcome;
+use crate::present::assessment::Assessment;
+use crate::present::report::open_alerts;
+use crate::shell::clock::Clock;
+use crate::shell::nats::census::aside;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::{inventory, stop_gate};
+use crate::tools::asset_reports::StopReport;
+
+/// How many requests may wait for a round.
+const WAITING_MAX: usize = 128;
+/// The shortest rest. After a longer round it is as long as that, because the cost to the servers grows with it.
+const REST_MIN: Duration = Duration::from_secs(1);
+
+/// The result of an epoch, and the alerts after it.
+type Epoch = (Outcome, AlertTable);
+/// Each question, and those who wait for its answer.
+type Batch = BTreeMap<Question, Vec<Request>>;
+
+/// The watcher's end of the task that runs the rounds. Dropping it ends the task.
+pub(crate) struct Rounds {
+    pub(super) queue: Queue,
+    wishes: mpsc::Receiver<oneshot::Sender<Epoch>>,
+    wish: Option<oneshot::Sender<Epoch>>,
+    _task: JoinSet<()>,
+}
+
+/// Where requests wait for a round.
+#[derive(Clone, Debug)]
+pub(super) struct Queue {
+    waiting: mpsc::Sender<(Question, Request)>,
+    options: InventoryOptions,
+}
+
+impl Queue {
+    pub(super) fn push(&self, question: Result<Question, Refusal>, asked: Request) {
+        let refused = match question {
+            Err(malformed) => Err(malformed),
+            Ok(_) if self.options.every.is_none() => {
+                refusal(501, "this watcher lists no streams (--inventory off): run the command instead")
+            }
+            Ok(question) if question.names_assets() && !self.options.names => {
+                refusal(403, "this watcher hides accounts and streams (--no-asset-names): name none")
+            }
+            Ok(question) => {
+                let Err(full) = self.waiting.try_send((question, asked)) else { return };
+                return full.into_inner().1.respond(refusal(429, BUSY));
+            }
+        };
+        asked.respond(refused);
+    }
+}
+
+impl Rounds {
+    pub(crate) fn start(
+        config: &ConnectConfig,
+        observing: Roamer,
+        clock: Clock,
+        prefix: &str,
+        options: InventoryOptions,
+    ) -> Self {
+        let (waiting, requests) = mpsc::channel(WAITING_MAX);
+        let (wish, wishes) = mpsc::channel(1);
+        let config = ConnectConfig { name: format!("{}-service", config.name), ..config.clone() };
+        let worker =
+            Worker { config, observing, clock, prefix: prefix.to_owned(), names: options.names, wish };
+        let mut task = JoinSet::new();
+        task.spawn(worker.run(requests));
+        Self { queue: Queue { waiting, options }, wishes, wish: None, _task: task }
+    }
+
+    /// Returns when a round wants a new epoch. Dropping the future loses nothing.
+    pub(crate) async fn epoch_wanted(&mut self) -> Option<()> {
+        self.wish = Some(self.wishes.recv().await?);
+        Some(())
+    }
+
+    pub(crate) fn epoch_ended(&mut self, outcome: &Outcome, alerts: &AlertTable) {
+        if let Some(wish) = self.wish.take() {
+            wish.send((outcome.clone(), alerts.clone())).ok();
+        }
+    }
+}
+
+struct Worker {
+    config: ConnectConfig,
+    observing: Roamer,
+    clock: Clock,
+    prefix: String,
+    names: bool,
+    wish: mpsc::Sender<oneshot::Sender<Epoch>>,
+}
+
+impl Worker {
+    async fn run(mut self, mut requests: mpsc::Receiver<(Question, Request)>) {
+        let mut taken = Vec::new();
+        while requests.recv_many(&mut taken, WAITING_MAX).await > 0 {
+            let (began, mut batch) = (self.clock.now(), Batch::new());
+            for (question, asked) in taken.drain(..) {
+                batch.entry(question).or_default().push(asked);
+            }
+            match timeout(self.config.timeout * 3, self.epoch_after(began)).await {
+                Ok(Some(epoch)) => self.round(batch, epoch).await,
+                _ => batch.into_values().flatten().for_each(|asked| asked.respond(refusal(503, STANDS_BY))),
+            }
+            sleep(self.clock.now().since(began).max(REST_MIN)).await;
+        }
+    }
+
+    /// Returns the first epoch that opens after this time.
+    async fn epoch_after(&self, began: Stamp) -> Option<Epoch> {
+        loop {
+            let (wish, granted) = oneshot::channel();
+            self.wish.send(wish).await.ok()?;
+            let epoch = granted.await.ok()?;
+            if epoch.0.step.view.epoch.opened.has_reached(began) {
+                return Some(epoch);
+            }
+        }
+    }
+
+    async fn round(&mut self, batch: Batch, (outcome, table): Epoch) {
+        self.config.preferred = self.observing.address();
+        let stop_of = |question: &Question| match question {
+            Question::OkToStop(stop) => Some(stop.clone()),
+            Question::Impact(_) => None,
+        };
+        let stops: Vec<Stop> = batch.keys().filter_map(stop_of).collect();
+        let mut reports = AssetReports::new();
+        if stops.len() < batch.len() {
+            reports = inventory::look(&self.config, &self.prefix, &outcome.step, &table).await;
+        }
+        let alerts: Vec<OpenAlert> = open_alerts::critical(&Assessment::new(&outcome, &table));
+        let evidence = match stops[..] {
+            [] => Err(String::new()),
+            _ => stop_gate::gather(&self.config, &stops).await.map_err(|failure| failure.to_string()),
+        };
+        let (names, view) = (self.names, outcome.step.view);
+        let answer = move |question: &Question| -> Result<Bytes, Refusal> {
+            match question {
+                Question::Impact(_) if is_too_large(&view) => {
+                    let why =
+                        format!("an inventory covers {PEERS_MAX} peers: run `metawatch impact --group`");
+                    refusal(501, &why)
+                }
+                Question::Impact(selection) => question::impact(selection, &view, &reports, names),
+                Question::OkToStop(stop) => {
+                    let ruling = match &evidence {
+                        Ok(evidence) => evidence.judge(stop, &alerts),
+                        Err(why) => Ruling::cannot_tell(why.clone()),
+                    };
+                    question::answer(&StopReport::new(stop, &ruling), names)
+                }
+            }
+        };
+        // Judging thousands of streams must not hold up the epochs.
+        aside(move || {
+            for (question, waiting) in batch {
+                let answer = answer(&question);
+                waiting.into_iter().for_each(|asked| asked.respond(answer.clone()));
+            }
+        })
+        .await;
+    }
+}

@@ -1,0 +1,142 @@
+//! Requests about streams and stops, and the critical alerts that commands get from a watcher.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_nats::Client;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use metawatch::event::heartbeat::Status;
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::application::{Application, assets, names};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG};
+use crate::live::recipes::{shipped, with_accounts_of};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
+
+async fn request(client: &Client, subject: &str, body: Value) -> Value {
+    let request = async_nats::Request::new().payload(body.to_string().into()).timeout(Some(LONG));
+    serde_json::from_slice(&client.send_request(subject.to_owned(), request).await.unwrap().payload).unwrap()
+}
+
+/// Asks until the answer fits.
+async fn until(client: &Client, subject: &str, body: Value, fits: impl Fn(&Value) -> bool) -> Value {
+    let mut answer = request(client, subject, body.clone()).await;
+    let fitting = async {
+        while !fits(&answer) {
+            sleep(Duration::from_millis(200)).await;
+            answer = request(client, subject, body.clone()).await;
+        }
+    };
+    assert!(timeout(LONG, fitting).await.is_ok(), "{answer:#}");
+    answer
+}
+
+/// Returns the JSON of a command.
+async fn command(url: &str, words: &str) -> Value {
+    let words = format!("{words} --user admin --password admin --server {url} --format json");
+    let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// Checks what commands and the service say between two crashes of a loop, of which the servers show nothing.
+pub(in crate::live) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
+    cluster.wait_until_well().await.unwrap();
+    let (url, client) = (cluster.url("s1"), cluster.admin().await.unwrap());
+    let is_the_loop = |entry: &&Value| entry["check"] == "META_103";
+    let report = command(&url, "check").await;
+    let found = report["findings"].as_array().unwrap().iter().find(is_the_loop).unwrap();
+    assert!(report["code"] == 2 && found["advice"].to_string().contains("do not stop"), "{report:#}");
+    assert_eq!(command(&url, &format!("ok-to-stop {victim} --wait 60s")).await["code"], 0);
+    assert_eq!(command(&url, "ok-to-stop s1 --prefix nobody --wait 60s").await["code"], 0);
+    let asked = request(&client, "metawatch.ok-to-stop", json!({"servers": ["s1"]}));
+    for answer in <[Value; 2]>::from(tokio::join!(command(&url, "ok-to-stop s1"), asked)) {
+        assert!(
+            answer["code"] != 0 && answer["alerts"].as_array().unwrap().iter().any(|it| is_the_loop(&it)),
+            "{answer:#}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
+    // The user for alerts has the permissions of 0.2.0.
+    let conf = shipped("user.conf");
+    let (system, rest) = conf.split_once("user: alerts").unwrap();
+    let rest = rest.replace("\"metawatch.impact\"", "").replace("\"metawatch.ok-to-stop\"", "");
+    let mut cluster = with_accounts_of(&format!("{system}user: alerts{rest}")).await;
+    let app = Application(cluster.client("app").await.unwrap());
+    app.create(&assets(&[(3, 2)]), "file").await.unwrap();
+    let url = cluster.url("s1");
+    let start = |name, flags: &str| {
+        Sidecar::start(
+            &cluster,
+            Path::new(BINARY),
+            name,
+            &cluster.urls(),
+            &flags.split(' ').collect::<Vec<_>>(),
+        )
+        .unwrap()
+    };
+    let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
+    let _discreet = start("discreet", "--prefix discreet --no-asset-names");
+    let watcher =
+        start("one", "--user metawatch --password metawatch --alert-user alerts --alert-password alerts");
+    watch.expect_status(Status::Ok).await;
+    let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+    let client = options.connect(&url).await.unwrap();
+    let stop =
+        async |servers: Value| request(&client, "metawatch.ok-to-stop", json!({"servers": servers})).await;
+    until(&client, "metawatch.ok-to-stop", json!({"servers": ["s2"]}), |answer| answer["code"] == 0).await;
+    assert!(!watcher.log().contains("WARN") && !watcher.log().contains("ERROR"), "{}", watcher.log());
+
+    // Different questions share a round, in which each of three servers is asked a few times.
+    let mut lists = client.subscribe("$SYS.REQ.SERVER.PING.JSZ").await.unwrap();
+    let questions =
+        (0..100).map(|number| stop(json!([format!("s{}", number % 2 + 1), format!("s{number}")])));
+    let answers = join_all(questions).await;
+    lists.unsubscribe().await.unwrap();
+    let listed = lists.filter(|request| std::future::ready(request.payload.len() > 2)).count().await;
+    assert!((6..40).contains(&listed), "{listed} requests for lists");
+    assert_eq!((&answers[2]["servers"], &answers[2]["code"]), (&json!(["s1", "s2"]), &json!(2)));
+    assert!(
+        answers[9]["code"] == 3 && answers[9]["summary"].to_string().contains("the peers are s1, s2, s3")
+    );
+    let hostile = request(&client, "metawatch.ok-to-stop", json!({"a\r\nb": 1})).await;
+    assert_eq!(hostile["error"]["code"], 400, "{hostile:#}");
+
+    // What was safe a moment ago is no answer now.
+    let safe = stop(json!(["s2"]));
+    let after_the_crash = async {
+        sleep(Duration::from_millis(300)).await;
+        cluster.kill("s3").unwrap();
+        stop(json!(["s2"])).await
+    };
+    let (_, answer) = tokio::join!(safe, after_the_crash);
+    assert!(answer["code"] == 2 || answer["code"] == 3, "{answer:#}");
+
+    let is_degraded = |answer: &Value| answer["streams"]["no_margin"] == 2;
+    let all = until(&client, "metawatch.impact", json!({}), is_degraded).await;
+    assert_eq!(names(&all["no_margin"]), names(&command(&url, "impact").await["no_margin"]));
+    let one = request(&client, "metawatch.impact", json!({"account": "APP", "stream": "R3_1"})).await;
+    assert!(one["streams"]["no_margin"] == 1 && names(&one["no_margin"]).contains("R3_1/all"), "{one:#}");
+    assert!(!one.to_string().contains("R3_0"), "{one:#}");
+    let mistyped = request(&client, "metawatch.impact", json!({"stream": "R3_9"})).await;
+    assert_eq!(mistyped["error"]["code"], 404, "{mistyped:#}");
+    for subject in ["metawatch.view", "metawatch.check", "discreet.view", "discreet.check"] {
+        let answer =
+            until(&client, subject, json!({}), |answer| is_degraded(&answer["assets"][0]["impact"])).await;
+        assert_eq!(answer.to_string().contains("R3_"), subject.starts_with("metawatch"), "{answer:#}");
+    }
+    let impact = until(&client, "discreet.impact", json!({}), is_degraded).await;
+    let gate =
+        until(&client, "discreet.ok-to-stop", json!({"servers": ["s2"]}), |it| it["blocking"][0].is_object());
+    let both = json!([impact, gate.await]).to_string();
+    assert!(!both.contains("R3_") && !both.contains("APP"), "{both}");
+    assert_eq!(request(&client, "discreet.impact", json!({"stream": "R3_1"})).await["error"]["code"], 403);
+}
