@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::collect::{Collector, CollectorOptions, NatsTransport, Transport, Trouble};
 use super::config::ConnectConfig;
-use super::connect::{Link, Retry, connect};
+use super::connect::Link;
 use super::failover::Failover;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, Plan};
@@ -41,11 +41,6 @@ pub(crate) struct Poller<P = NatsTransport> {
 }
 
 impl Poller {
-    /// Tries each configured server once.
-    pub(crate) async fn connect(config: &ConnectConfig, clock: Clock) -> Result<Self, Failure> {
-        Ok(Self::new(connect(config, Retry::Once).await?, config, clock, CollectorOptions::default()).await)
-    }
-
     pub(crate) async fn new(
         link: Link,
         config: &ConnectConfig,
