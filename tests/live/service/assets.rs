@@ -115,9 +115,10 @@ async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
     let after_the_crash = async {
         sleep(Duration::from_millis(300)).await;
         cluster.kill("s3").unwrap();
-        stop(json!(["s2"])).await
+        tokio::join!(stop(json!(["s2"])), request(&client, "metawatch.impact", json!({})))
     };
-    let (_, answer) = tokio::join!(safe, after_the_crash);
+    let (_, (answer, impact)) = tokio::join!(safe, after_the_crash);
+    assert_eq!(impact["offline"], json!(["s3"]), "{impact:#}");
     assert!(answer["code"] == 2 || answer["code"] == 3, "{answer:#}");
 
     let is_degraded = |answer: &Value| answer["streams"]["no_margin"] == 2;

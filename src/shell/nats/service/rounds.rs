@@ -16,13 +16,16 @@ use super::question::{self, Question};
 use super::{BUSY, Request, STANDS_BY, refusal};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
+use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
 use crate::decide::open_alert::OpenAlert;
 use crate::decide::stop_gate::{Ruling, Stop};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
-use crate::pipeline::Outcome;
+use crate::observe::view::Answer;
+use crate::pipeline::{Outcome, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
+use crate::present::report::settled::{More, Settled};
 use crate::shell::clock::Clock;
 use crate::shell::nats::census::aside;
 use crate::shell::nats::config::ConnectConfig;
@@ -122,22 +125,36 @@ impl Worker {
             for (question, asked) in taken.drain(..) {
                 batch.entry(question).or_default().push(asked);
             }
-            match timeout(self.config.timeout * 3, self.epoch_after(began)).await {
-                Ok(Some(epoch)) => self.round(batch, epoch).await,
-                _ => batch.into_values().flatten().for_each(|asked| asked.respond(refusal(503, STANDS_BY))),
+            let settles = batch.keys().any(|question| matches!(question, Question::Impact(_)));
+            let epoch = self.epoch_after(began, settles).await;
+            let asking = self.clock.now();
+            match epoch {
+                Some(epoch) => self.round(batch, epoch).await,
+                None => {
+                    batch.into_values().flatten().for_each(|asked| asked.respond(refusal(503, STANDS_BY)))
+                }
             }
-            sleep(self.clock.now().since(began).max(REST_MIN)).await;
+            sleep(self.clock.now().since(asking).max(REST_MIN)).await;
         }
     }
 
-    /// Returns the first epoch that opens after this time.
-    async fn epoch_after(&self, began: Stamp) -> Option<Epoch> {
+    /// Returns an epoch that opens after this time; `None` if this watcher runs none any more. If it `settles`,
+    /// a peer that has just fallen silent gets its verdict first, as in the command.
+    async fn epoch_after(&self, began: Stamp, settles: bool) -> Option<Epoch> {
+        let (mut settled, mut epochs) = (Settled::default(), 0);
         loop {
             let (wish, granted) = oneshot::channel();
             self.wish.send(wish).await.ok()?;
-            let epoch = granted.await.ok()?;
-            if epoch.0.step.view.epoch.opened.has_reached(began) {
-                return Some(epoch);
+            let epoch = timeout(self.config.timeout * 3, granted).await.ok()?.ok()?;
+            let step = &epoch.0.step;
+            let (opened, closed) = (step.view.epoch.opened, step.view.epoch.closed);
+            if opened.has_reached(began) {
+                epochs += 1;
+                if !(settles && is_in_doubt(step))
+                    || settled.wants_more(step, opened, closed, epochs) == More::No
+                {
+                    return Some(epoch);
+                }
             }
         }
     }
@@ -185,4 +202,13 @@ impl Worker {
         })
         .await;
     }
+}
+
+/// Whether a silent peer still counts as online for lack of a verdict.
+fn is_in_doubt(Step { view, findings, .. }: &Step) -> bool {
+    check::by_group(view, findings).any(|(group, found)| {
+        let mut unknown = check::peers_of(found).filter(|finding| finding.verdict == Verdict::Unknown);
+        let is_silent = |id| group.peer(id).is_some_and(|peer| peer.answer == Answer::None);
+        !group.quorum_gone() && unknown.any(|finding| finding.peer.is_some_and(is_silent))
+    })
 }
