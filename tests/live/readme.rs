@@ -24,7 +24,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("./alerts.sh", "the tests of the consumers run it"),
     ("nats --context system sub ", "needs the nats CLI; the tests of the contract check the headers"),
     ("nats service ls", "needs the nats CLI; the tests of the service speak its protocol"),
-    ("nats req metawatch.alerts", "needs the nats CLI; the tests of the service ask the same"),
+    ("nats req metawatch.", "needs the nats CLI; the tests of the service ask the same"),
     ("nats context add", "needs the nats CLI; the context that it writes is written here"),
     ("nats-server -t", "the tests of the recipes follow these steps on servers of their own"),
     ("amtool silence ", "needs an Alertmanager"),

@@ -161,11 +161,11 @@
   const assets = () => {
     const asset = one => el('li', {},
       el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
-      `: ${one.online} of ${plural(one.replicas, 'replica')} online`);
+      one.state && ` is ${one.state}`, `: ${one.online} of ${plural(one.replicas, 'replica')} online`, one.reason && `; ${one.reason}`);
     const hurt = ({ group, impact }) => [
       el('dl', { class: 'numbers' }, harms(impact).map(([term, count, kind]) =>
         number(term, count, !impact.complete && ' or more', count > 0 && kind))),
-      impact.worst && details(`assets ${group}`, 'the worst of them', el('ul', { class: 'notes said' }, impact.worst.map(asset))),
+      impact.worst && details(`assets ${group}`, 'the most affected', el('ul', { class: 'notes said' }, impact.worst.map(asset))),
       el('p', { class: 'soft small' }, `By an inventory that is ${ago(impact.age_ms)} old. `, el('code', {}, 'metawatch impact'), ' lists them all.')];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
