@@ -9,7 +9,8 @@
 //! **Invariants:** an incident that is no longer listed is over only if the watcher that reported it last
 //! says so, or another one of the same system that is active since that one fell silent. Times of different
 //! watchers are never compared. Silence is measured on the receiver's own clock. A system that gets another
-//! id goes on under it ([`Heartbeat::system_aliases`]).
+//! id goes on under it ([`Heartbeat::system_aliases`]). No single message hides what the next heartbeats show:
+//! after a few seconds they outweigh its numbers, and a new interval counts from its second heartbeat.
 
 mod senders;
 
@@ -36,6 +37,11 @@ const FIRST_WITHIN: Duration = Duration::from_secs(15);
 const LATE: Duration = Duration::from_millis(100);
 /// ... and needs this long to receive everything that arrived in the meantime.
 const CATCH_UP: Duration = Duration::from_secs(3);
+/// For this long after an event, heartbeats that were written before it may still arrive.
+const OVERTAKEN_FOR: Duration = Duration::from_secs(5);
+/// A watcher that takes over may lack the last events: for this long, and at most this many.
+const AHEAD_FOR: Duration = Duration::from_secs(3);
+const AHEAD_MAX: u64 = 64;
 
 /// The known incidents and systems.
 ///
@@ -92,6 +98,31 @@ struct Known {
     /// When that report was received.
     #[serde(skip)]
     at: Duration,
+}
+
+impl Known {
+    /// Whether this report was written after a heartbeat that arrives now.
+    fn has_overtaken(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+        self.by == heartbeat.monitor.instance
+            && self.order >= Order::of(&heartbeat.epoch, &heartbeat.timestamp)
+            && now.saturating_sub(self.at) <= OVERTAKEN_FOR
+            && !self.is_far_ahead_of(shown)
+    }
+
+    fn is_far_ahead_of(&self, shown: &ActiveIncident) -> bool {
+        self.incident.seq.saturating_sub(shown.seq) > AHEAD_MAX
+    }
+
+    /// Whether a heartbeat shows another state or check, or a higher severity.
+    fn differs_from(&self, shown: &ActiveIncident) -> bool {
+        let own = &self.incident;
+        shown.state != own.state || shown.severity > own.severity || shown.check != own.check
+    }
+
+    /// Returns the seq of the last event received. One beyond what the watcher has sent was not its own.
+    fn heard_of(&self, shown: &ActiveIncident) -> u64 {
+        if self.heard > shown.seq { shown.seq.saturating_sub(1) } else { self.heard }
+    }
 }
 
 /// The known incidents, to be kept over a restart. The senders of heartbeats, and when the next one is
@@ -253,18 +284,22 @@ impl Incidents {
     /// report, but no event did. One heartbeat is not enough, because the event may still be on its way.
     ///
     /// An incident that is not listed is over only if the status is `ok`, if it is critical and the heartbeat
-    /// is `calm`, if the list is complete, or if it became part of another incident that has ended.
+    /// is `calm`, if the list is complete, or if it became part of another incident that has ended. One that
+    /// stays listed for seconds after an event has ended it is open again, whatever the seq of that event.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> Learned {
         let instance = &heartbeat.monitor.instance;
         let left = self.move_here(instance, &heartbeat.system);
         let mut back = left.is_some();
+        let (left, promised) = left.unzip();
         if !self.systems.contains_key(&heartbeat.system) && !self.has_room() {
             self.unfollowed = self.unfollowed.saturating_add(1);
             return Learned { too_many: self.unfollowed == 1, ..Learned::default() };
         }
         back |= std::mem::take(&mut self.nobody);
         let other_sender = self.other_sender(&heartbeat.system, now);
-        let system = self.systems.entry(heartbeat.system.clone()).or_insert_with(|| System::new(now));
+        let promised = promised.unwrap_or(Duration::from_millis(heartbeat.interval_ms));
+        let system =
+            self.systems.entry(heartbeat.system.clone()).or_insert_with(|| System::new(now, promised));
         back |= system.beat(now, Duration::from_millis(heartbeat.interval_ms));
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX);
         system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
@@ -283,16 +318,16 @@ impl Incidents {
                 self.hand_over(&alias, &heartbeat.system);
             }
         }
-        let reported = self.reported_by(heartbeat, now);
-        self.refresh(heartbeat, now);
+        let mut reported = self.reported_by(heartbeat, now);
         let key = |incident: &ActiveIncident| (incident.incident.clone(), incident.state);
         let keys = reported.iter().map(key).collect();
         let confirmed = self.systems.get_mut(&heartbeat.system).map(|system| system.confirm(instance, keys));
         let confirmed = confirmed.unwrap_or_default();
-        let missed = reported.into_iter().filter(|incident| confirmed.contains(&key(incident)));
-        let missed =
-            missed.collect::<Vec<_>>().into_iter().map(|incident| self.learn(incident, heartbeat, now));
-        let missed = missed.collect();
+        reported.retain(|incident| {
+            confirmed.contains(&key(incident)) && self.outweighs(heartbeat, incident, now)
+        });
+        self.refresh(heartbeat, now);
+        let missed = reported.into_iter().map(|incident| self.learn(incident, heartbeat, now)).collect();
         let formerly = left.or(renamed).flatten();
         Learned { missed, back, formerly, other_sender: rival.or(other_sender), too_many: false }
     }
@@ -351,8 +386,8 @@ impl Incidents {
 
     /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
     /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
-    /// system if its silence was reported.
-    fn move_here(&mut self, instance: &str, system: &Option<String>) -> Option<Option<String>> {
+    /// system, and its interval, if its silence was reported.
+    fn move_here(&mut self, instance: &str, system: &Option<String>) -> Option<(Option<String>, Duration)> {
         let moved = |(id, from): &(&Option<String>, &System)| {
             *id != system && (id.is_none() || from.quiet) && from.has_sender(instance)
         };
@@ -361,11 +396,11 @@ impl Incidents {
             known.system.clone_from(system);
         }
         let left = self.systems.get_mut(&from)?;
-        let quiet = left.quiet;
+        let (quiet, promised) = (left.quiet, left.promised);
         if !left.forget(instance) {
             self.systems.remove(&from);
         }
-        quiet.then_some(from)
+        quiet.then_some((from, promised))
     }
 
     /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
@@ -394,8 +429,7 @@ impl Incidents {
             }
         }
         if let Some((old, new)) = same {
-            self.systems.remove(&old);
-            self.hand_over(&old, &new);
+            self.join(&old, &new);
         }
     }
 
@@ -408,9 +442,15 @@ impl Incidents {
             Some((old.clone(), new.clone()))
         };
         let (old, new) = self.systems.iter().filter(|(_, system)| is_silent(system)).find_map(renamed)?;
-        self.systems.remove(&old);
-        self.hand_over(&old, &new);
+        self.join(&old, &new);
         Some(old)
+    }
+
+    fn join(&mut self, old: &Option<String>, new: &Option<String>) {
+        if let Some((old, new)) = self.systems.remove(old).zip(self.systems.get_mut(new)) {
+            new.succeed(&old);
+        }
+        self.hand_over(old, new);
     }
 
     /// Hands the incidents of one system over to another.
@@ -430,19 +470,12 @@ impl Incidents {
         oldest.is_some_and(|oldest| self.systems.remove(&oldest).is_some())
     }
 
-    /// Returns the incidents whose state in this heartbeat is not the known one, or that became critical.
+    /// Returns the incidents whose state in this heartbeat is not the known one.
     fn reported_by(&self, heartbeat: &Heartbeat, now: Duration) -> Vec<ActiveIncident> {
         let instance = &heartbeat.monitor.instance;
-        let order = Order::of(&heartbeat.epoch, &heartbeat.timestamp);
-        let is_later = |known: &Known| known.by != *instance || order > known.order;
         let is_news = |incident: &&ActiveIncident| {
             let known = self.known.get(&incident.incident);
-            (1..=SEQ_MAX).contains(&incident.seq)
-                && known.is_none_or(|known| {
-                    let newer = incident.seq >= known.incident.seq && is_later(known);
-                    let is_worse = incident.severity > known.incident.severity;
-                    newer && (incident.state != known.incident.state || is_worse)
-                })
+            (1..=SEQ_MAX).contains(&incident.seq) && known.is_none_or(|known| known.differs_from(incident))
         };
         let mut reported: Vec<_> = heartbeat.active.iter().take(KNOWN_MAX).filter(is_news).cloned().collect();
         if let Some(system) = self.systems.get(&heartbeat.system) {
@@ -456,24 +489,37 @@ impl Incidents {
                     && (is_ok || is_calm(known) || known.ended_as_part || is_missing(known))
                     && !heartbeat.active.iter().any(|one| one.incident == known.incident.incident)
                     && known.system == heartbeat.system
-                    && is_later(known)
                     && (known.by == *instance || system.follows(instance, &known.by, known.at, now))
             };
             let over = self.known.values().filter(may_end).map(|known| known.incident.clone());
             reported.extend(over.map(|incident| ActiveIncident { state: State::Resolved, ..incident }));
         }
+        let is_outdated = |shown: &ActiveIncident| {
+            self.known.get(&shown.incident).is_some_and(|known| known.has_overtaken(heartbeat, shown, now))
+        };
+        reported.retain(|shown| !is_outdated(shown));
         reported
+    }
+
+    /// Whether what a heartbeat shows of an incident replaces what is known of it: it is newer, or the other
+    /// report only claims to be, and no watcher stands behind that.
+    fn outweighs(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
+        let Some(known) = self.known.get(&shown.incident) else { return true };
+        let is_backed = known.by != heartbeat.monitor.instance
+            && self.systems.get(&known.system).is_some_and(|system| system.hears(&known.by, now));
+        let is_void = known.is_far_ahead_of(shown) || now.saturating_sub(known.at) >= AHEAD_FOR;
+        !known.has_overtaken(heartbeat, shown, now)
+            && (shown.seq >= known.incident.seq || (is_void && !is_backed))
     }
 
     /// Makes this watcher the latest source for the incidents that it lists.
     fn refresh(&mut self, heartbeat: &Heartbeat, now: Duration) {
         let order = Order::of(&heartbeat.epoch, &heartbeat.timestamp);
         for incident in heartbeat.active.iter().take(KNOWN_MAX) {
+            let counts = self.outweighs(heartbeat, incident, now);
             let known = self.known.get_mut(&incident.incident);
-            let as_it_stands = |known: &&mut Known| {
-                known.incident.seq <= incident.seq && known.incident.state == incident.state
-            };
-            if let Some(known) = known.filter(as_it_stands) {
+            if let Some(known) = known.filter(|known| counts && !known.differs_from(incident)) {
+                known.heard = known.heard_of(incident);
                 known.incident.seq = incident.seq.min(SEQ_MAX);
                 known.system.clone_from(&heartbeat.system);
                 known.by.clone_from(&heartbeat.monitor.instance);
@@ -484,7 +530,8 @@ impl Incidents {
 
     fn learn(&mut self, incident: ActiveIncident, heartbeat: &Heartbeat, now: Duration) -> Missed {
         let known = self.known.get(&incident.incident);
-        let (before, heard) = (known.map(|known| known.incident.state), known.map_or(0, |known| known.heard));
+        let before = known.map(|known| known.incident.state);
+        let heard = known.map_or(0, |known| known.heard_of(&incident));
         self.keep(Known {
             incident: incident.clone(),
             heard,

@@ -42,8 +42,10 @@ pub(super) struct System {
     /// For watchers without a system id: the id of a system that has shown the same groups.
     pub(super) twin: Option<String>,
     spacings: VecDeque<Duration>,
-    /// The spacing that the last heartbeat promises.
-    promised: Duration,
+    /// The spacing that two heartbeats in a row have promised; before that, the first one.
+    pub(super) promised: Duration,
+    /// What the last heartbeat promised.
+    last_promise: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
 }
 
@@ -71,7 +73,7 @@ struct HeartbeatSender {
 }
 
 impl System {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(super) fn new(now: Duration, promised: Duration) -> Self {
         Self {
             began: now,
             last: now,
@@ -81,7 +83,8 @@ impl System {
             groups: Vec::new(),
             twin: None,
             spacings: VecDeque::new(),
-            promised: Duration::ZERO,
+            promised,
+            last_promise: None,
             senders: BTreeMap::new(),
         }
     }
@@ -91,7 +94,12 @@ impl System {
     }
 
     pub(super) fn restore(SavedSystem { ids, twin, promised }: SavedSystem) -> Self {
-        Self { ids, twin, promised: promised.max(FIRST_WITHIN / 4), ..Self::new(Duration::ZERO) }
+        Self {
+            ids,
+            twin,
+            last_promise: Some(promised),
+            ..Self::new(Duration::ZERO, promised.max(FIRST_WITHIN / 4))
+        }
     }
 
     /// Whether both show the same groups. If they were heard side by side, the leaders must agree too,
@@ -129,12 +137,27 @@ impl System {
         !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
     }
 
+    /// Takes the place of another system. A single heartbeat does not change the spacing that that one promised.
+    pub(super) fn succeed(&mut self, other: &Self) {
+        if self.spacings.is_empty() {
+            self.promised = other.promised;
+        }
+    }
+
+    /// Whether this watcher has sent more than one heartbeat, and is not overdue.
+    pub(super) fn hears(&self, instance: &str, now: Duration) -> bool {
+        let sender = self.senders.get(instance);
+        sender.is_some_and(|it| it.last > it.began && now.saturating_sub(it.last) <= self.patience())
+    }
+
     /// Records a heartbeat. Returns true if it ends a silence that was reported.
     pub(super) fn beat(&mut self, now: Duration, promised: Duration) -> bool {
         if now > self.quiet_at() {
             self.began = now;
         }
-        self.promised = promised;
+        if self.last_promise.replace(promised) == Some(promised) {
+            self.promised = promised;
+        }
         let spacing = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
         // The length of a silence does not count as spacing.

@@ -1,5 +1,6 @@
 use super::*;
 
+mod forged;
 mod silence;
 
 /// The time this many seconds after the listener started.

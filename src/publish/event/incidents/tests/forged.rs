@@ -1,0 +1,111 @@
+//! No single message hides what the next heartbeats show.
+
+use super::*;
+
+const FIRING: [(u64, &str); 1] = [(2, "firing")];
+const STRANGER: Watcher = Watcher(Some("one"), "stranger", 0);
+
+/// Returns a listener that has followed a firing incident until second 5.
+fn following() -> Incidents {
+    let mut incidents = Incidents::default();
+    incidents.event(&A.event(2, State::Firing, 1), at(1));
+    (2..=5).for_each(|second| assert_eq!(receive(&mut incidents, A, "alerting", &FIRING, second), []));
+    incidents
+}
+
+fn changes(incidents: &mut Incidents, status: &str, active: &[(u64, &str)]) -> Vec<(Option<State>, State)> {
+    (6..=12).flat_map(|second| receive(incidents, A, status, active, second)).collect()
+}
+
+/// The senders, numbers and epochs that a forger may choose.
+fn forgeries(state: State) -> impl Iterator<Item = AlertEvent> {
+    let of = move |sender: Watcher| {
+        [(3, 5), (3, 1 << 20), (SEQ_MAX, 5), (SEQ_MAX, 1 << 20)]
+            .map(|(seq, epoch)| sender.event(seq, state, epoch))
+    };
+    [A, STRANGER, OTHER, OLD].into_iter().flat_map(of)
+}
+
+#[test]
+fn an_end_that_heartbeats_contradict_is_taken_back_and_the_real_events_are_news() {
+    for forged in forgeries(State::Resolved) {
+        let mut incidents = following();
+        incidents.event(&forged, at(5));
+        assert_eq!(changes(&mut incidents, "alerting", &FIRING), [(Some(State::Resolved), State::Firing)]);
+        let before = Some(State::Firing);
+        assert_eq!(incidents.event(&A.event(3, State::Resolved, 13), at(13)), Novelty::News { before });
+    }
+}
+
+#[test]
+fn a_forged_update_hides_neither_the_severity_nor_the_subject_nor_the_next_event() {
+    for forged in forgeries(State::Firing) {
+        let milder = AlertEvent { severity: Severity::Warning, ..forged.clone() };
+        let other = AlertEvent { check: "META_102".to_owned(), ..forged.clone() };
+        for (forged, corrections) in [(forged, 0), (milder, 1), (other, 1)] {
+            let mut incidents = following();
+            incidents.event(&forged, at(5));
+            assert_eq!(changes(&mut incidents, "alerting", &FIRING).len(), corrections, "{forged:?}");
+            assert_ne!(incidents.event(&A.event(3, State::Firing, 13), at(13)), Novelty::Duplicate);
+        }
+    }
+}
+
+#[test]
+fn an_event_from_the_future_does_not_keep_an_incident_open() {
+    let mut incidents = following();
+    incidents.event(&A.event(SEQ_MAX, State::Firing, 1 << 20), at(5));
+    assert_eq!(changes(&mut incidents, "ok", &[]), OVER);
+}
+
+#[test]
+fn a_number_in_one_heartbeat_does_not_hide_the_next_event() {
+    for sender in [A, STRANGER, OTHER] {
+        let mut incidents = following();
+        incidents.heartbeat(&sender.heartbeat("alerting", &[(SEQ_MAX, "firing")], 1 << 20), at(5));
+        assert_eq!(changes(&mut incidents, "alerting", &FIRING), []);
+        assert_ne!(incidents.event(&A.event(3, State::Resolved, 13), at(13)), Novelty::Duplicate);
+    }
+}
+
+#[test]
+fn heartbeats_that_waited_behind_an_end_do_not_take_it_back() {
+    let mut incidents = following();
+    incidents.event(&A.event(3, State::Resolved, 60), at(90));
+    for second in 6..60 {
+        assert!(incidents.heartbeat(&A.heartbeat("alerting", &FIRING, second), at(90)).missed.is_empty());
+    }
+}
+
+#[test]
+fn one_heartbeat_with_a_long_interval_does_not_hide_a_silence() {
+    let renamed = Watcher(Some("two"), "a", 0);
+    for (sender, is_after_the_alarm) in
+        [A, STRANGER, OTHER, OLD, renamed].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let mut incidents = following();
+        let sent = if is_after_the_alarm { 16 } else { 6 };
+        let mut is_quiet = false;
+        for second in 6..=30 {
+            if second == sent {
+                let (interval_ms, system_aliases) = (3_600_000, vec!["one".to_owned()]);
+                let forged = Heartbeat { interval_ms, system_aliases, ..sender.heartbeat("ok", &[], second) };
+                is_quiet &= !incidents.heartbeat(&forged, at(second)).back;
+            }
+            is_quiet |= !incidents.quiet(at(second)).is_empty();
+        }
+        assert!(is_quiet, "{:?} {} at {sent} s", sender.0, sender.1);
+    }
+}
+
+#[test]
+fn another_interval_counts_from_its_second_heartbeat() {
+    let mut incidents = following();
+    let slow = |second| Heartbeat { interval_ms: 60_000, ..B.heartbeat("ok", &[], second) };
+    incidents.heartbeat(&slow(6), at(6));
+    assert_eq!(incidents.quiet_at(), Some(at(16)));
+    incidents.heartbeat(&slow(7), at(7));
+    assert_eq!(incidents.quiet_at(), Some(at(247)));
+    receive(&mut incidents, STRANGER, "ok", &[], 8);
+    assert_eq!(incidents.quiet_at(), Some(at(248)), "nor does one short interval raise a false alarm");
+}
