@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::alert::AlertTable;
 use crate::check::Severity;
 use crate::event::Outgoing;
 use crate::stamp::{Stamp, parse_wall_ns};
@@ -95,6 +96,23 @@ impl IncidentLog {
             None => record,
         };
         self.incidents.insert(record.incident.clone(), record);
+    }
+
+    /// Adds the open incidents that it lacks, because its file was lost. Returns whether there were any.
+    pub(crate) fn complete(&mut self, alerts: &AlertTable, now: Stamp) -> bool {
+        let mut changed = false;
+        for alert in alerts.active() {
+            let known = self.incidents.get(&alert.incident);
+            // In a full history, it may have been dropped on purpose.
+            let is_lacking = known.map_or(self.incidents.len() < RECORDS_MAX, |known| {
+                known.ended.is_some() && known.seq < alert.open_sequence()
+            });
+            if is_lacking {
+                self.add(Record::of_alert(alert, alerts.announced_cause(&alert.identity), now));
+                changed = true;
+            }
+        }
+        changed
     }
 
     /// Marks incidents that have no end and are not `open` either, because a state was lost. Returns whether

@@ -1,5 +1,6 @@
 //! One incident in the history.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -7,12 +8,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::alert::State;
-use crate::check::{CauseKind, Severity};
+use crate::alert::{Alert, State};
+use crate::base::code;
+use crate::check::{CauseKind, Severity, by_code};
 use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{LIST_MAX, Outgoing};
-use crate::stamp::parse_wall_ns;
+use crate::stamp::{Stamp, parse_wall_ns};
 
 /// An incident. Its times are RFC 3339, UTC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,7 +34,7 @@ pub(crate) struct Record {
     /// No watcher follows it any more, and none has seen its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) end_unknown: bool,
-    /// The last times in which it was open.
+    /// Its last outages.
     pub(crate) periods: Vec<Period>,
     pub(crate) flaps: u32,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -58,7 +60,7 @@ pub(crate) struct Record {
 /// What the event says that tells most about an incident, or about one of its periods.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Description {
-    /// The seq of that event.
+    /// The seq of that event; 0 if it tells nothing of the fault, as an end.
     described_by: u64,
     pub(crate) severity: Severity,
     /// Whether it was more than a suspicion.
@@ -68,22 +70,41 @@ pub(crate) struct Description {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
     pub(crate) summary: String,
+    /// For a lost quorum: how many members answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    answering: Option<u64>,
 }
 
 impl Description {
-    /// The latest event tells most, unless it is milder. So a stop never hides a crash before it.
-    fn weight(&self) -> (Severity, bool, Option<bool>, u64) {
-        let is_unplanned = self.cause.as_ref().map(|cause| *cause != CauseKind::Stopping.to_string());
-        (self.severity, self.fired, is_unplanned, self.described_by)
+    fn shows_a_fault(&self) -> bool {
+        self.described_by > 0 && self.cause.is_some()
+    }
+
+    /// The latest event tells most, unless it is milder. So a stop never hides a crash before it, and the
+    /// election that ends a lost quorum does not hide the loss.
+    fn weight(&self) -> impl Ord + use<> {
+        let mild = [CauseKind::Stopping, CauseKind::ElectionUnderWay];
+        let is_grave = self.cause.as_ref().map(|cause| mild.iter().all(|mild| *cause != mild.to_string()));
+        let fewest = Reverse(self.answering.unwrap_or(u64::MAX));
+        (self.severity, self.fired, self.described_by > 0, is_grave, fewest, self.described_by)
     }
 }
 
-/// A time in which an incident was open.
+/// One outage: a time in which an incident was open. In a crash loop, the alert stays open between them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Period {
-    /// How many there were before it.
+    /// How often the incident had been reopened.
     flap: u32,
+    /// The seq of its first event.
+    #[serde(default)]
+    first_seq: u64,
+    /// The seq of the event that ended it while the alert stayed open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    returned_seq: Option<u64>,
     pub(crate) since: String,
+    /// When it began if an earlier outage has the same `since`. Known only of a single event.
+    #[serde(skip)]
+    silent_since: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<String>,
     /// Absent in the only period of an incident.
@@ -92,6 +113,10 @@ pub(crate) struct Period {
 }
 
 impl Period {
+    fn has_returned_before(&self, next: &Self) -> bool {
+        self.returned_seq.is_some_and(|seq| seq < next.first_seq)
+    }
+
     pub(crate) fn duration_ms(&self) -> Option<u64> {
         duration_ms(&self.since, self.ended.as_deref())
     }
@@ -108,6 +133,10 @@ impl Record {
         let impact = outgoing.details().impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
         let ended = (state == State::Resolved).then(|| event.timestamp.clone());
+        let cause = event.cause.as_ref().map(|cause| cause.kind);
+        let runs_again = check == code::META_001 && cause == Some(CauseKind::Restarted);
+        let answering = event.group.answering.filter(|_| check == code::META_006);
+        let last_heard = event.peer.as_ref().and_then(|peer| peer.last_heard.clone());
         Self {
             incident,
             check,
@@ -117,8 +146,11 @@ impl Record {
             duration_ms: duration_ms(&since, ended.as_deref()),
             periods: vec![Period {
                 flap: event.flaps,
+                first_seq: seq,
+                returned_seq: runs_again.then_some(seq),
                 since: since.clone(),
-                ended: ended.clone(),
+                silent_since: last_heard.or_else(|| Some(event.timestamp.clone())),
+                ended: ended.clone().or_else(|| runs_again.then(|| event.timestamp.clone())),
                 worst: None,
             }],
             since,
@@ -132,15 +164,60 @@ impl Record {
             reason: word(&json["reason"]).unwrap_or_default(),
             worst: Description {
                 // An end describes an incident only if nothing else does.
-                described_by: if state == State::Resolved { 0 } else { seq },
+                described_by: if state == State::Resolved || runs_again { 0 } else { seq },
                 severity,
                 fired: state == State::Firing || severity == Severity::Critical,
                 cause: word(&json["cause"]["kind"]).filter(|cause| cause != "unknown"),
                 rule: word(&json["rule"]),
                 summary: event.summary.clone(),
+                answering,
             },
             impact: impact.map(|impact| AssetImpact { worst: Vec::new(), ..impact }),
             events: to_raw_value(&outgoing.document()).map(|raw| (seq, raw.into())).into_iter().collect(),
+        }
+    }
+
+    /// Returns what an open alert tells of its incident, whose events are lost.
+    pub(super) fn of_alert(alert: &Alert, cause: Option<CauseKind>, now: Stamp) -> Self {
+        let ActiveIncident { check, group, peer, name, state, severity, incident, seq, since } =
+            ActiveIncident::of(alert);
+        let title = by_code(&check).map_or("", |check| check.title);
+        Self {
+            incident,
+            check,
+            group,
+            peer,
+            name,
+            periods: vec![Period {
+                flap: alert.flaps,
+                first_seq: seq,
+                returned_seq: None,
+                since: since.clone(),
+                silent_since: None,
+                ended: None,
+                worst: None,
+            }],
+            since,
+            ended: None,
+            duration_ms: None,
+            end_unknown: false,
+            flaps: alert.flaps,
+            merged: alert.merged.iter().cloned().collect(),
+            seq,
+            updated: now.to_string(),
+            state,
+            reason: "reminder".to_owned(),
+            worst: Description {
+                described_by: 0,
+                severity,
+                fired: alert.fired,
+                cause: cause.map(|cause| cause.to_string()),
+                rule: None,
+                summary: format!("{title}; the details were lost with the history"),
+                answering: None,
+            },
+            impact: None,
+            events: BTreeMap::new(),
         }
     }
 
@@ -168,7 +245,7 @@ impl Record {
         newer.events.extend(older.events);
         newer.events.retain(|seq, _| [newer.worst.described_by, newer.seq].contains(seq));
         // A watcher that did not hear of its end may have continued it.
-        if let Some(last) = newer.periods.last_mut() {
+        if let Some(last) = newer.periods.last_mut().filter(|last| last.returned_seq.is_none()) {
             last.ended.clone_from(&newer.ended);
         }
         newer
@@ -177,6 +254,12 @@ impl Record {
     /// Returns its periods, each with its own description.
     pub(crate) fn described_periods(&self) -> impl Iterator<Item = (&Period, &Description)> {
         self.periods.iter().map(|period| (period, period.worst.as_ref().unwrap_or(&self.worst)))
+    }
+
+    /// Returns how many outages it had; at least that many if the oldest ones are not kept.
+    pub(crate) fn outages(&self) -> u64 {
+        let further = self.periods.windows(2).filter(|pair| pair[0].flap == pair[1].flap).count();
+        u64::from(self.flaps) + 1 + further as u64
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -190,18 +273,29 @@ impl Record {
 }
 
 fn joined_periods(one: &Record, other: &Record) -> Vec<Period> {
-    let mut by_flap: BTreeMap<u32, (&Period, &Description)> = BTreeMap::new();
-    for (period, worst) in one.described_periods().chain(other.described_periods()) {
-        let known = by_flap.entry(period.flap).or_insert((period, worst));
-        known.0 = if known.0.ended.is_some() || period.ended.is_none() { known.0 } else { period };
-        known.1 = std::cmp::max_by_key(known.1, worst, |worst| worst.weight());
+    let mut all: Vec<_> = one.described_periods().chain(other.described_periods()).collect();
+    all.sort_by_key(|(period, _)| (period.flap, period.first_seq));
+    let mut joined: Vec<(Period, &Description)> = Vec::new();
+    for (period, worst) in all {
+        let mut period = period.clone();
+        let silent_since = period.silent_since.take();
+        match joined.last_mut().filter(|(last, _)| last.flap == period.flap) {
+            Some((last, _)) if worst.shows_a_fault() && last.has_returned_before(&period) => {
+                period.since = silent_since.max(last.ended.clone()).unwrap_or_default().max(period.since);
+                joined.push((period, worst));
+            }
+            Some((last, known)) => {
+                if last.returned_seq.is_none() && (last.ended.is_none() || period.returned_seq.is_some()) {
+                    (last.ended, last.returned_seq) = (period.ended, period.returned_seq);
+                }
+                *known = std::cmp::max_by_key(*known, worst, |worst| worst.weight());
+            }
+            None => joined.push((period, worst)),
+        }
     }
-    let last = by_flap.values().skip(by_flap.len().saturating_sub(LIST_MAX));
-    last.map(|&(period, worst)| Period {
-        worst: (by_flap.len() > 1).then(|| worst.clone()),
-        ..period.clone()
-    })
-    .collect()
+    let count = joined.len();
+    let last = joined.into_iter().skip(count.saturating_sub(LIST_MAX));
+    last.map(|(period, worst)| Period { worst: (count > 1).then(|| worst.clone()), ..period }).collect()
 }
 
 fn duration_ms(since: &str, ended: Option<&str>) -> Option<u64> {

@@ -124,3 +124,57 @@ fn the_worst_impact_is_kept() {
     ));
     assert_eq!(log.incidents["a"].impact.as_ref().unwrap().streams.unavailable, 58);
 }
+
+/// Three outages in one alert, which says at each return that the server runs. Its last answer was a second before
+/// each crash was told.
+fn crash_loop(seq: u64) -> Outgoing {
+    let mut one = event("a", seq, if seq == 90 { Resolved } else { Firing });
+    one.event.peer.as_mut().unwrap().last_heard = Some(at(seq - 1).to_string());
+    if [9, 25, 26, 47].contains(&seq) {
+        one.event.cause.as_mut().unwrap().kind = CauseKind::Restarted;
+    }
+    one
+}
+
+proptest! {
+    #[test]
+    fn a_crash_loop_has_each_outage_whichever_copies_are_merged(cut in 0_usize..10, is_swapped: bool) {
+        let seqs = [1, 2, 9, 21, 22, 25, 26, 41, 47, 90];
+        let mut copies = [&seqs[..cut], &seqs[..]].map(|seqs| log_of(seqs.iter().copied().map(crash_loop)));
+        if is_swapped {
+            copies.reverse();
+        }
+        let [mut log, other] = copies;
+        log.merge(other);
+        let record = &log.incidents["a"];
+        let told: Vec<_> = record
+            .described_periods()
+            .map(|(period, worst)| (period.since.clone(), period.duration_ms(), worst.cause.as_deref()))
+            .collect();
+        let outages = [(0, 9_000), (20, 5_000), (40, 7_000)];
+        prop_assert_eq!(told, outages.map(|(since, lasted)| (at(since).to_string(), Some(lasted), Some("crashed"))));
+        prop_assert_eq!((record.outages(), record.worst.cause.as_deref()), (3, Some("crashed")));
+    }
+}
+
+#[test]
+fn a_lost_quorum_is_described_by_its_worst_moment() {
+    use CauseKind::{ElectionUnderWay, NoLeaderElected, TooFewMembers};
+    let moments = [
+        (TooFewMembers, 2),
+        (TooFewMembers, 1),
+        (TooFewMembers, 2),
+        (ElectionUnderWay, 5),
+        (NoLeaderElected, 5),
+    ];
+    let log = log_of((1..).zip(moments).map(|(seq, (cause, answering))| {
+        let mut one = event("a", seq, Firing);
+        (one.event.check, one.event.peer) = ("META_006".to_owned(), None);
+        (one.event.group.answering, one.event.summary) =
+            (Some(answering), format!("{answering} of 5 answer"));
+        one.event.cause.as_mut().unwrap().kind = cause;
+        one
+    }));
+    let worst = &log.incidents["a"].worst;
+    assert_eq!((worst.cause.as_deref(), worst.summary.as_str()), (Some("too_few_members"), "1 of 5 answer"));
+}

@@ -10,6 +10,7 @@ use super::runtime::block_on;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::present::report::json;
+use crate::publish::event::LIST_MAX;
 use crate::publish::history::{Description, Excerpt, NoMoment, Query, Record, since_ns};
 use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::{Failure, FailureKind};
@@ -110,7 +111,8 @@ fn paragraph(record: &Record) -> String {
     while let Some((period, worst)) = periods.next() {
         let is_last = periods.peek().is_none();
         let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
-            Some(lasted) if is_last => format!("{lasted}, {}", record.reason),
+            Some(lasted) if is_last && record.is_open() => format!("{lasted}, its alert is still open"),
+            Some(lasted) if is_last && record.ended.is_some() => format!("{lasted}, {}", record.reason),
             Some(lasted) => lasted,
             None if is_last && record.is_open() => "still open".to_owned(),
             None => "end not seen".to_owned(),
@@ -127,8 +129,9 @@ fn paragraph(record: &Record) -> String {
     }
     let impact = record.impact.as_ref().and_then(|impact| impact.words());
     lines.extend(impact.map(|impact| format!("    at worst, {impact}")));
-    if record.flaps > 0 {
-        lines.push(format!("    it happened {} times in a row", u64::from(record.flaps) + 1));
+    if record.outages() > 1 {
+        let at_least = if record.periods.len() < LIST_MAX { "" } else { "at least " };
+        lines.push(format!("    it happened {at_least}{} times in a row", record.outages()));
     }
     lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
 }

@@ -28,6 +28,7 @@ impl Daemon {
             }
         }
         if self.changed && self.is_active(now) {
+            news |= self.incident_log.complete(self.pipeline.alert_table(), now);
             let open = self.pipeline.alert_table().active().map(|alert| alert.incident.as_str());
             news |= self.incident_log.compare(&open.collect());
         }
