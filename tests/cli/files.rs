@@ -71,7 +71,7 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
         &[],
         &[&names[..], &["15 epochs, 4 unreadable lines, 2 events"]].concat(),
     );
-    check(&["check", "--from", "-"], &input, 0, &["OK metawatch"], &names);
+    check(&["check", "--from", "-"], &input, 0, &["OK metawatch", "from line 20 on, is cut off"], &names);
     let flood = format!("{}{}", "nonsense\n".repeat(2_000), timeline());
     for arguments in [&["replay", "-"][..], &["check", "--from", "-"]] {
         let said =

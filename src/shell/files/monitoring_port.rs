@@ -2,6 +2,7 @@
 //! recognised: it lists the peers, and the leader that it names is not among them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
@@ -49,6 +50,21 @@ impl<'a> Report<'a> {
         self.reply.jetstream.meta()?.leader.as_ref()
     }
 
+    /// Whether this leader has heard a majority since another member of its group named another leader, or none.
+    /// A leader that was cut off goes on claiming to lead, but hears nobody.
+    fn supersedes(&self, other: &Self) -> bool {
+        let Some((own, theirs)) = self.reply.jetstream.meta().zip(other.reply.jetstream.meta()) else {
+            return false;
+        };
+        let is_of_its_group = self.reply.server.domain == other.reply.server.domain
+            && theirs
+                .leader_id
+                .map_or(own.cluster == theirs.cluster, |id| own.rows.iter().any(|row| row.peer == id));
+        let since = Duration::from_nanos(self.time().saturating_sub(other.time()).try_into().unwrap_or(0));
+        let heard = own.rows.iter().filter(|row| row.last_contact().is_some_and(|ago| ago < since)).count();
+        is_of_its_group && (heard + 1) * 2 > own.rows.len() + 1
+    }
+
     /// Returns the reply that the server would have sent over NATS, if it is the leader.
     fn as_leader(&self) -> Option<Box<RawValue>> {
         let meta = self.reply.jetstream.meta()?;
@@ -92,7 +108,10 @@ impl Look {
         reports.sort_by_cached_key(Report::time);
         let since = reports.last().map_or(0, Report::time).saturating_sub(ONE_LOOK_NS);
         let recent = reports.iter().filter(|report| report.time() >= since);
-        let latest: BTreeMap<_, _> = recent.map(|report| (&report.head.server_id, report)).collect();
+        let mut latest: BTreeMap<_, _> = recent.map(|report| (&report.head.server_id, report)).collect();
+        let leading: Vec<_> =
+            latest.values().copied().filter(|report| report.as_leader().is_some()).collect();
+        latest.retain(|_, report| !leading.iter().any(|leader| leader.supersedes(report)));
         let key = |report: &Report<'_>| (report.reply.server.domain.clone(), report.leader().cloned());
         let leaders: BTreeMap<_, _> =
             latest.values().filter_map(|report| Some((key(report), report.as_leader()?))).collect();

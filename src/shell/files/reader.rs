@@ -19,7 +19,7 @@ use crate::check::Verdict;
 use crate::event::Outgoing;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{Outcome, Settings};
-use crate::recording::items::{Found, NoItem, item_of};
+use crate::recording::items::{Found, NO_VALUE, NoItem, item_of};
 use crate::recording::{
     self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
 };
@@ -93,6 +93,8 @@ pub(super) struct Reader<'a> {
     last: Option<Outcome>,
     events: u64,
     bad_lines: BadLines,
+    /// The line of a broken value after which nothing was of use.
+    broken_end: Option<u64>,
 }
 
 impl<'a> Reader<'a> {
@@ -122,6 +124,7 @@ impl<'a> Reader<'a> {
             last: None,
             events: 0,
             bad_lines: BadLines::default(),
+            broken_end: None,
         }
     }
 
@@ -146,6 +149,13 @@ impl<'a> Reader<'a> {
                 outcome.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
             }
             None => {}
+        }
+        if let Some(line) = self.broken_end {
+            let text = format!(
+                "the newest part of the file, from line {line} on, is cut off or damaged: this is the state at {}",
+                outcome.step.view.epoch.closed
+            );
+            outcome.remark(RemarkKind::Caveat, text);
         }
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
@@ -188,8 +198,12 @@ impl<'a> Reader<'a> {
     fn take(&mut self, found: Found<'_>) -> Result<bool, Failure> {
         let bad = match found {
             Ok((line, value)) => self.take_value(line, value)?.map(|detail| BadLine { line, detail }),
-            Err(bad) => Some(bad),
+            Err(bad) => {
+                self.broken_end = self.broken_end.or((bad.detail != NO_VALUE).then_some(bad.line));
+                Some(bad)
+            }
         };
+        self.broken_end.take_if(|_| bad.is_none());
         if self.held_bytes > HELD_BYTES_MAX || self.held.len() + self.port_answers.len() > ENTRIES_MAX {
             let (name, limit) = (&self.name, HELD_BYTES_MAX >> 20);
             let message =

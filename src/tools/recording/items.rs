@@ -61,7 +61,7 @@ struct Kind<'a> {
 
 /// The beginning of every line that the `nats` command logs: the time of day. A 0 stands for any digit.
 const LOG_TIME: &[u8] = b"00:00:00 ";
-const NO_VALUE: &str = "no JSON object begins here";
+pub(crate) const NO_VALUE: &str = "no JSON object begins here";
 /// A value that was cut off swallows the next one, so its lines are read again. After this many further failures
 /// in them, a value has to end on its own line.
 const RETRIES_MAX: u32 = 2;

@@ -64,6 +64,26 @@ fn the_monitoring_port_shows_what_the_leader_knows_and_no_more() {
 }
 
 #[test]
+fn answers_from_before_and_after_an_election_show_the_later_leader() {
+    let at = |second: u32, mut reply: Value| {
+        reply["data"]["now"] = json!(format!("2026-11-22T12:00:{second:02}Z"));
+        reply
+    };
+    let before = || healthy().into_iter().map(|reply| at(10, reply));
+    let led_by_s2 = |contact: Value| {
+        at(15, member("s2", Some("s2"), 3, &[row("s1", contact.clone()), row("s3", contact)]))
+    };
+    for earlier in [1, 3] {
+        let file: Vec<_> = before().take(earlier).chain([led_by_s2(json!({}))]).collect();
+        check(CHECK, &jsz(&file), 0, &["led by s2"], &[]);
+    }
+    // This one has heard nobody since before the other's answer: it was cut off, and still claims to lead.
+    let stale = led_by_s2(json!({"active": 9_000_000_000_u64}));
+    let file: Vec<_> = before().take(1).chain([stale]).collect();
+    check(CHECK, &jsz(&file), 3, &["s1 and s2 claim to lead"], &[]);
+}
+
+#[test]
 fn an_archive_of_a_healthy_cluster_is_ok_whatever_else_it_holds() {
     let mut files = Vec::new();
     for (index, mut reply) in healthy().into_iter().enumerate() {
