@@ -123,6 +123,7 @@ pub(crate) async fn watch(
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
     let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
+    link.spawn(crate::shell::nats::failover::return_home);
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());

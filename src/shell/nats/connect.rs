@@ -12,6 +12,7 @@ mod diagnose;
 mod dial;
 mod discovery;
 mod event;
+mod home;
 mod identity;
 mod inbox;
 mod port;

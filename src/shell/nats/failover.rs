@@ -1,4 +1,4 @@
-//! Takes a poller whose server lacks routes to a server that has them.
+//! Takes a poller whose server lacks routes, or is frozen, to a server that works.
 //!
 //! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A poller moves
 //! only to where more servers answer, so it never goes back and forth.
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::request::Request;
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::epoch::{Ended, EpochData, ServerKey};
 use crate::observe::wire::Row;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::connect::Roamer;
@@ -35,11 +35,16 @@ enum Reach {
     /// A majority, but not a peer that the leader hears.
     LessThanTheLeader,
     Minority,
+    /// Not even the connected server. Its pings would take seconds longer to fail.
+    Nobody,
 }
 
 impl Reach {
-    /// Returns `None` if the connected server did not answer as a member.
+    /// Returns `None` if the epoch failed, or the connected server did not answer as a member.
     fn of(epoch: &EpochData) -> Option<Self> {
+        if epoch.heard == 0 && matches!(epoch.ended, Ended::Deadline | Ended::Quiet) {
+            return Some(Self::Nobody);
+        }
         let own = epoch.replies.iter().find(|reply| Some(reply.server.peer) == epoch.connected_to)?;
         let (size, domain) = (usize::try_from(own.jetstream.meta()?.size).ok()?, &own.server.domain);
         let neighbours = epoch.replies.iter().filter(|reply| reply.server.domain == *domain);
@@ -96,7 +101,7 @@ impl Failover {
             self.majority.send_replace(ids);
         }
         let delay = match reach {
-            Some(Reach::Minority) => Duration::ZERO,
+            Some(Reach::Minority | Reach::Nobody) => Duration::ZERO,
             // Until then, a peer that has crashed looks the same.
             Some(Reach::LessThanTheLeader) => IN_CONTACT,
             Some(Reach::All | Reach::Majority) | None => {
@@ -131,6 +136,12 @@ impl Failover {
 /// Asks through both at once, so that a server that has just returned counts for both.
 async fn hears_more(there: Client, here: Client) -> bool {
     matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there > here.max(1))
+}
+
+/// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
+pub(crate) async fn return_home(roamer: Roamer) {
+    let hears_as_much = async |there: Client, here: Client| matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there >= here.max(2));
+    roamer.return_home(hears_as_much).await;
 }
 
 async fn replies(client: &Client) -> Option<usize> {

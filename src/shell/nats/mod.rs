@@ -5,7 +5,7 @@ mod census;
 pub mod collect;
 pub mod config;
 pub mod connect;
-mod failover;
+pub(crate) mod failover;
 pub mod follow_up;
 pub(crate) mod inventory;
 pub mod listen;

@@ -161,3 +161,24 @@ async fn doctor_warns_until_another_server_can_be_reached() {
         assert_eq!(said.contains("no other address to go to"), servers == 1, "{said}");
     }
 }
+
+#[tokio::test]
+async fn a_watcher_returns_to_its_own_server_and_leaves_it_when_it_freezes() {
+    let mut cluster = Cluster::start(advertised()).await.unwrap();
+    let beyond = Watching { servers: cluster.url("s2"), ..Watching::default() };
+    let mut watch = cluster.observe(beyond).await.unwrap();
+    // With this interval, its pings would fail only after seconds.
+    let (url, flags) = (cluster.url("s1"), ["--interval", "2s"]);
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
+    watch.expect_status(Status::Ok).await;
+    cluster.kill("s1").unwrap();
+    watch.expect_peer("s1", State::Firing).await;
+    cluster.boot("s1").unwrap();
+    says(|| watcher.log(), "the first of the given servers works again").await;
+    watch.expect_peer("s1", State::Resolved).await;
+    cluster.freeze("s1").unwrap();
+    watch.expect_peer("s1", State::Firing).await;
+    let log = watcher.log();
+    let left = log.lines().rfind(|line| line.contains("connected again")).unwrap();
+    assert!(left.contains("s1") && left.contains("frozen"), "{log}");
+}

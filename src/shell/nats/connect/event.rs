@@ -160,6 +160,9 @@ impl Watcher {
                 if let Some(found) = servers.found() {
                     let to = servers.current().map(url);
                     match found.unsaid {
+                        Some(LostConnection { loss: loss @ Loss::Returned, server, .. }) => {
+                            tracing::info!(left = server, to, "{prefix}{}", loss.reason());
+                        }
                         Some(LostConnection { loss, server, address }) => {
                             let (reason, what) = (loss.reason(), loss.what());
                             tracing::warn!(server, address, reason, to, "{prefix}{what}, connected again");

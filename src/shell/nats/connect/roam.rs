@@ -68,7 +68,7 @@ impl Roamer {
     }
 
     /// Identifies the current connection; `None` while there is none.
-    fn generation(&self) -> Option<u64> {
+    pub(super) fn generation(&self) -> Option<u64> {
         let connected = self.client.connection_state() == ClientState::Connected;
         connected.then(|| self.client.statistics().connects.load(Ordering::Relaxed))
     }

@@ -26,6 +26,8 @@ pub(super) enum Loss {
     LameDuck,
     /// The server lacks routes, and we left it for one that has them.
     CutOff,
+    /// The first configured server works again, and we returned to it.
+    Returned,
     /// The server ended the connection because of the login: it has expired, was changed or was revoked.
     Login,
 }
@@ -36,7 +38,7 @@ impl Loss {
         match self {
             Self::Closed | Self::Login => "connection lost",
             Self::Silent => "connection timed out",
-            Self::LameDuck | Self::CutOff => "connection ended",
+            Self::LameDuck | Self::CutOff | Self::Returned => "connection ended",
         }
     }
 
@@ -46,7 +48,8 @@ impl Loss {
             Self::Closed => "the server or the network closed it, or pings were not answered",
             Self::Silent => "requests and pings get no answer: the server is frozen or cut off",
             Self::LameDuck => "the server is in lame duck mode, about to stop",
-            Self::CutOff => "the server is cut off from servers that another one reaches",
+            Self::CutOff => "the server is cut off from servers that another one reaches, or frozen",
+            Self::Returned => "the first of the given servers works again",
             Self::Login => "the login has expired, or was changed at the server",
         }
     }

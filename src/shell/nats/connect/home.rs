@@ -1,0 +1,72 @@
+//! Takes a watcher back to the first of its servers. Otherwise a rolling restart gathers all sidecars on one
+//! server, and none of them can tell in time when that host freezes.
+
+use std::time::Duration;
+
+use async_nats::{Client, ServerAddr};
+use tokio::time::{sleep, timeout};
+
+use super::Roamer;
+use super::servers::Loss;
+
+/// How often to look whether the link is away, and for how long its server must have run again.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The backoff grows up to this while nothing answers at the address ...
+const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
+/// ... and up to this while its server is of no use.
+const UNFIT_BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// What is at the first address.
+enum Home {
+    Down,
+    Unfit,
+    Ready,
+    /// The connected server, under another address.
+    Here,
+}
+
+impl Roamer {
+    /// Returns to the first configured address whenever its server `is_ready`, given a client of it and one of
+    /// the connected server. Never returns.
+    pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client, Client) -> F) {
+        let Some(home) = self.state.dialer.config.servers.first() else { return };
+        // The connection that is known to be at home, and the time before the next look.
+        let (mut at_home, mut backoff) = (None, LOOK_EVERY);
+        loop {
+            sleep(backoff).await;
+            let generation = self.generation();
+            if generation.is_none() || generation == at_home || self.address().as_ref() == Some(home) {
+                backoff = LOOK_EVERY;
+                continue;
+            }
+            match self.look_at(home, &is_ready).await {
+                Home::Down => backoff = (backoff * 2).min(DOWN_BACKOFF_MAX),
+                Home::Unfit => backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX),
+                Home::Here => at_home = generation,
+                Home::Ready if self.generation() == generation => {
+                    self.leave(Loss::Returned, Some(home.clone())).await;
+                    // A load balancer may accept the probe and fail the link, again and again.
+                    backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
+                }
+                Home::Ready => {}
+            }
+        }
+    }
+
+    async fn look_at<F: Future<Output = bool>>(
+        &self,
+        home: &ServerAddr,
+        is_ready: impl Fn(Client, Client) -> F,
+    ) -> Home {
+        let dialer = &self.state.dialer;
+        let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(home.clone())).await else {
+            return Home::Down;
+        };
+        if there.server_info().server_id == self.client.server_info().server_id {
+            return Home::Here;
+        }
+        // Its routes need a moment, and so does a crash right after the start.
+        sleep(LOOK_EVERY).await;
+        if is_ready(there, self.client.clone()).await { Home::Ready } else { Home::Unfit }
+    }
+}
