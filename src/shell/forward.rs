@@ -25,7 +25,7 @@ use crate::shell::nats::config::{ConnectConfig, Env, Secret};
 use crate::shell::nats::connect::{Retry, connect_subscriber};
 use crate::shell::nats::listen::overdue;
 use crate::tools::forward::answer::{Answer, Meaning};
-use crate::tools::forward::{Forward, ForwardRules, ReceiverKind};
+use crate::tools::forward::{Forward, ForwardRules, Link, ReceiverKind};
 use feed::Feed;
 use receiver::{Outcome, Receiver};
 use saver::Saver;
@@ -96,6 +96,7 @@ pub(crate) async fn run(
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
     }
+    forward.set_link(Link::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new() };
     // Even without a connection, receivers must learn that no heartbeat arrives.

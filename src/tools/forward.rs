@@ -11,6 +11,7 @@ pub mod alertmanager;
 pub mod answer;
 mod book;
 mod catch_up;
+mod connection;
 pub(crate) mod message;
 mod notice;
 mod receiver;
@@ -33,6 +34,8 @@ use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
 use catch_up::CatchUp;
+use connection::Connection;
+pub(crate) use connection::Link;
 use notice::{Notice, QUIET, Silence};
 use receiver::{Backlog, Paged, Receiver};
 pub use saved::SavedForward;
@@ -114,6 +117,7 @@ pub struct Forward {
     /// What people call these systems.
     names: BTreeMap<Option<String>, String>,
     catch_up: CatchUp,
+    connection: Connection,
     paged: Paged,
     changes: u64,
     /// Grows with every change that is worth saving.
@@ -139,6 +143,7 @@ impl Forward {
             last_beats: BTreeMap::new(),
             names: BTreeMap::new(),
             catch_up: CatchUp::default(),
+            connection: Connection::default(),
             paged: Paged::default(),
             changes: 0,
             revision: 0,
@@ -151,6 +156,11 @@ impl Forward {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             receiver.is_pager = true;
         }
+    }
+
+    /// Records the state of the connection on which alerts and heartbeats arrive.
+    pub(crate) fn set_link(&mut self, link: Link, now: Stamp) {
+        self.connection.set(link, now);
     }
 
     /// Handles a received alert event. `raw` is its original payload.
@@ -219,7 +229,12 @@ impl Forward {
             lines.push(Line::warn(crate::report::lines::other_sender(other_sender)));
         }
         for Missed { incident, before } in learned.missed {
-            lines.extend(self.take(Notice::of_incident(&incident, heartbeat, now), before, now));
+            let mut notice = Notice::of_incident(&incident, heartbeat, now);
+            // If its end was false, receivers know this id already.
+            if before == Some(State::Resolved) {
+                notice.revise(now);
+            }
+            lines.extend(self.take(notice, before, now));
         }
         lines.extend(self.stand_again(heartbeat, now));
         lines
@@ -257,27 +272,52 @@ impl Forward {
         }
     }
 
-    fn miss_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
+    /// When to report missing heartbeats, unless one arrives before.
+    fn quiet_at(&self) -> Option<Stamp> {
+        let overdue = self.incidents.quiet_at().filter(|_| !self.deaf)?;
+        Some(self.connection.delayed(self.started.plus(overdue)))
+    }
+
+    /// Updates the alerts about missing heartbeats when the connection was lost or is back.
+    fn reword_silences(&mut self, now: Stamp) -> Vec<Line> {
+        if !self.connection.outdates_at().is_some_and(|at| now.has_reached(at)) {
+            return Vec::new();
+        }
+        self.connection.told = self.connection.link;
         let mut lines = Vec::new();
-        if self.deaf {
+        for (system, last) in self.quiet.clone() {
+            let mut notice = Notice::of_quiet(self.silence(system, now), self.connection.link, last, now);
+            notice.revise(now);
+            lines.extend(self.take(notice, Some(State::Firing), now));
+        }
+        lines
+    }
+
+    fn miss_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
+        let mut lines = self.reword_silences(now);
+        if !self.quiet_at().is_some_and(|at| now.has_reached(at)) {
             return lines;
         }
+        let link = self.connection.link;
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
             // This was reported before a restart, and no heartbeat has been received since.
             if since.is_none() && !self.quiet_before.is_empty() {
                 continue;
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
-            let text = crate::report::lines::quiet(system.as_deref(), since.map(|_| last), now.since(last));
-            lines.push(
-                Line::error(text)
-                    .hint("check whether metawatch runs; open alerts stay open until it is back"),
-            );
+            lines.push(if link == Link::Up {
+                let text =
+                    crate::report::lines::quiet(system.as_deref(), since.map(|_| last), now.since(last));
+                Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
+            } else {
+                Line::error(link.headline()).hint("check the servers, and the network and login of forward")
+            });
+            self.connection.told = link;
             // So many can only be invented.
             if self.quiet.len() < STANDING_MAX {
                 self.quiet.insert(system.clone(), last);
             }
-            lines.extend(self.take(Notice::of_quiet(self.silence(system, now), last, now), None, now));
+            lines.extend(self.take(Notice::of_quiet(self.silence(system, now), link, last, now), None, now));
         }
         lines
     }
@@ -378,7 +418,7 @@ impl Forward {
 
     /// When there is something to do if nothing is received before.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
-        let quiet = self.incidents.quiet_at().filter(|_| !self.deaf).map(|at| self.started.plus(at));
+        let quiet = self.quiet_at().into_iter().chain(self.connection.outdates_at());
         let kept =
             self.quiet.values().map(|last| last.plus(self.rules.keep)).filter(|at| !now.has_reached(*at));
         let unheard = (!self.unheard.is_empty()).then(|| self.started.plus(self.rules.keep));
@@ -392,7 +432,7 @@ impl Forward {
                 _ => next,
             })
         });
-        quiet.into_iter().chain(kept).chain(unheard).chain(posts).min_by_key(|at| at.steady_ns())
+        quiet.chain(kept).chain(unheard).chain(posts).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether every receiver has everything.

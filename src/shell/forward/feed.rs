@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::doctor::rights::SHIPPED_INBOX;
 use crate::event::{AlertEvent, Heartbeat};
-use crate::forward::Forward;
+use crate::forward::{self, Forward};
 use crate::name::printable;
 use crate::shell::clock::Clock;
 use crate::shell::connect::{Link, LinkEvent, Operation};
@@ -46,6 +46,19 @@ pub(super) enum Input {
 /// Returns the subjects of alerts and of heartbeats.
 pub(super) fn subjects(prefix: &str) -> (String, String) {
     (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"))
+}
+
+fn link_after(event: &LinkEvent) -> Option<forward::Link> {
+    match event {
+        LinkEvent::Connected => Some(forward::Link::Up),
+        LinkEvent::Disconnected => Some(forward::Link::Lost),
+        LinkEvent::AuthorizationViolation => Some(forward::Link::NotAdmitted),
+        LinkEvent::PermissionDenied { .. }
+        | LinkEvent::SlowConsumer
+        | LinkEvent::LameDuck
+        | LinkEvent::Closed
+        | LinkEvent::Error(_) => None,
+    }
 }
 
 impl Feed {
@@ -94,6 +107,7 @@ impl Feed {
             Input::Link(event) => {
                 let (alerts, heartbeats) = subjects(&self.prefix);
                 refused(&event, &alerts, &heartbeats, &mut forward.deaf)?;
+                link_after(&event).into_iter().for_each(|link| forward.set_link(link, now));
                 is_behind = self.take_news(&event).await?;
             }
             Input::Alert(message) => {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use serde_json::Value;
 
 use super::alertmanager::{Annotations, Labels};
+use super::connection::Link;
 use super::message::{Message, advised};
 use crate::alert::State;
 use crate::base::code;
@@ -18,7 +20,8 @@ use crate::stamp::{Stamp, human_duration, parse_wall_ns};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str = "check whether metawatch runs, and the server that it is connected to";
+pub(super) const QUIET_ADVICE: &str =
+    "check whether the NATS servers and metawatch run, and whether forward reaches them";
 /// The types of the documents that a webhook gets besides alert events.
 const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
@@ -146,15 +149,18 @@ impl Notice {
         }
     }
 
-    /// Creates the notice that nobody has been watching since `last`.
-    pub(super) fn of_quiet(silence: Silence, last: Stamp, now: Stamp) -> Self {
-        Self::about_quiet(
-            silence,
-            State::Firing,
-            "nobody watches, no heartbeats of metawatch arrive",
-            last,
-            now,
-        )
+    /// Creates the notice that no heartbeat has arrived since `last`.
+    pub(super) fn of_quiet(silence: Silence, link: Link, last: Stamp, now: Stamp) -> Self {
+        Self::about_quiet(silence, State::Firing, link.headline(), last, now)
+    }
+
+    /// Gives it an id of its own, because it replaces a notice that receivers already have.
+    pub(super) fn revise(&mut self, now: Stamp) {
+        self.id = format!("{}.{}", self.id, now.wall_ns() / 1_000_000);
+        if let Ok(Value::Object(mut body)) = serde_json::from_str(&self.body) {
+            body.insert("id".to_owned(), self.id.clone().into());
+            self.body = Value::Object(body).to_string().into();
+        }
     }
 
     /// Creates the notice that somebody is watching again.
@@ -222,7 +228,7 @@ impl Notice {
         ]);
         labels.extend(system.iter().map(|system| ("system".into(), shortened(&printable(system), NAME_MAX))));
         let body = serde_json::to_string(&document).unwrap_or_default();
-        let mut annotations = annotations(&body, "nobody watches the meta group", &incident);
+        let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self { state, since, labels, annotations, body: body.into(), id, incident, system }
     }

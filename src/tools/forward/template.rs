@@ -108,7 +108,12 @@ fn in_words(error: &Error) -> String {
 /// Returns documents with each status, and with names that need escaping.
 fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
-    let quiet = Notice::of_quiet(Silence { system: None, name: String::new(), after_ms: 0 }, now, now);
+    let quiet = Notice::of_quiet(
+        Silence { system: None, name: String::new(), after_ms: 0 },
+        super::connection::Link::Up,
+        now,
+        now,
+    );
     let event = |state: &str, severity: &str| {
         let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
         let event = json!({

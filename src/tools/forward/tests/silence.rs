@@ -1,6 +1,9 @@
 //! Systems that fall silent.
 
+use std::collections::BTreeSet;
+
 use super::*;
+use crate::tools::forward::Link;
 
 #[test]
 fn a_watcher_that_is_heard_again_under_another_system_id_is_missed_no_more() {
@@ -231,4 +234,73 @@ fn sidecars_that_are_replaced_one_by_one_are_not_missed_but_another_system_is() 
             assert_eq!(stage.all_keys().len(), missed + 1, "{first:?} {second:?} {restarts}");
         }
     }
+}
+
+impl Stage {
+    /// Changes the connection, and passes the time without heartbeats.
+    fn hear_nothing(&mut self, link: Link, until: u64) {
+        self.forward.set_link(link, at(self.now));
+        while self.now < until {
+            self.now += 1;
+            self.post(|_| OK);
+        }
+    }
+
+    fn summaries(&self) -> Vec<String> {
+        let summary = |(_, post): &(u64, Post)| {
+            serde_json::from_str::<Value>(&post.body).unwrap()["summary"].to_string()
+        };
+        self.posts.iter().map(summary).collect()
+    }
+}
+
+#[test]
+fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.run(10, &[], |_| OK);
+    stage.hear_nothing(Link::Lost, 40);
+    stage.hear_nothing(Link::Up, 60);
+    stage.run(70, &[], |_| OK);
+    let (said, keys) = (stage.summaries(), stage.all_keys());
+    let words = ["no server can be reached", "nobody watches", "arrive again"];
+    assert!(said.len() == 3 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
+    assert_ne!(keys[0], keys[1]);
+}
+
+#[test]
+fn watchers_get_time_to_come_back_with_their_servers_but_not_for_ever() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.run(10, &[], |_| OK);
+    stage.hear_nothing(Link::Lost, 18);
+    stage.hear_nothing(Link::Up, 22);
+    stage.run(30, &[], |_| OK);
+    assert_eq!(stage.summaries(), [""; 0]);
+    while stage.now < 100 {
+        stage.forward.set_link(Link::Lost, at(stage.now));
+        stage.hear_nothing(Link::Up, stage.now + 2);
+    }
+    assert_eq!(stage.summaries().len(), 1);
+}
+
+#[test]
+fn a_forged_end_pages_again_and_the_real_end_arrives() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.forward.make_pager(0);
+    let open = event("a", 1, State::Firing);
+    stage.event("a", 1, State::Firing);
+    stage.run(10, &[&open], |_| OK);
+    stage.event("a", 9_999, State::Resolved);
+    stage.run(14, &[&open], |_| OK);
+    stage.event("a", 2, State::Resolved);
+    stage.run(20, &[], |_| OK);
+    let state = |(_, post): &(u64, Post)| serde_json::from_str::<Value>(&post.body).unwrap()["state"].clone();
+    assert_eq!(
+        stage.posts.iter().map(state).collect::<Vec<_>>(),
+        ["firing", "resolved", "firing", "resolved"]
+    );
+    assert_eq!(
+        stage.keys().into_iter().collect::<BTreeSet<_>>().len(),
+        4,
+        "receivers drop a key that they know"
+    );
 }
