@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, State, SubjectInfo, Transition,
 };
+use crate::base::code;
 use crate::cadence::Cadence;
 use crate::check::{self, CauseKind, Check, Finding, Judgements, KnownAlerts, Verdict};
 use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
@@ -173,6 +174,7 @@ impl Pipeline {
         waiting: impl DoubleEndedIterator<Item = &'a Outgoing>,
     ) -> ReplicatedState {
         let mut state = ReplicatedState::new(&self.alert_table, waiting, &self.settings.prefix);
+        state.alerts.iter_mut().for_each(|alert| alert.save_loss(&self.history.stores));
         state.alerts.extend_from_slice(&self.unknown_alerts);
         ReplicatedState {
             system: self.system.id().map(str::to_owned),
@@ -200,6 +202,7 @@ impl Pipeline {
     pub fn adopt(&mut self, mut state: ReplicatedState, now: Stamp) -> (Vec<Outgoing>, usize) {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let invalid = self.learn_system(&state, true, now);
+        state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
         let restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
         self.alert_table.replace(restored.alerts);
@@ -231,6 +234,7 @@ impl Pipeline {
         self.unknown_alerts = SavedAlert::take_unknown(&mut state.alerts, now);
         let is_unnamed = self.system.id().is_none();
         let invalid = self.learn_system(&state, is_unnamed, now);
+        state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
         let mut restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
         let reported = self.alert_table.sequences();
@@ -387,6 +391,9 @@ impl Pipeline {
         let mut transitions =
             self.alert_table
                 .apply(findings, &self.judgements, now, life, shown, |identity| about(view, identity));
+        for alert in self.alert_table.active().filter(|alert| alert.identity.check == code::META_108) {
+            self.history.blackouts.mark_reported(&alert.identity.group);
+        }
         self.impact_updates.add(
             self.keeper.reports(),
             findings,

@@ -24,6 +24,7 @@ mod meta_103;
 mod meta_104;
 mod meta_105;
 mod meta_106;
+mod meta_108;
 mod returning;
 mod server_002;
 mod server_008;
@@ -102,7 +103,7 @@ macro_rules! checks {
 checks! {
     meta_001, meta_002, meta_006, meta_101,
     meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
-    server_002, server_008, server_017, server_019,
+    meta_108, server_002, server_008, server_017, server_019,
 }
 
 /// The released [`Check::run`] of every check.

@@ -6,6 +6,7 @@
 //! set of replies does not depend on their order.
 
 mod ages;
+mod blackouts;
 mod changes;
 mod contact;
 mod group;
@@ -36,6 +37,7 @@ use crate::observe::epoch::EpochData;
 use inconsistencies::Inconsistencies;
 
 pub use ages::HistoryTimes;
+pub(crate) use blackouts::{Blackout, Stage};
 pub use contact::TermLength;
 pub use healthy::healthy_group;
 pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
@@ -44,7 +46,7 @@ pub use load::{Growth, Load, Restart, Run};
 pub(crate) use mesh::MESH_MAX;
 pub(crate) use remarks::{RemarkKind, Remarks, Scope};
 pub(crate) use restarts::{LOOP_WINDOW, Loop, Restarts};
-pub(crate) use stores::Stored;
+pub(crate) use stores::{Loss, Stored, Stores};
 pub use streak::Streak;
 pub(crate) use types::label;
 pub use types::{
@@ -94,6 +96,7 @@ pub(crate) fn merge_with_remarks(
     };
     remarks.list_in(&mut view);
     history.stores.update(&view);
+    history.blackouts.update(&view);
     (view, remarks)
 }
 

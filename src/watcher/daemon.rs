@@ -25,7 +25,6 @@ use std::time::Duration;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
-use crate::observe::view::SavedRuns;
 use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
 use crate::publish::event::heartbeat::Status;
@@ -47,6 +46,7 @@ pub(crate) use effect::{Input, Output};
 pub use losses::LossKind;
 use losses::Losses;
 use persistence::Persistence;
+use runs::KeptRuns;
 use status::StatusHistory;
 pub use supervision::{Progress, Supervision};
 
@@ -59,6 +59,8 @@ const CHECKS_APART_MIN: Duration = Duration::from_millis(250);
 const OVERSLEPT: Duration = Duration::from_secs(1);
 /// An epoch that has not ended this long after its timeout never will: this watcher sees nothing.
 const STUCK: Duration = Duration::from_secs(2);
+/// Subscribers believe a longer interval than that of the last active watcher only when it is repeated.
+const SECOND_HEARTBEAT_WITHIN: Duration = Duration::from_secs(2);
 /// The longest time for a shutdown, including the last events and the last state.
 const GOODBYE_MAX: Duration = Duration::from_millis(1_500);
 /// The part of that time reserved for the last events.
@@ -119,6 +121,8 @@ pub struct Daemon {
     /// The result of the last epoch, needed to judge the answers to follow-up questions.
     last: Option<Box<Outcome>>,
     asking: bool,
+    /// Whether this watcher was active at the end of the last epoch.
+    was_active: bool,
     status: Option<Status>,
     losses: Losses,
     /// Whether the alerts or the outbox may have changed since the state was last kept.
@@ -133,7 +137,7 @@ pub struct Daemon {
     /// What is remembered for the status page and the metrics.
     shown: StatusHistory,
     incident_log: IncidentLog,
-    kept_runs: Option<SavedRuns>,
+    kept_runs: KeptRuns,
     lines: Vec<Line>,
 }
 
@@ -170,6 +174,7 @@ impl Daemon {
             number: 0,
             last: None,
             asking: false,
+            was_active: false,
             status: None,
             losses: Losses::default(),
             changed: false,
@@ -178,7 +183,7 @@ impl Daemon {
             farewell: false,
             shown: StatusHistory::new(now),
             incident_log: IncidentLog::default(),
-            kept_runs: None,
+            kept_runs: KeptRuns::default(),
             lines: Vec::new(),
         };
         if let Some(state) = restored {
@@ -384,7 +389,9 @@ impl Daemon {
         self.enqueue(events, now, effects);
         self.changed = true;
         self.persistence.epoch_ended();
-        if self.is_active(now) {
+        let (is_active, was_active) = (self.is_active(now), self.was_active);
+        self.was_active = is_active;
+        if is_active {
             effects.extend(self.heartbeat(&step.heartbeat, now));
         }
         if !self.asking
@@ -394,7 +401,8 @@ impl Daemon {
             effects.push(Effect::Ask(follow_up));
         }
         // If the next epoch was due while this one ran, it opens now, and the interval counts from there.
-        let due = self.opened.plus(step.next_in);
+        let longest = if is_active && !was_active { SECOND_HEARTBEAT_WITHIN } else { step.next_in };
+        let due = self.opened.plus(step.next_in.min(longest));
         self.last = Some(Box::new(outcome));
         if matches!(self.phase, Phase::Gathering(..)) {
             self.phase = Phase::Resting(if now.has_reached(due) { now } else { due });
@@ -498,6 +506,7 @@ impl Daemon {
     /// Keeps the current state, if it has changed, and asks for it to be saved.
     fn keep(&mut self, now: Stamp, effects: &mut Vec<Effect>) {
         self.keep_history(now);
+        self.confirm_shared_runs(now);
         if std::mem::take(&mut self.changed) {
             self.keep_runs(now);
             let mut state = self.pipeline.replicated_state(self.dispatcher.outbox.iter());

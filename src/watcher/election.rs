@@ -315,6 +315,12 @@ impl Election {
         self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.name.as_str())
     }
 
+    /// Whether another watcher is active, sees the servers, and has sent its last message on time.
+    pub(crate) fn active_sees_servers(&self, now: Stamp) -> bool {
+        let claim = self.claims.leader(self.timing, self.interval, now);
+        claim.is_some_and(|claim| claim.message.sees_servers && now.since(claim.at) <= self.pace())
+    }
+
     /// The approximate number of watchers, including this one. A lost reserve still counts for some time.
     pub fn watchers(&self) -> u64 {
         if self.subscribes_to_all() { self.members.len() as u64 + 1 } else { self.watchers }

@@ -7,6 +7,7 @@
 //! the servers.
 
 mod assets;
+mod blackouts;
 mod files;
 mod leader;
 mod many;

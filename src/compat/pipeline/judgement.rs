@@ -33,6 +33,7 @@ fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
         (code::META_103, ..) => Situation::CrashLoop,
         (code::META_104, ..) => Situation::RouteMissing,
         (code::META_105, ..) => Situation::StreamsLost,
+        (code::META_108, ..) => Situation::AllWereDown,
         (_, CauseKind::StorageFilling, _)
             if cause.because.iter().any(|reason| reason.contains(OF_MEMORY)) =>
         {

@@ -39,6 +39,14 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::MemoryFilling => for_full_memory(&name),
         Situation::LeaderDisputed => for_disagreement(),
         Situation::StreamsLost => for_lost_streams(),
+        Situation::AllWereDown => vec![
+            say(
+                "find out what stopped them all: read the end of their previous logs, and those of their hosts",
+            ),
+            say(
+                "check the streams: those in memory are empty, and after a power cut the last writes may be lost",
+            ),
+        ],
         _ if is_diagnosed => by_cause(),
         Situation::CrashLoop => vec![
             say(

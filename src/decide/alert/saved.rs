@@ -4,9 +4,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
+use crate::base::code;
 use crate::check::{self, CauseKind, Grounds, Severity, Verdict};
 use crate::diagnosis::{DIAGNOSES_MAX, Diagnosis};
 use crate::name::{Name, PeerId};
+use crate::observe::view::Stores;
 use crate::stamp::Stamp;
 
 /// An alert remembers at most this many merged incidents.
@@ -55,6 +57,9 @@ pub struct SavedAlert {
     asked: Vec<CauseKind>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     told_of: Vec<(Option<Grounds>, Option<CauseKind>)>,
+    /// For lost streams: what was stored before, in bytes. Only that tells when the messages are back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost_bytes: Option<u64>,
 }
 
 /// Why a saved alert is rejected.
@@ -105,6 +110,26 @@ impl SavedAlert {
             diagnosis: alert.diagnosis.clone(),
             asked: alert.followed_up.iter().copied().collect(),
             told_of: alert.announced_causes.clone(),
+            lost_bytes: None,
+        }
+    }
+
+    fn is_about_lost_streams(&self) -> bool {
+        self.check == code::META_105 && self.state != State::Resolved
+    }
+
+    /// Adds to an alert about lost streams how much was lost.
+    pub(crate) fn save_loss(&mut self, stores: &Stores) {
+        if self.is_about_lost_streams() {
+            self.lost_bytes = stores.loss(&self.group).and_then(|loss| loss.bytes);
+        }
+    }
+
+    /// Lets `stores` continue with the loss that this alert is about, if any.
+    pub(crate) fn restore_loss(&self, stores: &mut Stores, now: Stamp) {
+        if self.is_about_lost_streams() {
+            let since = Stamp::at_wall(self.since_ns.min(now.wall_ns()), now);
+            stores.resume_loss(&self.group, since, self.lost_bytes);
         }
     }
 

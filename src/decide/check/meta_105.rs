@@ -9,7 +9,7 @@ use super::level::fault;
 use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
 use crate::base::code;
 use crate::name::{bytes, join_some, thousands};
-use crate::view::{GroupView, Stored};
+use crate::view::{GroupView, Loss, Stored};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_105,
@@ -25,23 +25,39 @@ pub(super) const CHECK: Check = Check {
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
     let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
-    if let Some(loss) = context.history.stores.loss(&group.key) {
-        let names = join_some(loss.members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
+    let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&finding));
+    // What only an alert has told of ends with that alert, whichever watcher ends it.
+    if let Some(loss) = loss.filter(|loss| !loss.is_over && (is_open || loss.emptied.is_some())) {
         let words = format!("the servers of meta group {} came back without their streams", group.key);
-        let because = vec![
-            format!("{names} had no stream after a restart"),
-            format!("before it they held {}", in_words(loss.before)),
-        ];
-        findings.push(fault(finding, Situation::StreamsLost, words, because).since(Some(loss.since)));
-    } else if context.is_open(&finding) {
+        findings.push(
+            fault(finding, Situation::StreamsLost, words, reasons(loss, group)).since(Some(loss.since)),
+        );
+    } else if is_open {
         let stored = Stored::of_group(group);
-        let words = format!("meta group {} has streams again: {}", group.key, in_words(stored));
+        let but = if loss.is_none_or(|loss| loss.is_repaired(stored)) {
+            ""
+        } else {
+            "; their messages may be lost"
+        };
+        let words = format!("meta group {} has streams again: {}{but}", group.key, in_words(stored));
         if stored.streams > 0 {
             finding.verdict = Verdict::Clear;
             finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
         }
         findings.push(finding);
     }
+}
+
+fn reasons(loss: &Loss, group: &GroupView) -> Vec<String> {
+    let Some((members, before)) = &loss.emptied else {
+        let before = loss.bytes.map(|lost| format!("before it they held {} on disk", bytes(lost)));
+        return ["they had no stream after a restart".to_owned()].into_iter().chain(before).collect();
+    };
+    let names = join_some(members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
+    vec![
+        format!("{names} had no stream after a restart"),
+        format!("before it they held {}", in_words(*before)),
+    ]
 }
 
 fn in_words(stored: Stored) -> String {

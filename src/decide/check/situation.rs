@@ -35,6 +35,8 @@ pub(crate) enum Situation {
     StreamsLost,
     /// The memory storage of the peer is nearly full.
     MemoryFilling,
+    /// Group: all its servers were down at once, and are back.
+    AllWereDown,
 }
 
 impl Situation {
@@ -50,6 +52,7 @@ impl Situation {
             Self::Renamed => CauseKind::Renamed,
             Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,
             Self::MemoryFilling => CauseKind::StorageFilling,
+            Self::AllWereDown => CauseKind::Restarted,
         }
     }
 

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use super::blackouts::Blackouts;
 use super::changes::Changes;
 use super::contact::Tenure;
 use super::load::{RunHistory, StorageHistory};
@@ -74,6 +75,7 @@ pub struct History {
     gateways: BTreeSet<Name>,
     moves: domains::DomainMoves,
     pub(crate) stores: Stores,
+    pub(crate) blackouts: Blackouts,
     recalled: BTreeMap<Name, runs::Recalled>,
 }
 

@@ -50,10 +50,19 @@ impl Stored {
 #[derive(Clone, Debug)]
 pub(crate) struct Loss {
     pub(crate) since: Stamp,
-    /// The members that came back empty.
-    pub(crate) members: Vec<PeerId>,
-    /// What they stored before.
-    pub(crate) before: Stored,
+    /// How much was on disk before; `None` if only an alert of an older version tells of the loss.
+    pub(crate) bytes: Option<u64>,
+    /// The members that came back empty, and what they stored before; `None` if only an alert tells of it.
+    pub(crate) emptied: Option<(Vec<PeerId>, Stored)>,
+    /// Whether the group has had streams again for long enough, or with enough in them.
+    pub(crate) is_over: bool,
+}
+
+impl Loss {
+    /// Whether at least half of what was lost is back.
+    pub(crate) fn is_repaired(&self, stored: Stored) -> bool {
+        self.bytes.is_some_and(|bytes| stored.bytes >= bytes / 2)
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -106,6 +115,15 @@ impl Stores {
         self.0.entry(group.clone()).or_default().members.extend(members);
     }
 
+    /// Continues with the loss that an open alert is about, unless this watcher has seen it itself.
+    pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
+        let loss = &mut self.0.entry(group.clone()).or_default().loss;
+        if loss.as_ref().is_none_or(|loss| loss.is_over) {
+            *loss = Some(Loss { since, bytes, emptied: None, is_over: false });
+        }
+    }
+
+    /// Returns the last loss of a group.
     pub(crate) fn loss(&self, group: &Name) -> Option<&Loss> {
         self.0.get(group)?.loss.as_ref()
     }
@@ -128,9 +146,9 @@ impl Group {
         let stored = Stored::of_group(group);
         if stored.streams > 0 {
             // Applications create their streams again, without the messages.
-            self.loss.take_if(|loss| {
-                stored.bytes >= loss.before.bytes / 2 || now.since(loss.since) >= CHANGE_SHOWN
-            });
+            if let Some(loss) = &mut self.loss {
+                loss.is_over |= loss.is_repaired(stored) || now.since(loss.since) >= CHANGE_SHOWN;
+            }
             self.empty_since = None;
             return;
         }
@@ -142,8 +160,12 @@ impl Group {
         self.empty_since = (is_empty && group.led).then(|| self.empty_since.unwrap_or(now));
         let has_lasted = self.empty_since.is_some_and(|since| now.since(since) >= RECREATED_WITHIN);
         if is_empty && (before.bytes > 0 || has_lasted) {
-            let since = self.loss.as_ref().map_or(now, |loss| loss.since);
-            self.loss = Some(Loss { since, members: emptied().map(|(id, _)| *id).collect(), before });
+            let running = self.loss.as_ref().filter(|loss| !loss.is_over);
+            // Streams that were created again and lost again do not make the first loss smaller.
+            let bytes = running.and_then(|loss| loss.bytes).max(Some(before.bytes));
+            let (since, members) = (running.map_or(now, |loss| loss.since), emptied().map(|(id, _)| *id));
+            self.loss =
+                Some(Loss { since, bytes, emptied: Some((members.collect(), before)), is_over: false });
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::check::{CauseKind, Check, Grounds, Impact, Judgement, Situation, Witn
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
 use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, EpochFacts, GroupView, PeerView};
+use crate::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
 /// How many answers of servers a description quotes ...
 const QUOTED_MAX: usize = 2;
@@ -53,6 +53,12 @@ pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<Words>
     Some(Words { headline, peers: None, description: description + " without a confirmed recovery" })
 }
 
+/// Whether the peer was down during its alert, even if that never got beyond a suspicion.
+fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
+    let load = alert.identity.peer.and_then(|id| group.peer(id)?.load.as_ref());
+    load.is_some_and(|load| matches!(load.run, Run::Restarted(restart) if restart.at >= alert.since))
+}
+
 /// Returns the words of an event about a peer, which is called `name`.
 pub(super) fn of_peer(
     alert: &Alert,
@@ -88,7 +94,7 @@ pub(super) fn of_peer(
         }
         State::Suspected => suspected(name, finding),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
-        State::Resolved if reason == Reason::Withdrawn => {
+        State::Resolved if reason == Reason::Withdrawn && !has_restarted(alert, group) => {
             format!("{name} is healthy, the suspicion is withdrawn")
         }
         State::Resolved => format!("{name} is back after {duration}"),

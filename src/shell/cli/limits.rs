@@ -172,6 +172,7 @@ mod tests {
             "META_104",
             "META_105",
             "META_106",
+            "META_108",
             "SERVER_019",
         ];
         check_chosen("--checks META_004,default", Some(&usual));

@@ -102,6 +102,10 @@ impl Coordinator {
         self.election.collects(now)
     }
 
+    pub(super) fn active_sees_servers(&self, now: Stamp) -> bool {
+        self.election.active_sees_servers(now)
+    }
+
     /// Whether this watcher subscribes to the subjects of all other watchers.
     pub(super) fn subscribes_to_all(&self) -> bool {
         self.election.subscribes_to_all()

@@ -101,6 +101,16 @@ impl Annexes {
         self.held.insert(annex, (digest_of(&content), content));
     }
 
+    pub(crate) fn held(&self, annex: Annex) -> Option<&RawValue> {
+        self.held.get(&annex).map(|(_, content)| &**content)
+    }
+
+    /// Saves a content that differs from the held one only in its times, and is not worth sending.
+    pub(crate) fn refresh(&mut self, annex: Annex, content: Arc<RawValue>) {
+        self.unread.entry(annex).and_modify(|unread| *unread = content.clone());
+        self.unsaved.insert(annex, content);
+    }
+
     /// Returns, once, a content that was restored.
     pub(crate) fn take_unread(&mut self, annex: Annex) -> Option<Arc<RawValue>> {
         self.unread.remove(&annex)

@@ -14,6 +14,8 @@ impl Election {
     pub(super) fn contend(&mut self, now: Stamp) {
         let since = *self.leaderless_since.get_or_insert(now);
         let limit = self.timing.unit * LEADERLESS_UNITS_MAX + self.timing.spread(self.watchers);
+        // While all servers were down, no candidate could be heard.
+        let since = self.joined.map_or(since, |joined| joined.max(since));
         let may_wait = now.since(since) <= limit;
         let isolated = self.is_isolated(now);
         let listened = self.joined.is_some_and(|at| now.since(at) >= self.timing.listening());

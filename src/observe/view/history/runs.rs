@@ -1,5 +1,6 @@
 //! What must outlive a watcher that restarts together with its server: the last run of each member, what it
-//! stored, and the recent restarts. Without it, such a watcher sees neither a crash loop nor an emptied volume.
+//! stored, and the recent restarts. Without it, such a watcher sees no crash loop, no emptied volume and
+//! no blackout.
 //!
 //! Every watcher saves its own copy, and adds those of the others to it. A restart is known by the run that it
 //! ended, so it counts once.
@@ -13,6 +14,7 @@ use super::{GroupHistory, History};
 use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 use crate::view::ages::{HistoryTimes, Saved};
+use crate::view::blackouts::{Recollection, SavedBlackout};
 use crate::view::mesh::MESH_MAX;
 use crate::view::restarts::{LOOP_WINDOW, Restarts};
 use crate::view::stores::Member;
@@ -29,6 +31,9 @@ const NEW_FOR: Duration = Duration::from_secs(15);
 pub(crate) struct SavedRuns {
     /// When it was made, in nanoseconds since 1970. Its ages count back from then.
     at_ns: i64,
+    /// When it was last known to be current, if that was later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    confirmed_ns: Option<i64>,
     /// Whether its watcher was stopped. It may then have missed the announcement of its server.
     stopped: bool,
     groups: BTreeMap<Name, GroupRuns>,
@@ -39,6 +44,8 @@ pub(super) struct GroupRuns {
     leader: Option<PeerId>,
     members: BTreeMap<PeerId, Member>,
     restarts: Saved,
+    #[serde(flatten)]
+    blackout: SavedBlackout,
 }
 
 /// What a copy says about a group, until an epoch merges that group.
@@ -55,10 +62,15 @@ impl SavedRuns {
         Self { stopped: true, ..self }
     }
 
+    pub(crate) fn confirmed(self, now: Stamp) -> Self {
+        Self { confirmed_ns: Some(now.wall_ns()), ..self }
+    }
+
     /// Whether this copy is worth saving after the `last` one.
     pub(crate) fn is_news_after(&self, last: &Self) -> bool {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
+                && one.blackout.facts() == other.blackout.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
                 && one.members.values().map(Member::facts).eq(other.members.values().map(Member::facts))
         };
@@ -83,19 +95,30 @@ impl History {
                     leader: group.changes.last_leader(),
                     members,
                     restarts: group.restarts.save(now),
+                    blackout: self.blackouts.save(key, now),
                 },
             ))
         };
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
-        (!groups.is_empty()).then_some(SavedRuns { at_ns: now.wall_ns(), stopped, groups })
+        (!groups.is_empty()).then_some(SavedRuns {
+            at_ns: now.wall_ns(),
+            confirmed_ns: None,
+            stopped,
+            groups,
+        })
     }
 
     /// Adds the copy of an earlier run of this watcher, or of another watcher.
     pub(crate) fn recall_runs(&mut self, saved: SavedRuns, now: Stamp) {
-        let made = Stamp::at_wall(saved.at_ns.min(now.wall_ns()), now);
-        let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed: made, now });
+        let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
+        let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
+        let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed, now });
         self.recalled.clear();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
+            let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
+            let was_stopped = saved.stopped;
+            self.blackouts
+                .recall(&key, Recollection { saved: &runs.blackout, runs: ids, times, was_stopped });
             let known = self.groups.get_mut(&key);
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {

@@ -1,0 +1,70 @@
+//! META_108: all servers of a meta group were down at once. No alert can be published meanwhile, so this one
+//! fires when they are back, and ends when they have a leader. This check is in no published catalogue; the
+//! code is our own.
+//!
+//! Source: `server.id` of each member's own reply, before and after a time without any reply.
+
+use super::level::{fault, without_data};
+use super::{Check, Context, Judgement, Measure, Problem, Severity, Situation, Subject, Unit, Verdict};
+use crate::base::code;
+use crate::base::stamp::{human_duration, millis};
+use crate::observe::view::{Blackout, GroupView, Stage};
+
+pub(super) const CHECK: Check = Check {
+    code: code::META_108,
+    title: "NATS All Servers Down",
+    category: "Health",
+    severity: Severity::Critical,
+    event: "all_servers_down",
+    usual: true,
+    about: Subject::Condition,
+    well: "{} works",
+    run: super::findings_only,
+};
+
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    let open = without_data(check, group, None, context);
+    let last = context.history.blackouts.last(&group.key).filter(|last| last.facts.stage != Stage::Possible);
+    let is_due = |last: &&Blackout| last.facts.stage == Stage::Confirmed || (open.is_some() && !group.led);
+    if let Some(blackout) = last.filter(is_due) {
+        findings.push(explain(Judgement::new(check, group, None, Verdict::Fault), group, blackout));
+    } else if let Some(mut open) = open {
+        let words = last.map(|last| format!("meta group {} works again; {}", group.key, headline(last)));
+        open.problem = Problem { words, ..Problem::default() }.into();
+        open.measure = last.map(measure);
+        findings.push(if group.led { open.with(Verdict::Clear) } else { open });
+    }
+}
+
+fn explain(mut finding: Judgement, group: &GroupView, blackout: &Blackout) -> Judgement {
+    let Blackout { since, until, facts } = blackout;
+    let (restarted, size) = (facts.restarted.len() as u64, group.size.unwrap_or_default());
+    let mut because = vec![
+        format!("no member of meta group {} was heard between {since} and {until}", group.key),
+        format!(
+            "{restarted} of {} came back with a new server id, and none with its old one",
+            size.max(restarted)
+        ),
+    ];
+    if !facts.is_certain {
+        finding.severity = Severity::Warning;
+        because.push("they may have restarted one after the other".to_owned());
+    }
+    finding.rule = Some(CHECK.event);
+    finding.measure = Some(measure(blackout));
+    finding.occurrence = Some(until.since(*since).as_secs());
+    fault(finding, Situation::AllWereDown, headline(blackout), because).since(Some(*since))
+}
+
+fn headline(Blackout { since, until, facts }: &Blackout) -> String {
+    let lasted = human_duration(until.since(*since));
+    match (facts.is_certain, facts.was_watched) {
+        (true, true) => format!("all servers were down: none answered for {lasted}"),
+        (true, false) => format!("all servers were down for up to {lasted}"),
+        (false, _) => format!("all servers restarted while no watcher saw them for {lasted}"),
+    }
+}
+
+fn measure(blackout: &Blackout) -> Measure {
+    Measure { value: millis(blackout.until.since(blackout.since)), limit: 0, critical: None, unit: Unit::Ms }
+}

@@ -1,0 +1,236 @@
+//! Whether all servers of a group were down at once.
+//!
+//! Nobody can be asked or told meanwhile, and a cut network looks the same. But a server takes a new id at every
+//! start: if no run that was heard before the silence is heard after it, the servers were down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::ages::HistoryTimes;
+use super::{Answer, ClusterView, GroupView, PeerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, millis};
+
+/// No rolling restart fits into a shorter gap ...
+const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
+/// ... and in a longer one, it is no coincidence that one took place while we could not see.
+const COINCIDENCE_MAX: Duration = Duration::from_secs(600);
+
+/// Why a group was not heard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Gap {
+    /// It was not asked.
+    #[default]
+    BetweenEpochs,
+    /// Other servers answered, so other checks report it.
+    OnlyThisGroup,
+    NoServerAnswered,
+    WatcherDied,
+    WatcherStopped,
+}
+
+/// A time in which no member of a group was heard, and after which only new runs were.
+#[derive(Clone, Debug)]
+pub(crate) struct Blackout {
+    /// The last answer before it.
+    pub(crate) since: Stamp,
+    /// The first answer after it.
+    pub(crate) until: Stamp,
+    pub(crate) facts: BlackoutFacts,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BlackoutFacts {
+    /// False if the servers may as well have restarted one after the other.
+    pub(crate) is_certain: bool,
+    /// Whether a watcher asked all the time.
+    pub(crate) was_watched: bool,
+    /// The members that have answered with a new id.
+    pub(crate) restarted: BTreeSet<PeerId>,
+    /// The earlier runs of the others.
+    awaited: BTreeMap<PeerId, Name>,
+    pub(crate) stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// An earlier run may still answer.
+    Possible,
+    Confirmed,
+    /// Its alert was opened.
+    Reported,
+}
+
+/// What is saved of a group, beside the runs of its members. Times are ages in milliseconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct SavedBlackout {
+    /// Absent if the group answered the last epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unheard_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    blackout: Option<(u64, u64, BlackoutFacts)>,
+}
+
+impl SavedBlackout {
+    /// Returns everything but its times.
+    pub(super) fn facts(&self) -> (bool, Option<&BlackoutFacts>) {
+        (self.unheard_ms.is_some(), self.blackout.as_ref().map(|(.., facts)| facts))
+    }
+}
+
+/// What a watcher knew of a group when it saved its runs.
+pub(super) struct Recollection<'a> {
+    pub(super) saved: &'a SavedBlackout,
+    pub(super) runs: BTreeMap<PeerId, Name>,
+    pub(super) times: HistoryTimes,
+    pub(super) was_stopped: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Group {
+    /// The last run of each member.
+    runs: BTreeMap<PeerId, Name>,
+    heard: Option<Stamp>,
+    gap: Gap,
+    last: Option<Blackout>,
+}
+
+/// The last blackout of each group, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Blackouts(BTreeMap<Name, Group>);
+
+impl Blackouts {
+    /// Takes in a view.
+    pub(super) fn update(&mut self, view: &ClusterView) {
+        for group in &view.groups {
+            self.0.entry(group.key.clone()).or_default().follow(group, view);
+        }
+        // A group that was only recalled is in no view before it answers.
+        let is_recalled = |group: &Group| matches!(group.gap, Gap::WatcherDied | Gap::WatcherStopped);
+        if self.0.len() > view.groups.len() {
+            self.0.retain(|key, group| is_recalled(group) || view.group(key).is_some());
+        }
+    }
+
+    pub(crate) fn last(&self, group: &Name) -> Option<&Blackout> {
+        self.0.get(group)?.last.as_ref()
+    }
+
+    /// Records that the alert about the confirmed blackout of a group is open.
+    pub(crate) fn mark_reported(&mut self, group: &Name) {
+        let last = self.0.get_mut(group).and_then(|group| group.last.as_mut());
+        if let Some(last) = last.filter(|last| last.facts.stage == Stage::Confirmed) {
+            last.facts.stage = Stage::Reported;
+        }
+    }
+
+    pub(super) fn save(&self, group: &Name, now: Stamp) -> SavedBlackout {
+        let Some(group) = self.0.get(group) else { return SavedBlackout::default() };
+        let age = |at| millis(now.since(at));
+        SavedBlackout {
+            unheard_ms: group.heard.filter(|_| group.gap != Gap::BetweenEpochs).map(age),
+            blackout: group.last.as_ref().map(|last| (age(last.since), age(last.until), last.facts.clone())),
+        }
+    }
+
+    /// Continues with what an earlier run of this watcher, or the active watcher, knew.
+    pub(super) fn recall(&mut self, key: &Name, recollection: Recollection<'_>) {
+        let Recollection { saved, runs, times, was_stopped } = recollection;
+        let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
+        let last = saved.blackout.clone().map(|(since, until, facts)| Blackout {
+            since: times.ago(since),
+            until: times.ago(until),
+            facts,
+        });
+        let group = self.0.entry(key.clone()).or_default();
+        let is_newer = group.heard.is_none_or(|own| heard > own);
+        let stays = group.last.as_ref().is_some_and(|own| match own.facts.stage {
+            Stage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
+            // If the other watcher has seen the new runs and found no blackout, only we were away.
+            Stage::Possible | Stage::Confirmed => {
+                !own.facts.restarted.iter().any(|peer| runs.get(peer) == group.runs.get(peer))
+            }
+        });
+        if !stays && (is_newer || group.last.is_some() || runs == group.runs) {
+            group.last = last;
+        }
+        if is_newer {
+            group.gap = if was_stopped { Gap::WatcherStopped } else { Gap::WatcherDied };
+            (group.runs, group.heard) = (runs, Some(heard));
+        }
+    }
+}
+
+impl Group {
+    fn follow(&mut self, group: &GroupView, view: &ClusterView) {
+        let answers = |peer: &&PeerView| peer.answer != Answer::None && !peer.server_id.is_empty();
+        let answering = || group.peers.iter().filter(answers);
+        if answering().next().is_none() {
+            self.gap = match self.gap {
+                Gap::BetweenEpochs | Gap::OnlyThisGroup if view.epoch.informative => Gap::OnlyThisGroup,
+                Gap::BetweenEpochs | Gap::OnlyThisGroup => Gap::NoServerAnswered,
+                Gap::NoServerAnswered | Gap::WatcherDied | Gap::WatcherStopped => self.gap,
+            };
+            return;
+        }
+        let now = view.epoch.closed;
+        let is_new = |peer: &PeerView| self.runs.get(&peer.id).map(|run| *run != peer.server_id);
+        let are_new = || answering().filter_map(is_new);
+        let is_pending = self.last.as_ref().is_some_and(|last| last.facts.stage != Stage::Reported);
+        if !is_pending && are_new().next().is_some() && are_new().all(|is_new| is_new) {
+            self.last = self.possible_blackout(group, now).or(self.last.take());
+        }
+        self.last
+            .take_if(|last| last.facts.stage == Stage::Possible && !last.facts.follow(group, answering()));
+        if group.led {
+            self.runs.retain(|id, _| group.peer(*id).is_some());
+        }
+        self.runs.extend(answering().map(|peer| (peer.id, peer.server_id.clone())));
+        (self.heard, self.gap) = (Some(now), Gap::BetweenEpochs);
+    }
+
+    fn possible_blackout(&self, group: &GroupView, until: Stamp) -> Option<Blackout> {
+        let since = self.heard?;
+        let lasted = until.since(since);
+        // After a rolling restart, a group has its leader.
+        let is_obvious = !group.led || lasted < ROLLING_RESTART_MIN;
+        let is_certain = match self.gap {
+            Gap::OnlyThisGroup => return None,
+            // Two requests by hand may be days apart.
+            Gap::BetweenEpochs if !is_obvious => return None,
+            Gap::BetweenEpochs | Gap::WatcherStopped => is_obvious,
+            Gap::NoServerAnswered | Gap::WatcherDied => is_obvious || lasted <= COINCIDENCE_MAX,
+        };
+        let facts = BlackoutFacts {
+            is_certain,
+            was_watched: self.gap == Gap::NoServerAnswered,
+            restarted: BTreeSet::new(),
+            awaited: self.runs.clone(),
+            stage: Stage::Possible,
+        };
+        Some(Blackout { since, until, facts })
+    }
+}
+
+impl BlackoutFacts {
+    /// Takes in the members that answer. Returns false if one of them has run all the time.
+    fn follow<'a>(&mut self, group: &GroupView, answering: impl Iterator<Item = &'a PeerView>) -> bool {
+        for peer in answering {
+            match self.awaited.remove(&peer.id) {
+                Some(run) if run == peer.server_id => return false,
+                Some(_) => self.restarted.extend([peer.id]),
+                None => {}
+            }
+        }
+        // A member that stays away must not hide the outage, unless the new leader hears from it.
+        let is_down = |id: &PeerId| group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online);
+        let are_enough = group.quorum.is_some_and(|quorum| self.restarted.len() as u64 >= quorum);
+        if are_enough && self.awaited.keys().all(is_down) {
+            (self.stage, self.awaited) = (Stage::Confirmed, BTreeMap::new());
+        }
+        true
+    }
+}
