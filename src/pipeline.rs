@@ -368,6 +368,7 @@ impl Pipeline {
         let (rules, inventories) = (&self.settings.rules, self.keeper.inventories());
         let mut context = check::Context::new(view, rules, known, &self.history, inventories);
         context.asks_only_leaders = self.asks_only_leaders;
+        context.names_assets = self.keeper.options.names;
         work(&context);
     }
 

@@ -56,7 +56,8 @@ impl CatchUp {
         let lost_messages = inventory.losses.iter().any(|loss| loss.runs.contains(&peer.server_id));
         let found = Self { lacking, lost_messages, ..unknown };
         let Some(backlog) = &holder.backlog else {
-            return (lacking.is_some() || lost_messages).then_some(found);
+            return (lacking.is_some() || lost_messages || inventory.in_doubt.contains(&peer.id))
+                .then_some(found);
         };
         // Time since the last measurement is no evidence of a stall.
         let stalled = between(backlog.moved_ns, holder.listed_ns);

@@ -24,7 +24,9 @@ mod meta_103;
 mod meta_104;
 mod meta_105;
 mod meta_106;
+mod meta_107;
 mod meta_108;
+mod meta_109;
 mod returning;
 mod server_002;
 mod server_008;
@@ -103,7 +105,7 @@ macro_rules! checks {
 checks! {
     meta_001, meta_002, meta_006, meta_101,
     meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
-    meta_108, server_002, server_008, server_017, server_019,
+    meta_107, meta_108, meta_109, server_002, server_008, server_017, server_019,
 }
 
 /// The released [`Check::run`] of every check.
@@ -267,6 +269,8 @@ pub struct Context<'a> {
     inventories: &'a Inventories,
     /// Whether the followers were not asked, so that their silence is no reason for anything.
     pub(crate) asks_only_leaders: bool,
+    /// Whether findings may name accounts, streams and consumers.
+    pub(crate) names_assets: bool,
     chosen: Vec<(&'static Check, Judge)>,
 }
 
@@ -281,7 +285,17 @@ impl<'a> Context<'a> {
         let (opened, now) = (view.epoch.opened, view.epoch.closed);
         let all = CHECKS.iter().zip(JUDGES.iter().copied());
         let chosen = all.filter(|(check, _)| check.is_chosen(rules)).collect();
-        Self { rules, opened, now, known, history, inventories, asks_only_leaders: false, chosen }
+        Self {
+            rules,
+            opened,
+            now,
+            known,
+            history,
+            inventories,
+            asks_only_leaders: false,
+            names_assets: false,
+            chosen,
+        }
     }
 
     /// Runs the chosen checks on a group. If this watcher knows less about a cause than was announced before,

@@ -57,7 +57,7 @@ pub(crate) struct AssetImpact {
 pub(crate) struct Counts {
     /// They have no quorum or no leader.
     pub(crate) unavailable: u64,
-    /// They are degraded: they work, but the next failure would leave them without a quorum in sync.
+    /// They are degraded: they work, but a replica is broken, or the next failure would leave them without a quorum in sync.
     pub(crate) no_margin: u64,
 }
 

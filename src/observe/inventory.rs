@@ -58,6 +58,9 @@ pub(crate) struct Inventory {
     /// The age of the youngest stream that has never had a message, so that its loss could not be seen.
     #[serde(skip)]
     pub(crate) youngest_empty: Option<Duration>,
+    /// The peers of the streams that are below their remembered sequence, but may still get it back.
+    #[serde(skip)]
+    pub(crate) in_doubt: BTreeSet<PeerId>,
     /// Whether the next survey decides about a loss.
     #[serde(skip)]
     pub(crate) suspects_loss: bool,

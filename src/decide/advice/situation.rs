@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::group::check_own_routes;
-use super::store::{for_full_memory, for_lost_streams, for_stuck_election};
+use super::store::{
+    for_broken_assets, for_full_memory, for_lost_messages, for_lost_streams, for_stuck_election,
+};
 use super::{Advice, GroupCase, PeerCase, for_disagreement, for_group, list, peer, raft, run, say};
 use crate::base::name::Name;
 use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation};
@@ -39,6 +41,8 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::MemoryFilling => for_full_memory(&name),
         Situation::LeaderDisputed => for_disagreement(),
         Situation::StreamsLost => for_lost_streams(),
+        Situation::AssetsBroken => for_broken_assets(),
+        Situation::MessagesLost => for_lost_messages(),
         Situation::AllWereDown => vec![
             say(
                 "find out what stopped them all: read the end of their previous logs, and those of their hosts",

@@ -33,6 +33,10 @@ pub(crate) enum Situation {
     RouteMissing,
     /// Group: its servers came back without their streams.
     StreamsLost,
+    /// Group: streams or consumers lack a leader or a replica although all peers are online.
+    AssetsBroken,
+    /// Group: streams have lost messages.
+    MessagesLost,
     /// The memory storage of the peer is nearly full.
     MemoryFilling,
     /// Group: all its servers were down at once, and are back.
@@ -44,7 +48,9 @@ impl Situation {
     pub(crate) fn kind(self) -> CauseKind {
         match self {
             Self::Plain(kind) => kind,
-            Self::ListDisputed | Self::LeaderDisputed => CauseKind::Unknown,
+            Self::ListDisputed | Self::LeaderDisputed | Self::AssetsBroken | Self::MessagesLost => {
+                CauseKind::Unknown
+            }
             Self::OutOfSight => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
             Self::Busy => CauseKind::MonitoringStuck,

@@ -15,8 +15,8 @@ use crate::view::{Answer, ClusterView, GroupView};
 /// The shortest pause between two surveys, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// After assets were created or deleted, the pause is this long for each replica of the fullest server.
-/// Listing one costs a server up to 60 µs, so constant change costs it 0.2 % of a core.
-const PAUSE_PER_REPLICA: Duration = Duration::from_millis(30);
+/// Listing one costs a server up to 70 µs, so constant change costs it 0.2 % of a core.
+const PAUSE_PER_REPLICA: Duration = Duration::from_millis(35);
 /// A catch-up or a fault is followed this many times as closely, and less so the longer it lasts.
 const CATCH_UP_FACTOR: u32 = 10;
 /// A new stream is looked at for its first messages this many times as seldom.

@@ -140,7 +140,7 @@ impl<'a> Left<'a> {
             return (self.in_sync < self.needed).then_some(List::Blocking);
         }
         // The loss of a stream whose every replica is told to stop is the caller's choice.
-        let must_keep = stop.keep_messages || !self.staying.is_empty();
+        let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
         let may_be_in_memory = asset.has_messages_in_memory || asset.change == Some(Change::Created);
         is_touched.then_some(if size >= REPLICATED {
             List::Changing

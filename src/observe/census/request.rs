@@ -7,9 +7,9 @@ use crate::name::{Name, PeerId};
 use crate::view::{Answer, GroupView, PeerView};
 use crate::wire::version;
 
-/// The most that a list needs when it is compressed, in bytes: its head, and each replica. With random names
-/// and ordinary configurations, 57 to 83 were measured.
-const LIST_BYTES: (u64, u64) = (2_000, 200);
+/// The most that a list needs when it is compressed, in bytes: a reserve for large configurations, and each
+/// replica. With random names and ordinary configurations, 57 to 83 were measured.
+const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 
 /// How much the servers are asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,8 +80,8 @@ impl Target {
 
     /// Whether its list may be larger than this when it is compressed.
     pub(crate) fn may_exceed(&self, bytes: usize) -> bool {
-        let ((head, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
-        streams.saturating_add(consumers).saturating_mul(each).saturating_add(head) > bytes as u64
+        let ((reserve, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
+        streams.saturating_add(consumers).saturating_mul(each).saturating_add(reserve) > bytes as u64
     }
 
     /// Returns the payload for `PING.JSZ`. The server's own subject would need another permission.

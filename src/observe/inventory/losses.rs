@@ -85,6 +85,11 @@ impl Sequences {
         is_lost.then_some(earlier)
     }
 
+    /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a loss.
+    pub(super) fn are_ahead_of(&self, stream: &JudgedAsset<'_>) -> bool {
+        self.get(stream.key).is_some_and(|seen| seen.0 > stream.sequence)
+    }
+
     /// Whether a stream was seen with a lower sequence once, so that the next survey decides.
     pub(super) fn are_in_doubt(&self) -> bool {
         self.0.values().flat_map(BTreeMap::values).any(|seen| seen.2)

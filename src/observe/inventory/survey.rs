@@ -138,6 +138,7 @@ struct Draft<'a> {
     backlogs: BTreeMap<PeerId, Backlog>,
     sequences: Sequences,
     loss: Loss,
+    in_doubt: BTreeSet<PeerId>,
     youngest_empty: Option<Duration>,
     voters_unchecked: bool,
 }
@@ -160,6 +161,7 @@ impl<'a> Draft<'a> {
             backlogs: BTreeMap::new(),
             sequences: Sequences::default(),
             loss: Loss { found_ns: now_ns, ..Loss::default() },
+            in_doubt: BTreeSet::new(),
             youngest_empty: None,
             voters_unchecked: false,
         }
@@ -199,6 +201,9 @@ impl<'a> Draft<'a> {
         Backlog::add(&mut self.backlogs, asset, self.now_ns);
         if let Some(earlier) = self.sequences.follow(asset, &self.survey.before.sequences) {
             self.lose(asset.key, asset.replicas.keys(), Some((earlier, asset.sequence)));
+        }
+        if self.sequences.are_ahead_of(asset) {
+            self.in_doubt.extend(asset.replicas.keys());
         }
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
@@ -262,6 +267,7 @@ impl<'a> Draft<'a> {
             suspects_loss: self.sequences.are_in_doubt(),
             sequences: Arc::new(self.sequences),
             losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
+            in_doubt: self.in_doubt,
             youngest_empty: self.youngest_empty,
         }
     }

@@ -29,7 +29,7 @@ pub(crate) struct Condition {
 pub(crate) enum Harm {
     /// It has no quorum or no leader.
     Unavailable,
-    /// It works, but the next failure would leave it without a quorum in sync.
+    /// It works, but a replica is broken, or the next failure would leave it without a quorum in sync.
     #[serde(other)]
     Degraded,
 }
@@ -72,11 +72,10 @@ impl Condition {
         let voting = states().filter(|flaw| flaw.is_none_or(|state| state.votes())).count();
         let in_sync = states().filter(Option::is_none).count();
         let needed = quorum(members.len().saturating_add(self.stale_voters));
-        let is_whole = in_sync == members.len() && self.unassigned == 0 && self.stale_voters == 0;
         if self.leaderless || voting < needed {
             Some(Harm::Unavailable)
         } else {
-            (!is_whole && in_sync <= needed).then_some(Harm::Degraded)
+            (self.is_broken() || (in_sync < members.len() && in_sync <= needed)).then_some(Harm::Degraded)
         }
     }
 }

@@ -172,7 +172,9 @@ mod tests {
             "META_104",
             "META_105",
             "META_106",
+            "META_107",
             "META_108",
+            "META_109",
             "SERVER_019",
         ];
         check_chosen("--checks META_004,default", Some(&usual));

@@ -1,3 +1,5 @@
+mod broken;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -61,7 +63,9 @@ impl Watcher {
             events.extend(step.events.iter().map(|event| json!(event.document())));
             if let Some(survey) = self.pipeline.keeper().due(&step.view, now) {
                 let world = World { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
-                let census = world.census(survey.begin(now), &survey.targets);
+                let mut census = world.census(survey.begin(now), &survey.targets);
+                let vanished = survey.vanished(&census);
+                world.explain(&mut census, vanished);
                 self.pipeline.keeper().surveyed(survey.finish(&census, &census), now);
                 self.surveys += 1;
             }
