@@ -97,8 +97,7 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest sequence of its replicas, and the one that each must have reached.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
-    /// Whether it is a mirror without messages. Only its leader has a sequence then, which counts as 0.
-    pub(crate) is_empty_mirror: bool,
+    pub(crate) is_mirror: bool,
     /// Whether it is a stream in memory that holds messages or is being written to.
     pub(crate) has_messages_in_memory: bool,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
@@ -203,7 +202,7 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
-            is_empty_mirror: is_empty_mirror(asset, config),
+            is_mirror: config.is_mirror,
             has_messages_in_memory: config.in_memory && (holds_messages || sequence > target),
             created_ns: asset.created_ns,
             listed_ns: asset.listed_ns,
@@ -281,14 +280,11 @@ impl<'a> Evidence<'a> {
     }
 }
 
-fn is_empty_mirror(asset: &Asset, config: Config) -> bool {
-    config.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0)
-}
-
-/// Returns the highest sequence of the replicas.
+/// Returns the highest sequence of the replicas. An empty mirror takes its origin's on the leader only.
 fn highest(asset: &Asset, config: Config) -> u64 {
+    let is_empty_mirror = config.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
     let sequences = asset.replicas.iter().map(|replica| replica.sequence);
-    sequences.max().filter(|_| !is_empty_mirror(asset, config)).unwrap_or(0)
+    sequences.max().filter(|_| !is_empty_mirror).unwrap_or(0)
 }
 
 /// Returns the replica that leads, if exactly one does. One without a Raft node names itself, too.

@@ -73,7 +73,8 @@ impl Sequences {
         let now = Seen(stream.sequence, stream.listed_ns / 1_000_000, false);
         let is_same_stream = |Seen(_, seen_ms, _): &Seen| stream.created_ns / 1_000_000 <= *seen_ms;
         let higher = before.get(stream.key).filter(is_same_stream).filter(|seen| seen.0 > stream.sequence);
-        let Some(Seen(earlier, seen_ms, was_lower)) = higher.filter(|_| !stream.is_empty_mirror) else {
+        // A mirror fetches its messages again.
+        let Some(Seen(earlier, seen_ms, was_lower)) = higher.filter(|_| !stream.is_mirror) else {
             self.set(stream.key, now);
             return None;
         };

@@ -23,6 +23,8 @@ use crate::shell::nats::poller::{Polled, Poller};
 /// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
 /// leader hears every running server in it.
 const APART: Duration = Duration::from_millis(1_100);
+/// The least time between the two, in which a distant follower gets what the last server has listed.
+const GAP_MIN: Duration = Duration::from_millis(300);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -140,11 +142,12 @@ impl Gate {
         let link = &mut connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?;
         let mut earlier =
             census::take(link, Census::new(clock.now()), targets, Detail::Configurations, timeout).await;
+        let again = earlier.began.plus(APART).max(clock.now().plus(GAP_MIN));
         census::count_voters(link, &mut earlier, targets, timeout).await;
         // The answer is "cannot tell" already.
         let targets = if earlier.failures.is_empty() { targets } else { &[] };
         let (doubts, earlier) = census::aside(move || (replication::doubts(&earlier), earlier)).await;
-        sleep_until(clock.instant(earlier.began.plus(APART))).await;
+        sleep_until(clock.instant(again)).await;
         let detail = doubts.unwrap_or(Detail::Streams);
         let later = census::take(link, Census::new(clock.now()), targets, detail, timeout).await;
         let mut both = [earlier, later];

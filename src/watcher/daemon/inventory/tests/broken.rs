@@ -59,8 +59,12 @@ fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
 
 #[test]
 fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
-    let cases: [Edit; 5] = [
+    let cases: [Edit; 6] = [
         |_| {},
+        |world| {
+            world.change(3, "R1", "/config/mirror", json!({}));
+            world.store(3, "R1", [1, 5, 5]);
+        },
         |world| world.store(3, "R1", [1001, 1000, 0]),
         |world| world.assets.retain(|name, _| name == "R3"),
         |world| {
