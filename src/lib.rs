@@ -30,9 +30,10 @@
 //! reply contains, also enter the next epoch: whether its members see the leader that they name, and which
 //! peers they expect ([`view::History::apply_raft_replies`]).
 //!
-//! A second path runs beside it, and the first never waits for it. `observe::inventory` remembers which
-//! streams and consumers live on which peers. From that, `decide::impact` tells what an outage hurts, and
-//! `decide::stop_gate` whether a server may stop.
+//! A second path runs beside it, and the first never waits for it. `observe::census` holds what the servers say
+//! about their streams and consumers, and `observe::replication` makes the one judgement of each replica and each
+//! asset. `decide::stop_gate` reads it to tell whether a server may stop. `observe::inventory` remembers it for
+//! `decide::impact`, `decide::catch_up` and the checks about streams.
 //!
 //! # From decision to delivery
 //!
@@ -72,7 +73,10 @@
 //!   shown for 10 minutes ends too, and its event says exactly that.
 //! - A peer counts as removed only if the members that had to agree on the removal were able to
 //!   ([`view::UnagreedRemoval`]).
-//! - Time in which metawatch itself saw nothing counts against no server.
+//! - Time in which metawatch itself saw nothing counts against no server, unless every server has a new id
+//!   afterwards (`observe::view::blackouts`).
+//! - What the servers do by themselves, such as closing a silent route, changes no cause.
+//! - A verdict of the service rests only on requests that were sent after the question came.
 //!
 //! **Alerts and delivery**
 //!
@@ -84,6 +88,7 @@
 //!   everything else that a limit cuts off ([`daemon::LossKind`]).
 //! - No disk, connection or flood of messages delays an epoch, the lease or the shutdown ([`daemon`]).
 //! - Every queue, buffer and loop has a limit. A full table gives up its least severe entry.
+//! - No single message hides what the next heartbeats show ([`event::incidents`]).
 //! - Names are for people, peer ids are keys ([`name`]).
 //! - Every message names the system that it is about, and receivers use that to tell systems apart
 //!   ([`system`]).
@@ -124,11 +129,14 @@
 //!
 //! | to add | change |
 //! |---|---|
-//! | a check | one file in `decide/check`, its name in `checks!` in `decide/check.rs`, one scenario |
+//! | a check | one file in `decide/check`, its name in `checks!` in `decide/check.rs`, one scenario, an entry in the runbook |
 //! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
 //! | a cause | a `Situation` in `decide/check/situation.rs`, with its headline and its advice |
 //! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
 //! | a warning or a note | `observe/view/inconsistencies.rs` or `notes.rs`, with its `Scope` |
+//! | a way for a replica to be wrong | a `ReplicaState` in `observe/replication.rs`, and its words in `decide/asset_words.rs` |
+//! | the words of a page | `publish/event/summary.rs`; `brief.rs` fits them into 120 characters |
+//! | a request that asks the servers | a `Question` in `shell/nats/service/question.rs` |
 //! | a field of an event | `publish/event/details.rs` |
 //! | a visible value | `present/assessment.rs`, then the outputs that show it |
 //! | a flag | a field of the command's arguments in `shell/commands`; for `run`, of `WatcherFlags` |

@@ -102,7 +102,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Need::Useful,
             request(&at("PING.RAFTZ"), at("PING.RAFTZ")),
-            "after an alert, members are not asked for the reason",
+            "after an alert, members are not asked for the reason; before 2.15, ok-to-stop cannot count voters",
         ),
         (
             Need::Useful,
