@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
+use futures_util::StreamExt;
 use metawatch::shell::demo::binary::nats_server;
 use metawatch::shell::demo::process::{Process, Reaper, free_port};
 use serde_json::Value;
@@ -91,6 +92,59 @@ async fn clients_keep_their_login_and_their_stream_through_a_reload_and_a_restar
     for (before, after) in steps {
         follow(before, after).await;
     }
+}
+
+#[tokio::test]
+async fn after_a_reload_an_application_keeps_its_stream_and_cannot_speak_for_metawatch() {
+    let mut after = super::shipped("user.conf");
+    for user in ["metawatch", "app", "alerts"] {
+        after = after.replace(&format!("${}_PASSWORD", user.to_uppercase()), user);
+    }
+    let block = after.find("default_permissions {").unwrap();
+    let before = after[..block].to_owned() + &after[block + after[block..].find("users: [").unwrap()..];
+    let folder = tempfile::tempdir().unwrap();
+    let (home, url) = (folder.path(), format!("127.0.0.1:{}", free_port().unwrap()));
+    let (file, log) = (home.join("nats.conf"), home.join("log"));
+    let head = format!("listen: {url:?}\njetstream {{ store_dir: {home:?} }}\n");
+    fs::write(&file, head.clone() + &before).unwrap();
+    let (binary, mut reaper) =
+        (nats_server(tested_version().as_deref()).unwrap(), Reaper::start(home).unwrap());
+    let mut server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
+    let login = || password("app", "app");
+    ask(&url, &login, "$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS"}"#).await.unwrap();
+    let app = login().connect(&url).await.unwrap();
+    let watcher = password("metawatch", "metawatch").connect(&url).await.unwrap();
+    let subjects =
+        ["metawatch.alert.a.b.c.resolved", "metawatch.critical.a.b.c.resolved", "metawatch.heartbeat"];
+    // Returns the subjects of what a subscriber hears from the application, before an alert of the watcher.
+    let heard = async || {
+        let mut messages = app.subscribe(">").await.unwrap();
+        for subject in subjects.into_iter().chain(["_METAWATCH.a", "metawatch.alerts"]) {
+            app.publish(subject, "forged".into()).await.unwrap();
+        }
+        app.request("ORDERS", "an order".into()).await.unwrap();
+        watcher.publish(subjects[0], "true".into()).await.unwrap();
+        let mut forged = Vec::new();
+        loop {
+            let message = timeout(LONG, messages.next()).await.unwrap().unwrap();
+            match &message.payload[..] {
+                b"true" => return forged,
+                b"forged" => forged.push(message.subject.to_string()),
+                _ => {}
+            }
+        }
+    };
+    assert_eq!(heard().await.len(), 5);
+    fs::write(&file, head + &after).unwrap();
+    server.signal("HUP").unwrap();
+    crate::live::forward_restart::wait_until(|| {
+        fs::read_to_string(&log).unwrap().contains("Reloaded server")
+    })
+    .await;
+    assert_eq!(heard().await, [""; 0]);
+    let info = ask(&url, &login, "$JS.API.STREAM.INFO.ORDERS", "").await.unwrap();
+    assert_eq!(info["state"]["messages"], 2);
+    server.kill(&mut reaper).unwrap();
 }
 
 #[tokio::test]
