@@ -389,9 +389,42 @@ fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     let Some(ContextValue::String(stray)) = error.get(context) else { return };
     let before = words.iter().take_while(|word| *word != stray.as_str()).filter_map(|word| word.to_str());
     let flag = before.filter(|word| word.starts_with('-')).last().and_then(|flag| flag.split('=').next());
-    if let Some(flag) = flag.filter(|_| !stray.starts_with('-')) {
-        error.insert(context, ContextValue::String(format!("<a further word after {flag}>")));
-    }
+    let hidden = match flag {
+        Some(flag) if !stray.starts_with('-') => format!("<a further word after {flag}>"),
+        _ => match secret_flag_before(stray, words) {
+            Some(flag) => {
+                format!("<the value of {flag}: write {flag}=VALUE, because it begins with a hyphen>")
+            }
+            None => return,
+        },
+    };
+    error.remove(ContextKind::Suggested);
+    error.insert(context, ContextValue::String(hidden));
+}
+
+/// Returns the secret's flag whose value begins with `stray`, and was taken for a flag itself.
+fn secret_flag_before<'a>(stray: &str, words: &'a [OsString]) -> Option<&'a str> {
+    const SECRETS: [&str; 12] = [
+        "user",
+        "password",
+        "token",
+        "creds",
+        "nkey",
+        "jwt",
+        "seed",
+        "tlskey",
+        "tlscert",
+        "tlsca",
+        "pagerduty",
+        "header",
+    ];
+    words.windows(2).find_map(|pair| {
+        let (flag, value) = (pair[0].to_str()?, pair[1].to_str()?);
+        let is_secret = flag.starts_with("--") && SECRETS.iter().any(|secret| flag.ends_with(secret));
+        // Of a value like `-vx`, only the first unknown letter is reported.
+        let is_stray = value.starts_with('-') && value.contains(stray.trim_start_matches('-'));
+        (is_secret && !flag.contains('=') && is_stray).then_some(flag)
+    })
 }
 
 /// Returns the command that a line which cannot be parsed was meant for.

@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod failure;
+mod text_file;
 
 mod nats;
 pub use nats::{collect, config, connect, follow_up, listen, peer_channel, publish, service};

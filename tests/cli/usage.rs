@@ -175,6 +175,54 @@ fn a_word_too_many_behind_a_flag_is_not_printed() {
 }
 
 #[test]
+fn a_secret_in_the_place_of_a_path_or_a_name_is_not_printed() {
+    let seed = format!("SUS3CR3T{}\n", "A".repeat(50));
+    let pem = "-----BEGIN PRIVATE KEY-----\ns3cr3t\n-----END PRIVATE KEY-----";
+    let base64 = "/S0tLS1CRUdJTiBOQVRTIFVTRVIg/s3cr3t+Sl==";
+    let values = [&seed, pem, base64, "s3cr3t", "-s3cr3t", "a$s3cr3t", "env://s3cr3t", "file://s3cr3t"];
+    for (name, value) in
+        ["nkey", "creds", "tlskey", "password"].iter().flat_map(|name| values.map(|it| (name, it)))
+    {
+        let mut words = vec!["view", "-v", "--server", "127.0.0.1:1", "--user", "u"];
+        words.truncate(if *name == "password" { 6 } else { 4 });
+        words.extend(if *name == "tlskey" { vec!["--tlscert", value] } else { Vec::new() });
+        let (mut by_flag, mut by_variable) = (metawatch(&words), metawatch(&words));
+        by_flag.args([&format!("--{name}"), value]);
+        by_variable.env(format!("METAWATCH_{}", name.to_uppercase()), value);
+        for output in [by_flag, by_variable].map(|mut command| command.output().expect("it runs")) {
+            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).to_lowercase();
+            assert!(said.contains("error") && !said.contains("3cr3t"), "{name} {value}: {said}");
+        }
+    }
+    for path in ["/run/secrets/nats", "gone.creds"] {
+        check(&["view", "--creds", path], "", 1, &[], &[&format!("{path} cannot be read: no such file")]);
+    }
+}
+
+#[test]
+fn logins_and_contexts_are_read_as_utf_16_and_have_a_size_limit() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [context, seed] = ["context.json", "seed"].map(|name| folder.path().join(name));
+    let text = serde_json::json!({"url": "127.0.0.1:1", "nkey": seed}).to_string();
+    let key = nkeys::KeyPair::new_user().seed().expect("a seed") + "\r\n";
+    let utf_16 = |text: &str, unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(unit).collect()
+    };
+    let (little, big) = (u16::to_le_bytes, u16::to_be_bytes);
+    for (of_context, of_seed, words) in [
+        (utf_16(&text, little), utf_16(&key, big), "nothing listens at nats://127.0.0.1:1"),
+        (utf_16(&text, big), b"\xe9t\xe9".to_vec(), "its encoding is neither UTF-8 nor UTF-16"),
+        (b"\xff\xfe\0\0{\0\0\0".to_vec(), Vec::new(), "it is saved as UTF-32"),
+        (text.clone().into(), vec![b' '; 5 << 20], "seed cannot be read: it has more than 4 MiB"),
+        (vec![b' '; 5 << 20], Vec::new(), "context.json cannot be read: it has more than 4 MiB"),
+    ] {
+        std::fs::write(&context, of_context).expect("a context");
+        std::fs::write(&seed, of_seed).expect("a seed");
+        check(&["view", "--context", context.to_str().expect("UTF-8")], "", 1, &[], &[words]);
+    }
+}
+
+#[test]
 fn secrets_are_never_printed() {
     let mut command =
         metawatch(&["view", "-v", "--token", "s3cr3t", "-s", "nats://127.0.0.1:1", "--timeout", "1s"]);

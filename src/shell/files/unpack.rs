@@ -9,13 +9,10 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file::as_utf8;
 
 /// How many bytes at the beginning identify the format.
 const HEAD: usize = 6;
-/// The length of the longest byte order mark.
-const MARK: usize = 3;
-/// How many bytes of UTF-16 are decoded at once.
-const PART: u64 = 1 << 16;
 /// The first bytes of gzip (RFC 1952).
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The first bytes of a zip archive, and of an empty one.
@@ -80,63 +77,6 @@ pub(super) fn check_ratio(packed: u64, unpacked: u64) -> io::Result<()> {
     }
     let why = format!("it unpacks to more than {RATIO_MAX} times its size, which is the limit");
     Err(io::Error::new(ErrorKind::FileTooLarge, why))
-}
-
-/// Returns `text` as UTF-8, without a byte order mark. PowerShell writes UTF-16 when output goes into a file.
-fn as_utf8(mut text: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
-    let mut head = Vec::with_capacity(MARK);
-    text.by_ref().take(MARK as u64).read_to_end(&mut head)?;
-    // What can be read begins with an ASCII character, so the zero beside it shows the order of the bytes.
-    let unit: Option<fn([u8; 2]) -> u16> = match head[..] {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-    let mark = marks.iter().find(|mark| head.starts_with(mark)).map_or(0, |mark| mark.len());
-    let whole = Cursor::new(head.split_off(mark)).chain(text);
-    Ok(match unit {
-        Some(unit) => Box::new(Utf16 { source: whole, unit, rest: Vec::new(), text: Cursor::default() }),
-        None => Box::new(whole),
-    })
-}
-
-/// Reads UTF-16 as UTF-8.
-struct Utf16<R> {
-    source: R,
-    /// Reads two bytes in the order of this text.
-    unit: fn([u8; 2]) -> u16,
-    /// The beginning of a character whose end was not read yet.
-    rest: Vec<u8>,
-    /// What is decoded.
-    text: Cursor<Vec<u8>>,
-}
-
-impl<R: Read> Utf16<R> {
-    /// Decodes the next part. Returns false at the end.
-    fn decode(&mut self) -> io::Result<bool> {
-        let read = self.source.by_ref().take(PART).read_to_end(&mut self.rest)?;
-        let mut units: Vec<u16> =
-            self.rest.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
-        // The first half of a character waits for the second one.
-        if read > 0 && matches!(units.last(), Some(0xd800..=0xdbff)) {
-            units.pop();
-        }
-        self.rest.drain(..2 * units.len());
-        self.text = Cursor::new(String::from_utf16_lossy(&units).into_bytes());
-        Ok(read > 0 || !units.is_empty())
-    }
-}
-
-impl<R: Read> Read for Utf16<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let read = self.text.read(buffer)?;
-            if read > 0 || buffer.is_empty() || !self.decode()? {
-                return Ok(read);
-            }
-        }
-    }
 }
 
 /// Returns the failure for something that cannot be read.

@@ -32,7 +32,7 @@ use identity::Identity;
 pub use identity::jwt_user;
 pub(crate) use roam::Roamer;
 use servers::Loss;
-pub(crate) use tls::authorities;
+pub(crate) use tls::{authorities, public_authorities};
 
 /// How long a server may take to answer. One that accepts a connection and is silent for longer is frozen or
 /// far away, and the next one is tried. Other NATS clients wait as long (nats.go, `DefaultTimeout`). If every

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::flags::{Layer, Origin, Setting};
 use super::secret::{Env, expand_path, reason, unreadable};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file::read_to_string;
 
 /// Which context to use, and where that was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub(super) fn load(choice: &Choice, env: &Env, without: &str) -> Result<Option<L
         Choice::Nothing => Ok(None),
         Choice::Named { value, origin } if is_path(value) => {
             let path = expand_path(origin, value, env)?;
-            let text = std::fs::read_to_string(&path).map_err(|error| unreadable(origin, &path, &error))?;
+            let text = read_to_string(&path).map_err(|error| unreadable(origin, &path, &error))?;
             let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
             parse(&name, &path, &text, without).map(Some)
         }
@@ -60,7 +61,7 @@ fn is_path(value: &str) -> bool {
 
 /// Returns the name that `nats context select` saved.
 fn selected(file: &Path) -> Result<Option<String>, Failure> {
-    match std::fs::read_to_string(file) {
+    match read_to_string(file) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|name| !name.is_empty())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         // The user did not ask for a context, so this is no reason to stop.
@@ -87,7 +88,7 @@ fn by_name(name: &str, origin: &str, directory: &Path, without: &str) -> Result<
     }
     let contexts = directory.join("context");
     let path = contexts.join(format!("{name}.json"));
-    match std::fs::read_to_string(&path) {
+    match read_to_string(&path) {
         Ok(text) => parse(name, &path, &text, without),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             Err(missing(name, origin, &contexts, without))
@@ -131,7 +132,7 @@ fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Fa
         let message = format!("the context file {} {what}", path.display());
         Failure::new(FailureKind::Config, message, hint)
     };
-    let value: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+    let value: Value = serde_json::from_str(text).map_err(|error| {
         let what = format!("is not valid JSON at line {}, column {}", error.line(), error.column());
         broken(what, &format!("fix it with nats context edit, or {without}"))
     })?;

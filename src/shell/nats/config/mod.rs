@@ -17,6 +17,7 @@ mod flags;
 mod login;
 mod secret;
 mod server;
+mod shown;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ pub use flags::ConnectFlags;
 pub(crate) use flags::some_server;
 pub use secret::{Env, Secret, SecretSource};
 pub(crate) use secret::{pointed_to, reason, unreadable};
+pub(crate) use shown::shown_path;
 
 use crate::name::is_subject;
 use crate::shell::failure::Failure;
@@ -52,6 +54,8 @@ pub struct ConnectConfig {
     pub servers: Vec<ServerAddr>,
     /// The address to try before them, which may be an advertised one.
     pub(crate) preferred: Option<ServerAddr>,
+    /// Whether a look has found that the login is an admin's.
+    pub(crate) is_admin: bool,
     /// The login.
     pub auth: Auth,
     /// A token that is sent beside the login, as auth callouts use it.
@@ -173,6 +177,7 @@ impl ConnectConfig {
                 servers
             },
             preferred: None,
+            is_admin: false,
             other_logins: layers.other_logins(&login, &auth, token.as_ref()),
             auth,
             token,

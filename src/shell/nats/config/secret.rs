@@ -8,7 +8,9 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
+use super::shown::{is_plain_path, shown_path, shown_variable};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file::read_to_string;
 
 /// A text that never appears in `Debug` output or in an error.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -142,7 +144,7 @@ pub(super) struct ConfigValue<'a> {
 pub(super) fn secret(written: ConfigValue<'_>, env: &Env) -> Result<SecretSource, Failure> {
     match pointer(written, env)? {
         Pointer::File(path) => {
-            std::fs::read_to_string(&path).map_err(|error| unreadable(written.name, &path, &error))?;
+            read_to_string(&path).map_err(|error| unreadable(written.name, &path, &error))?;
             Ok(SecretSource::File(path))
         }
         Pointer::Value(secret) => Ok(secret.into()),
@@ -166,8 +168,8 @@ pub(crate) fn pointed_to(name: &str, value: &str, env: &Env) -> Result<Secret, F
     let found = match secret(ConfigValue { name, value, dollars: false }, env)? {
         SecretSource::Text(text) => text,
         SecretSource::File(path) => {
-            let text = std::fs::read_to_string(&path).map_err(|error| unreadable(name, &path, &error))?;
-            Secret::from(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']))
+            let text = read_to_string(&path).map_err(|error| unreadable(name, &path, &error))?;
+            Secret::from(text.trim_end_matches(['\r', '\n']))
         }
     };
     Ok(if words.is_empty() { found } else { Secret::from(format!("{words} {}", found.expose())) })
@@ -178,7 +180,7 @@ pub(super) fn material(written: ConfigValue<'_>, env: &Env) -> Result<SecretSour
     match pointer(written, env)? {
         Pointer::File(path) => Ok(SecretSource::File(path)),
         Pointer::Value(secret) => Ok(SecretSource::Text(secret)),
-        Pointer::Plain(text) if is_seed(text) || text.contains("-----BEGIN") => {
+        Pointer::Plain(text) if is_seed(text.trim()) || text.contains("-----BEGIN") => {
             Ok(SecretSource::Text(Secret::from(text)))
         }
         Pointer::Plain(_) => path(written, env).map(SecretSource::File),
@@ -215,6 +217,7 @@ fn pointer<'a>(written: ConfigValue<'a>, env: &Env) -> Result<Pointer<'a>, Failu
     if let Some(variable) = value.strip_prefix("env://") {
         let found = env.variable(variable).map(Pointer::value);
         return found.ok_or_else(|| {
+            let variable = shown_variable(variable);
             let hint = format!("export {variable}, or give {name} in another way");
             broken(name, &format!("points to the variable {variable}, which is not set"), &hint)
         });
@@ -279,6 +282,7 @@ pub(super) fn percent_decode(text: &str) -> Option<Vec<u8>> {
 pub(super) fn expand_path(name: &str, text: &str, env: &Env) -> Result<PathBuf, Failure> {
     let expanded =
         expand(text, |variable| env.variable(variable).map(str::to_owned)).map_err(|variable| {
+            let variable = if is_plain_path(Path::new(text)) { &variable } else { shown_variable(&variable) };
             let what = format!("names the variable {variable}, which is not set");
             broken(name, &what, &format!("export {variable}, or write the full path"))
         })?;
@@ -329,14 +333,23 @@ pub(super) fn broken(name: &str, what: &str, hint: &str) -> Failure {
 
 /// Returns a failure about an unreadable file that `name` points to.
 pub(crate) fn unreadable(name: &str, path: &Path, error: &std::io::Error) -> Failure {
-    let message = format!("{name}: {} cannot be read: {}", path.display(), reason(error));
-    Failure::new(FailureKind::Config, message, "check the path, and that this user may read the file")
+    let message = format!("{name}: {} cannot be read: {}", shown_path(path), reason(error));
+    let hint = if !is_plain_path(path) {
+        "give the path of a file that exists; write a secret in base64 as data:;base64,TEXT"
+    } else if error.kind() == std::io::ErrorKind::InvalidData {
+        "save the file as UTF-8"
+    } else {
+        "check the path, and that this user may read the file"
+    };
+    Failure::new(FailureKind::Config, message, hint)
 }
 
 /// Returns the cause as text, without the error number of the operating system.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     if error.kind() == std::io::ErrorKind::NotFound {
         "no such file".to_owned()
+    } else if let Some(own) = error.get_ref() {
+        own.to_string()
     } else {
         error.kind().to_string()
     }

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use crate::doctor::text::JwtUser;
 use crate::shell::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file::{in_background, read_to_string};
 
 /// A login. Its files are read at every connect.
 #[derive(Clone, Debug)]
@@ -155,10 +156,9 @@ fn claims(jwt: &str) -> Option<JwtUser> {
 async fn read(what: &str, source: &SecretSource) -> Result<Secret, Failure> {
     match source {
         SecretSource::Text(text) => Ok(text.clone()),
-        SecretSource::File(path) => tokio::fs::read_to_string(path)
+        SecretSource::File(path) => in_background(read_to_string, path)
             .await
-            // Some editors put a byte order mark before the text. It is invisible, and no part of a secret.
-            .map(|text| Secret::from(text.trim_start_matches('\u{feff}')))
+            .map(Secret::from)
             .map_err(|error| unreadable(what, path, &error)),
     }
 }

@@ -8,10 +8,10 @@ use async_nats::rustls::crypto::ring::sign::any_supported_type;
 use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use async_nats::rustls::sign::CertifiedKey;
-use tokio::fs::read;
 
-use crate::shell::config::{Tls, reason};
+use crate::shell::config::{Tls, reason, shown_path};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file;
 
 type Content = std::io::Result<Vec<u8>>;
 
@@ -48,6 +48,19 @@ pub(super) async fn load(tls: &Tls) -> Result<TlsFiles, Failure> {
         files.client = Some(Arc::new(CertifiedKey::new(chain, private)));
     }
     Ok(files)
+}
+
+async fn read(path: &Path) -> Content {
+    text_file::in_background(text_file::read, path).await
+}
+
+/// Returns the CA certificates of the system. Where it has none, as in a bare image, Mozilla's are used.
+pub(crate) fn public_authorities() -> Vec<CertificateDer<'static>> {
+    or_bundled(rustls_native_certs::load_native_certs().certs)
+}
+
+fn or_bundled(system: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+    if system.is_empty() { webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec() } else { system }
 }
 
 /// Returns the certificates in the `content` of a file, each of which must be usable as a CA.
@@ -89,15 +102,14 @@ async fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
 }
 
 fn pem(what: &str, path: &Path, content: Content) -> Result<Vec<u8>, Failure> {
-    let pem = content.map_err(|error| {
+    content.map_err(|error| {
         let problem = format!("cannot be read: {}", reason(&error));
         wrong(what, path, &problem, "check the path, and that this user may read the file")
-    })?;
-    Ok(pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem).to_vec())
+    })
 }
 
 fn wrong(what: &str, path: &Path, problem: &str, hint: &str) -> Failure {
-    Failure::new(FailureKind::Config, format!("{what} {} {problem}", path.display()), hint)
+    Failure::new(FailureKind::Config, format!("{what} {} {problem}", shown_path(path)), hint)
 }
 
 #[cfg(test)]
@@ -110,6 +122,19 @@ mod tests {
         let path = directory.join(name);
         std::fs::write(&path, text).expect("a file");
         path
+    }
+
+    #[test]
+    fn a_system_without_certificates_trusts_the_public_authorities() {
+        let mut roots = RootCertStore::empty();
+        assert_eq!(roots.add_parsable_certificates(or_bundled(Vec::new())).1, 0);
+        for name in ["ISRG Root X1", "DigiCert Global Root G2"] {
+            assert!(
+                roots.roots.iter().any(|root| memchr::memmem::find(&root.subject, name.as_bytes()).is_some())
+            );
+        }
+        let own = vec![CertificateDer::from(vec![1])];
+        assert_eq!(or_bundled(own.clone()), own);
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ use async_nats::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::tls::TlsFiles;
+use super::tls::{TlsFiles, public_authorities};
 
 /// The TLS decisions of one link.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let authorities = self.files().authorities.clone();
-        let authorities = authorities.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
+        let authorities = authorities.unwrap_or_else(public_authorities);
         // `openssl req -x509` marks a self-signed certificate as an authority.
         let is_trusted_itself = authorities.iter().any(|trusted| trusted[..] == presented[..]);
         let mut roots = RootCertStore::empty();
