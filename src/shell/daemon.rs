@@ -107,7 +107,7 @@ pub(crate) async fn watch(
     let clock = Clock::new();
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
-    let page = Page::start(page)?;
+    let mut page = Page::start(page)?;
     let interval = settings.rules.interval;
     let config = &config.watching_every(interval);
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
@@ -121,6 +121,7 @@ pub(crate) async fn watch(
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
+    page.advise_through(config, link.roamer());
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
     let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
     link.spawn(crate::shell::nats::failover::return_home);
@@ -161,7 +162,6 @@ pub(crate) async fn watch(
         epochs,
         prefix,
         page,
-        login: config.login(),
         instance,
         undone: VecDeque::new(),
         service_manager,
@@ -275,7 +275,6 @@ struct Driver {
     prefix: String,
     page: Page,
     /// The flags with which the `nats` CLI reaches the same servers.
-    login: String,
     instance: String,
     /// The inputs that the daemon takes next, in this order.
     undone: VecDeque<Input>,
@@ -375,7 +374,7 @@ impl Driver {
         }
         let news = ended.is_some() || self.daemon.role() != role;
         let (roster, client) = (&self.peers.roster, self.clients.first());
-        self.page.show(&self.daemon, roster, news, &self.login, client, self.clock.now());
+        self.page.show(&self.daemon, roster, news, client, self.clock.now());
         let mut over = false;
         for output in outputs {
             match output {

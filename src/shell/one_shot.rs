@@ -83,7 +83,11 @@ pub(crate) async fn observe_within(
         seen,
         pipeline: look.pipeline,
         link: look.link,
-        connection: ConnectConfig { preferred: look.server, ..config.clone() },
+        connection: ConnectConfig {
+            preferred: look.server,
+            is_admin: look.config.is_admin,
+            ..config.clone()
+        },
     })
 }
 
@@ -146,6 +150,10 @@ impl<'a> Look<'a> {
                 // The new epoch may have opened a further question.
                 self.ask(poller.collector.client()).await;
             }
+        }
+        let has_advice = self.last.iter().flat_map(|last| &last.step.findings).any(|it| it.verdict.is_bad());
+        if has_advice && matches!(self.how, ObserveUntil::UntilSettled { .. }) {
+            self.config.is_admin = super::nats::admin::is_admin(poller.collector.client()).await;
         }
         Ok(())
     }

@@ -77,6 +77,16 @@ async fn the_least_user_watches_and_an_application_imports_its_alerts() {
     cluster.kill(&follower).unwrap();
     let firing = watch.expect_peer(&follower, State::Firing).await;
     assert!(firing.event.evidence.is_some_and(|evidence| !evidence.routes.is_empty()), "STATSZ may be asked");
+    assert_eq!(firing.summary.split(". ").next(), Some(format!("c1: {follower} crashed").as_str()));
+    let alive = cluster.names().into_iter().find(|name| *name != follower).unwrap();
+    let (dead, alive) = (cluster.url(&follower), cluster.url(&alive));
+    for (user, login) in [("metawatch", ""), ("admin", " --user admin")] {
+        let mut check = tokio::process::Command::new(env!("CARGO_BIN_EXE_metawatch"));
+        check.args(["check", "--format", "json", "--no-impact", "--user", user, "--password", user]);
+        let output = check.args(["--server", &format!("{dead},{alive}")]).env_clear().output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains(&format!("\"nats --server {alive}{login} server ")), "{user}: {said}");
+    }
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
     check_rights(&sidecar);

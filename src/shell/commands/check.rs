@@ -40,12 +40,6 @@ pub(super) fn run(args: &CheckArgs, place: &Place<'_>, out: &mut Out) -> Result<
         Ok((report, assets)) => (report, assets, None),
         Err(failure) => (CheckReport::failed(&failure.to_string()), Assets::default(), Some(failure)),
     };
-    let login = if flags.from.is_none() {
-        place.config().map(|config| config.login()).unwrap_or_default()
-    } else {
-        String::new()
-    };
-    let report = report.with_login(&login);
     // Scraped metrics must have the same series every time.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
     let report = if whole { report } else { report.only_problems() };
@@ -116,6 +110,8 @@ fn check_report(
     let assessment = assessment.with_assets(&assets);
     let report =
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
+    let login = connection.map(|config| config.advice_flags(config.preferred.as_ref(), config.is_admin));
+    let report = report.with_login(&login.unwrap_or_default());
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
     Ok((report, assets))

@@ -15,6 +15,8 @@ use crate::present::served::{More, Relayed, Served, critical_peers};
 use crate::publish::history::Query;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::Roamer;
 use crate::shell::peer_channel::Roster;
 use crate::stamp::Stamp;
 use crate::status::Limits;
@@ -39,6 +41,8 @@ pub(super) struct Page {
     asking: JoinSet<Option<Relayed>>,
     /// The page of the active watcher, and when it came.
     relayed: Option<(Stamp, Arc<Relayed>)>,
+    /// The observing connection, whose server the suggested commands name.
+    link: Option<(ConnectConfig, Roamer)>,
 }
 
 impl Page {
@@ -46,15 +50,17 @@ impl Page {
         Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
     }
 
+    pub(super) fn advise_through(&mut self, config: &ConnectConfig, roamer: Roamer) {
+        self.link = Some((config.clone(), roamer));
+    }
+
     /// Updates the page when there is `news`. While this watcher collects no epochs, it does so every
-    /// [`TURN_MAX`]. `login` holds the flags with which the `nats` CLI reaches the same servers; `client` is
-    /// the observing connection.
+    /// [`TURN_MAX`]. `client` is the observing connection.
     pub(super) fn show(
         &mut self,
         daemon: &Daemon,
         roster: &Roster,
         mut news: bool,
-        login: &str,
         client: Option<&Client>,
         now: Stamp,
     ) {
@@ -68,7 +74,11 @@ impl Page {
             return;
         }
         self.shown = Some(now);
-        let own = || own(daemon, roster, login, now);
+        // Whoever reads the page has a login of their own.
+        let flags = |(config, roamer): &(ConnectConfig, Roamer)| {
+            config.advice_flags(roamer.address().as_ref(), false)
+        };
+        let own = || own(daemon, roster, &self.link.as_ref().map(flags).unwrap_or_default(), now);
         roster.answer(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
         let Some(server) = self.server.as_ref().filter(|_| news || !daemon.answers_requests(now)) else {
             return;

@@ -1,5 +1,6 @@
 //! Connections to the servers, and everything that is sent or received on them.
 
+pub(crate) mod admin;
 pub(crate) mod ask_watcher;
 mod census;
 pub mod collect;

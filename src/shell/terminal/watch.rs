@@ -22,6 +22,7 @@ use crate::present::screen::{Line, Reaction, Viewer, plain_line};
 use crate::present::status::{Limits, RecentEvents, StatusContext, SystemStatus, Totals};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
+use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::collect::{CollectorOptions, WakeReason};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, connect};
@@ -53,7 +54,6 @@ pub struct Observer {
     follow_ups: FollowUpTask,
     clock: Clock,
     config: ConnectConfig,
-    login: String,
     recent: RecentEvents,
     totals: Totals,
     since: Stamp,
@@ -69,10 +69,10 @@ impl Observer {
         chosen: ChosenGroups,
     ) -> Result<(Self, Seen), Failure> {
         let clock = Clock::new();
-        let login = config.login();
-        let config = config.watching_every(settings.rules.interval);
+        let mut config = config.watching_every(settings.rules.interval);
         let link = connect(&config, Retry::Once).await?;
         link.tend();
+        config.is_admin = is_admin(&link.client).await;
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
         let poller = Poller::new(link, &config, clock, options).await;
         let mut observer = Self {
@@ -82,7 +82,6 @@ impl Observer {
             chosen,
             clock,
             config,
-            login,
             recent: RecentEvents::default(),
             totals: Totals::default(),
             since: clock.now(),
@@ -127,7 +126,7 @@ impl Observer {
             since: self.since,
             // An observer is not given the name of the system, and does not make one up.
             system: None,
-            login: &self.login,
+            login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
         let (selected, assets) = (self.chosen.selected(outcome), self.assets.current());

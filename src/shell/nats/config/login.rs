@@ -63,6 +63,29 @@ impl ConnectConfig {
         }
         flags.join(" ")
     }
+
+    /// Returns the flags for suggested commands, which go to a `server` that answers. They contain our own login
+    /// only if that is an admin's.
+    pub(crate) fn advice_flags(&self, server: Option<&ServerAddr>, is_admin: bool) -> String {
+        let mut config = self.clone();
+        if let Some(server) = server.filter(|server| self.servers != [(*server).clone()]) {
+            // The CLI would verify the certificate against an advertised IP address, which few contain.
+            let is_usable = self.servers.contains(server) || !(self.tls.required() || server.tls_required());
+            config.servers = if is_usable { vec![server.clone()] } else { config.servers };
+            if let CliContext::Used { servers, .. } = &mut config.cli_context {
+                *servers = false;
+            }
+        }
+        if !is_admin {
+            // Without another login, the certificate is the login.
+            config.tls.client.take_if(|_| self.auth == Auth::Nothing);
+            config.auth = Auth::Nothing;
+            if config.cli_context != CliContext::Absent {
+                config.cli_context = CliContext::Ignored;
+            }
+        }
+        config.login()
+    }
 }
 
 fn flag(name: &str, value: &str) -> String {

@@ -272,6 +272,30 @@ fn suggested_commands_reach_the_same_system_whatever_context_is_selected() {
 }
 
 #[test]
+fn suggested_commands_name_the_server_that_answers_and_only_the_login_of_an_admin() {
+    let home = home();
+    let none = ConnectFlags::default;
+    let user = || ConnectFlags { server: some("u:p@a,b"), ..none() };
+    let path = home.path().join("prod.json").to_str().expect("UTF-8").to_owned();
+    std::fs::write(&path, r#"{"url": "a", "creds": "/w"}"#).expect("a context");
+    let context = || ConnectFlags { context: Some(path.clone()), ..none() };
+    let tls =
+        ConnectFlags { server: some("a"), tlscert: Some("/c".into()), tlskey: Some("/k".into()), ..none() };
+    for (flags, server, is_admin, wanted) in [
+        (user(), "nats://b:4222", true, "--server nats://b:4222 --user u"),
+        (user(), "nats://192.0.2.1:4222", false, "--server nats://192.0.2.1:4222"),
+        (context(), "nats://a:4222", true, "--context CONTEXT"),
+        (context(), "nats://b:4222", true, "--context CONTEXT --server nats://b:4222"),
+        (context(), "nats://a:4222", false, "--no-context --server nats://a:4222"),
+        (tls, "nats://a:4222", false, "--server nats://a:4222"),
+    ] {
+        let config = resolve(&flags, home.path(), &[]).expect("a configuration");
+        let flags = config.advice_flags(Some(&server.parse().expect("an address")), is_admin);
+        assert_eq!(flags.replace(&path, "CONTEXT"), wanted);
+    }
+}
+
+#[test]
 fn a_connection_beside_another_shares_its_servers_and_never_its_login() {
     let home = home();
     context(home.path(), "selected", r#"{"url": "selected", "user": "su", "password": "sp"}"#, true);
