@@ -149,7 +149,12 @@ fn summarize(
     description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {words}")));
     if let Some(catch_up) = details.catch_up.as_ref().filter(|catch_up| catch_up.state != "caught_up") {
         description += &format!("; {}", catch_up.words());
-        headline += if catch_up.state == "unknown" { ", and may be behind" } else { ", but is behind" };
+        headline += match () {
+            () if catch_up.lost_messages => ", but has lost messages",
+            () if catch_up.lacking.is_some() => ", but lacks replicas",
+            () if catch_up.state == "unknown" => ", and may be behind",
+            () => ", but is behind",
+        };
     }
     details.description = Some(description);
     let (headline, server) = (&printable(&headline), peer.map(PeerView::label));
