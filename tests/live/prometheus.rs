@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long something is waited for is real time")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -105,6 +105,26 @@ impl Prometheus {
         serde_json::from_str(&body).unwrap()
     }
 
+    /// Returns the values of each panel of the dashboard, none of which may be `NaN`.
+    async fn dashboard(&self) -> BTreeMap<String, Vec<String>> {
+        let board = std::fs::read_to_string(deployed("grafana-dashboard.json")).unwrap();
+        let mut drawn: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for panel in serde_json::from_str::<Value>(&board).unwrap()["panels"].as_array().unwrap() {
+            for target in panel["targets"].as_array().into_iter().flatten() {
+                let query = target["expr"].as_str().unwrap();
+                let reported = self.api(&format!("/api/v1/query?query={}", filled(query))).await;
+                let series = reported["data"]["result"].as_array().unwrap().iter();
+                let values: Vec<String> =
+                    series.map(|one| one["value"][1].as_str().unwrap().to_owned()).collect();
+                assert!(!values.contains(&"NaN".to_owned()), "{query}");
+                // Queries that show only problems, or only what is known, may return nothing.
+                assert!(!values.is_empty() || query.ends_with(" 0"), "nothing to draw: {query}");
+                drawn.entry(panel["title"].as_str().unwrap().to_owned()).or_default().extend(values);
+            }
+        }
+        drawn
+    }
+
     /// Waits until exactly these alerts fire, each with these words in its summary.
     async fn fires(&self, wanted: &[(&str, &str)]) {
         let began = Instant::now();
@@ -168,24 +188,17 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     prometheus.fires(&[("MetawatchPeerOffline", &offline)]).await;
     let bad = until(listen, "/metrics", "CRITICAL", |_, body| body.contains("\nmetawatch_status 2\n")).await;
     assert_eq!(Samples::read(&bad).series(), well.series(), "an outage makes no series and ends none");
-    let board: Value =
-        serde_json::from_str(&std::fs::read_to_string(deployed("grafana-dashboard.json")).unwrap()).unwrap();
-    let panels = board["panels"].as_array().unwrap().iter().filter(|panel| panel["targets"].is_array());
-    let mut drawn = 0;
-    for panel in panels {
-        let mut series = 0;
-        for target in panel["targets"].as_array().unwrap() {
-            let query = target["expr"].as_str().unwrap();
-            let reported = prometheus.api(&format!("/api/v1/query?query={}", filled(query))).await;
-            let found = reported["data"]["result"].as_array().unwrap().len();
-            // Queries that show only existing problems may return nothing. All others must return data.
-            assert!(found > 0 || query.ends_with("> 0"), "nothing to draw: {query}");
-            series += found;
-        }
-        assert!(series > 0, "an empty panel: {}", panel["title"]);
-        drawn += 1;
+    let drawn = prometheus.dashboard().await;
+    assert!(drawn.len() > 15, "{drawn:?}");
+    for (title, values) in drawn {
+        assert!(!values.is_empty(), "an empty panel: {title}");
     }
-    assert!(drawn > 15, "{drawn}");
+    let second = cluster.names().into_iter().find(|name| *name != follower).unwrap();
+    cluster.kill(&second).unwrap();
+    let leaderless = format!("/api/v1/query?query={}", filled("metawatch_meta_online"));
+    until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;
+    assert_eq!(prometheus.dashboard().await["Failures left"], ["-1"]);
+    cluster.boot(&second).unwrap();
     cluster.boot(&follower).unwrap();
     prometheus.fires(&[]).await;
     cluster.kill(&follower).unwrap();
