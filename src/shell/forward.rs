@@ -51,7 +51,7 @@ pub struct ForwardOptions {
     pub alertmanager_headers: Vec<Secret>,
     /// Headers for webhooks.
     pub webhook_headers: Vec<Secret>,
-    /// Authorities to trust instead of the system's.
+    /// Authorities to trust besides the public ones.
     pub tls_ca: Option<PathBuf>,
     /// Where undelivered alerts are saved; `None` for the default place.
     pub state: Option<StateLocation>,
@@ -95,6 +95,7 @@ pub(crate) async fn run(
     let mut forward = forwarder(&receivers, options, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
+        forward.await_history(clock.now());
     }
     forward.set_link(Link::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
@@ -141,7 +142,7 @@ pub(crate) async fn test(
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
-        let outcome = receiver.post(post.key.as_deref(), &post.body, now).await;
+        let outcome = receiver.post(&post, false, now).await;
         let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
             Answer::None("its template writes nothing for a test".to_owned())
         } else {
@@ -198,9 +199,8 @@ impl Driver {
         let now = self.clock.now();
         while let Some(post) = self.forward.next(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
-            self.posts.spawn(async move {
-                (post.receiver, receiver.post(post.key.as_deref(), &post.body, now).await)
-            });
+            let is_over = self.forward.is_over(post.receiver);
+            self.posts.spawn(async move { (post.receiver, receiver.post(&post, is_over, now).await) });
         }
         self.saver.save(&self.forward, &self.clock);
         let wakes = [self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];

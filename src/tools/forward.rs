@@ -36,7 +36,8 @@ use answer::Answer;
 use catch_up::CatchUp;
 use connection::Connection;
 pub(crate) use connection::Link;
-use notice::{Notice, QUIET, Silence};
+use message::QUIET;
+use notice::{Notice, Silence};
 use receiver::{Backlog, Paged, Receiver};
 pub use saved::SavedForward;
 use webhook::Delivery;
@@ -375,6 +376,9 @@ impl Forward {
 
     /// Returns the next post, for any receiver that is not busy, and counts it as being sent.
     pub fn next(&mut self, now: Stamp) -> Option<Post> {
+        if self.catch_up.holds_until.is_some_and(|until| !now.has_reached(until)) {
+            return None;
+        }
         let book = &self.book;
         for (number, receiver) in self.receivers.iter_mut().enumerate() {
             if receiver.on_the_way || receiver.again_at.is_some_and(|at| !now.has_reached(at)) {
@@ -427,10 +431,8 @@ impl Forward {
                 Backlog::States(posted) => posted.next_at(&self.book, now)?,
                 Backlog::Events(queue) => queue.next_at(now)?,
             };
-            Some(match receiver.again_at {
-                Some(again) if !next.has_reached(again) => again,
-                _ => next,
-            })
+            let pauses = receiver.again_at.into_iter().chain(self.catch_up.holds_until);
+            pauses.chain([next]).max_by_key(|at| at.steady_ns())
         });
         quiet.chain(kept).chain(unheard).chain(posts).min_by_key(|at| at.steady_ns())
     }

@@ -299,6 +299,7 @@ async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_wai
     assert_eq!(mock.sent(1).await.len(), 1);
     untrusting.says("TLS: invalid peer certificate").await;
     trusting.says("no answer within 10 s").await;
+    receivers::check_authorities(&hook, &ca).await;
     receivers::check_proxy(&address.to_string(), &ca).await;
 }
 

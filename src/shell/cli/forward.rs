@@ -32,7 +32,7 @@ pub struct ForwardFlags {
     #[arg(long = "alertmanager-header", env = "METAWATCH_ALERTMANAGER_HEADER", hide_env_values = true)]
     #[arg(value_name = "HEADER")]
     pub alertmanager_headers: Vec<Secret>,
-    /// CA certificates to trust for receivers instead of the system's, PEM
+    /// CA certificates to trust for receivers besides the system's, PEM
     #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
     pub receiver_tlsca: Option<PathBuf>,
     /// Forward only firing alerts and their end, not suspected ones

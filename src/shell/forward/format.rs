@@ -37,12 +37,13 @@ impl Format {
     }
 
     /// Returns the body for a document; `None` if there is nothing to post.
-    pub(super) fn body(&self, document: &str) -> Option<String> {
+    pub(super) fn body(&self, document: &str, is_over: bool) -> Option<String> {
+        let message = || Message::new(document, is_over);
         match self {
             Self::Alertmanager | Self::Webhook(None) => Some(document.to_owned()),
-            Self::Slack => Some(Message::of(document).for_slack()),
-            Self::PagerDuty(key) => Some(Message::of(document).for_pagerduty(key.expose())),
-            Self::Webhook(Some(template)) => template.render(&Message::of(document)).unwrap_or_else(|why| {
+            Self::Slack => Some(message().for_slack()),
+            Self::PagerDuty(key) => Some(message().for_pagerduty(key.expose())),
+            Self::Webhook(Some(template)) => template.render(&message()).unwrap_or_else(|why| {
                 tracing::error!(
                     hint = "correct the template",
                     "the event is posted without its template: {why}"

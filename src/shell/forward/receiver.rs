@@ -12,11 +12,13 @@ use sha2::{Digest, Sha256};
 use url::{Host, Url};
 
 use super::format::Format;
+use crate::forward::Post;
 use crate::forward::answer::Answer;
 use crate::name::{base62, printable, shortened};
 use crate::shell::config::{Env, Secret, pointed_to};
-use crate::shell::connect::authorities;
+use crate::shell::connect::{authorities, public_authorities};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::text_file;
 use crate::stamp::Stamp;
 
 /// How long a receiver may take to answer. After that, the post counts as not delivered.
@@ -150,13 +152,13 @@ impl Receiver {
             .collect()
     }
 
-    /// Sends one post.
-    pub(super) async fn post(&self, key: Option<&str>, document: &str, now: Stamp) -> Outcome {
+    /// Sends one post. `is_over` says that its incident has ended since.
+    pub(super) async fn post(&self, post: &Post, is_over: bool, now: Stamp) -> Outcome {
         let unanswered = |answer| Outcome { answer, clock_ns: None, response: None };
-        let Some(body) = self.format.body(document) else {
+        let Some(body) = self.format.body(&post.body, is_over) else {
             return unanswered(Answer::Status { code: 204, retry_after: None });
         };
-        let response = match self.send(key, body).await {
+        let response = match self.send(post.key.as_deref(), is_over, body).await {
             Ok(response) => response,
             Err(why) => return unanswered(Answer::None(why)),
         };
@@ -167,11 +169,15 @@ impl Receiver {
             Some(u64::try_from(wait_ns).ok()?.div_ceil(1_000_000_000))
         };
         let retry_after = header(RETRY_AFTER).and_then(|value| value.parse().ok().or_else(|| until(value)));
+        // Discord may count `Retry-After` in milliseconds. This header of its own counts seconds.
+        let reset = header(HeaderName::from_static("x-ratelimit-reset-after"))
+            .and_then(|value| Duration::try_from_secs_f64(value.parse::<f64>().ok()?.ceil()).ok());
+        let retry_after = retry_after.map(|asked| reset.map_or(asked, |reset| reset.as_secs().min(asked)));
         let answer = Answer::Status { code: response.status().as_u16(), retry_after };
         Outcome { answer, clock_ns, response: Some(response) }
     }
 
-    async fn send(&self, key: Option<&str>, body: String) -> Result<Response, String> {
+    async fn send(&self, key: Option<&str>, is_over: bool, body: String) -> Result<Response, String> {
         let mut headers = HeaderMap::new();
         for header in &self.headers {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
@@ -179,6 +185,10 @@ impl Receiver {
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
         if let Some(key) = key.and_then(|key| HeaderValue::from_str(&printable(key)).ok()) {
             headers.entry("idempotency-key").or_insert(key);
+        }
+        // The body of a plain webhook stays as it was published.
+        if is_over {
+            headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
         let request = self.client.post(self.url.clone()).headers(headers);
         request.body(body).send().await.map_err(in_words)
@@ -271,13 +281,14 @@ fn in_words(error: reqwest::Error) -> String {
     }
 }
 
-/// Returns the TLS configuration. It trusts the authorities in this file, or else those of the system.
+/// Returns the TLS configuration. It trusts the public authorities, and those in this file: one forwarder
+/// serves private and public receivers.
 pub(super) fn trust(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca {
-        Some(path) => authorities("--receiver-tlsca:", path, std::fs::read(path))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
+    roots.add_parsable_certificates(public_authorities());
+    if let Some(path) = ca {
+        roots.add_parsable_certificates(authorities("--receiver-tlsca:", path, text_file::read(path))?);
+    }
     Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
 }
 
@@ -307,7 +318,8 @@ mod tests {
         let (tls, env) = (trust(None).expect("authorities"), Env::default());
         let receiver =
             Receiver::parse(Format::Webhook(None), &Secret::from(address.as_str()), Vec::new(), &tls, &env);
-        receiver.expect("a receiver").post(None, "{}", Stamp::new(0, 0)).await.answer
+        let post = Post { receiver: 0, key: None, body: "{}".into() };
+        receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
     }
 
     #[test]
@@ -332,6 +344,7 @@ mod tests {
                  Date: Thu, 01 Jan 1970 00:00:10 GMT\r\n\r\n",
                 Some(20),
             ),
+            ("HTTP/1.1 429 X\r\nRetry-After: 1337\r\nX-RateLimit-Reset-After: 1.337\r\n\r\n", Some(2)),
             ("HTTP/1.1 429 X\r\nRetry-After: soon\r\n\r\n", None),
         ] {
             assert_eq!(answer_to(head, "").await, Answer::Status { code: 429, retry_after });

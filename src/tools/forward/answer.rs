@@ -4,15 +4,10 @@ use std::time::Duration;
 
 /// The pause after the first failure ...
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// ... the longest one if the receiver has a temporary problem or does not answer ...
-const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// ... and the longest one if something else answers. It starts as short, because a proxy also answers 404
-/// while its backend starts.
-const PAUSE_MISDIRECTED: Duration = Duration::from_secs(300);
-/// How long a refused event waits. A receiver is unlikely to accept it soon.
+/// ... and the longest one, whatever the receiver answers or asks for: a page may be waiting.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long a refused warning waits. A receiver is unlikely to accept it soon.
 const PARKED: Duration = Duration::from_secs(300);
-/// The longest pause that a receiver can ask for.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
 /// The result of a post.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +43,7 @@ impl Answer {
             Self::None(_) => Meaning::Later(None),
             Self::Status { code: 200..=299, .. } => Meaning::Taken,
             Self::Status { code: 408 | 425 | 429 | 500..=599, retry_after } => {
-                let asked = retry_after.map(|seconds| Duration::from_secs(seconds).min(RETRY_AFTER_MAX));
+                let asked = retry_after.map(|seconds| Duration::from_secs(seconds).min(PAUSE_MAX));
                 Meaning::Later(asked)
             }
             Self::Status { code: 100..=399 | 401 | 403..=405 | 407, .. } => Meaning::Misdirected,
@@ -87,12 +82,13 @@ pub fn pause(failures: u32, meaning: Meaning) -> Duration {
     let grown = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1).min(10)));
     match meaning {
         Meaning::Taken | Meaning::Refused => Duration::ZERO,
-        Meaning::Later(asked) => grown.min(PAUSE_MAX).max(asked.unwrap_or_default()),
-        Meaning::Misdirected => grown.min(PAUSE_MISDIRECTED),
+        Meaning::Later(asked) => grown.max(asked.unwrap_or_default()).min(PAUSE_MAX),
+        // A proxy also answers 404 while its backend starts.
+        Meaning::Misdirected => grown.min(PAUSE_MAX),
     }
 }
 
-/// Returns how long a refused event waits.
+/// Returns how long a refused warning waits.
 pub fn parked() -> Duration {
     PARKED
 }

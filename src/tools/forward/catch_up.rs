@@ -3,8 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::Forward;
+use super::alertmanager::Labels;
+use super::message::over_in_words;
+use super::receiver::Backlog;
+use super::{Forward, STANDING_MAX};
 use crate::alert::State;
+use crate::check::Severity;
 use crate::daemon::Line;
 use crate::event::incidents::SYSTEMS_MAX;
 use crate::event::{AlertEvent, Heartbeat};
@@ -20,6 +24,8 @@ const OVERLAP: Duration = Duration::from_secs(60);
 /// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
 /// alert that arrives ended. Its default `group_wait` is 30 s.
 const BELATED_FOR: Duration = Duration::from_secs(60);
+/// How long posts wait for the history after a restart. Two heartbeats tell the same, if there is none.
+const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// How far the history of the watchers is known.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +35,8 @@ pub(super) struct CatchUp {
     /// The gaps that the last heartbeat with any showed.
     gaps: BTreeSet<(String, u64)>,
     ask_at: Option<Stamp>,
+    /// Until when nothing is posted, because it may be over.
+    pub(super) holds_until: Option<Stamp>,
 }
 
 impl Forward {
@@ -55,7 +63,8 @@ impl Forward {
         let (Some(system), Some(told_ns)) = (&excerpt.system, parse_wall_ns(&excerpt.timestamp)) else {
             return Vec::new();
         };
-        let CatchUp { known_until, ask_at, .. } = &mut self.catch_up;
+        let CatchUp { known_until, ask_at, holds_until, .. } = &mut self.catch_up;
+        *holds_until = None;
         *ask_at = Some(now.plus(ASK_EVERY));
         let (known, told) = (known_until.remove(system), Stamp::at_wall(told_ns, now));
         self.revision += u64::from(known.is_none());
@@ -85,12 +94,43 @@ impl Forward {
             let unseen = labels(self)
                 .filter(|labels| event.state == State::Resolved && before.as_ref() != Some(labels));
             lines.extend(self.event(&event, raw.get(), now));
-            let standing = unseen.and_then(|labels| self.book.get_mut(&labels));
-            if let Some(standing) = standing.filter(|standing| standing.ended.is_some()) {
-                standing.ended = Some(now.plus(BELATED_FOR));
-                standing.annotations.entry("summary".into()).or_default().insert_str(0, "already over: ");
+            if let Some(labels) = unseen {
+                self.tell_belatedly(&labels, now);
             }
         }
         lines
+    }
+
+    /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
+    fn tell_belatedly(&mut self, labels: &Labels, now: Stamp) {
+        let Some(mut standing) = self.book.get(labels).filter(|it| it.ended.is_some()).cloned() else {
+            return;
+        };
+        standing.labels.insert("severity".into(), Severity::Warning.as_str().to_owned());
+        let is_full = self.book.len() > STANDING_MAX;
+        if is_full || self.book.get(&standing.labels).is_some_and(|other| other.ended.is_none()) {
+            return;
+        }
+        // The advice is outdated.
+        standing.annotations.remove("description");
+        let summary = standing.annotations.entry("summary".into()).or_default();
+        *summary = over_in_words(summary);
+        self.changes += 1;
+        (standing.state, standing.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
+        self.book.insert(standing.labels.clone(), standing);
+    }
+
+    /// Whether the incident of a receiver's current post has ended since. Such a post must wake nobody.
+    pub(crate) fn is_over(&self, receiver: usize) -> bool {
+        let backlog = self.receivers.get(receiver).map(|receiver| &receiver.backlog);
+        matches!(backlog, Some(Backlog::Events(queue)) if queue.is_over())
+    }
+
+    /// Holds all posts until the watchers have told whether the restored alerts are still open. Call this after
+    /// [`Self::restore`].
+    pub(crate) fn await_history(&mut self, now: Stamp) {
+        if !self.unheard.is_empty() {
+            self.catch_up.holds_until = Some(now.plus(HOLD_MAX));
+        }
     }
 }

@@ -6,12 +6,20 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::notice::{QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE};
 use crate::base::name::{printable, shortened};
 use crate::decide::advice::Advice;
-use crate::decide::impact::{AssetImpact, HurtAsset, assets_in_words};
+use crate::decide::impact::{AssetImpact, Harm, HurtAsset, assets_in_words};
 use crate::publish::event::brief::{HEADLINE_MAX, clipped};
 use crate::publish::event::explain_command;
+
+/// The name of the alert that nobody is watching.
+pub(super) const QUIET: &str = "MetawatchQuiet";
+pub(super) const QUIET_ADVICE: &str =
+    "check whether the NATS servers and metawatch run, and whether forward reaches them";
+/// The types of the documents that a webhook gets besides alert events.
+pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
+pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
+pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
 /// The longest name and the longest `dedup_key` of PagerDuty, in bytes.
 const NAME_MAX: usize = 255;
@@ -58,6 +66,11 @@ pub(crate) struct Message {
 
 impl Message {
     pub(crate) fn of(document: &str) -> Self {
+        Self::new(document, false)
+    }
+
+    /// `is_over` says that the incident has ended since the document was written.
+    pub(crate) fn new(document: &str, is_over: bool) -> Self {
         let event: Value = serde_json::from_str(document).unwrap_or_default();
         let sentence = |text: &str| shortened(&printable(text), SENTENCE_MAX);
         let first = |paths: &[&str], otherwise: &str| {
@@ -67,16 +80,20 @@ impl Message {
         let list = |path: &str| {
             event.pointer(path).and_then(Value::as_array).into_iter().flatten().take(SENTENCES_MAX)
         };
-        let (state, severity) = (first(&["/state"], "firing"), first(&["/severity"], "critical"));
+        let state = if is_over { "resolved".to_owned() } else { first(&["/state"], "firing") };
+        let severity = first(&["/severity"], "critical");
         let status = if state == "firing" { severity.clone() } else { state.clone() };
         // Watchers up to 0.2.0 send a long summary and no description.
         let whole = sentence(event["summary"].as_str().unwrap_or_default());
-        let summary = clipped(&whole, HEADLINE_MAX);
+        let summary = if is_over { over_in_words(&whole) } else { clipped(&whole, HEADLINE_MAX) };
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_cut = headline.chars().count() > HEADLINE_MAX;
         let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
         let [down, degraded] = affected(&event).map(|assets| sentence(&assets));
-        let advice = list("/advice").filter_map(|advice| Advice::deserialize(advice).ok());
+        let advice: Vec<Advice> = list("/advice")
+            .filter(|_| state != "resolved")
+            .filter_map(|advice| Advice::deserialize(advice).ok())
+            .collect();
         let mut message = Self {
             id: first(&["/id"], ""),
             incident: first(&["/incident", "/id"], ""),
@@ -94,7 +111,7 @@ impl Message {
             impact: sentence(&labelled(&[("down: ", &down), ("degraded: ", &degraded)]).join("; ")),
             description: description.unwrap_or_default(),
             explain: String::new(),
-            advice: advice.map(|advice| sentence(&advised(&advice))).collect(),
+            advice: advice.iter().map(|advice| sentence(&advised(advice))).collect(),
             headline: clipped(&headline, HEADLINE_MAX),
             details: Vec::new(),
             state,
@@ -112,19 +129,24 @@ impl Message {
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
             message.explain = explain_command(&message.check, Some(&message.cause));
         }
-        message.details = message.lines();
+        message.details = message.lines(is_over);
         message
     }
 
     /// The advice comes last, because it can be so long that a chat cuts it.
-    fn lines(&self) -> Vec<String> {
+    fn lines(&self, is_over: bool) -> Vec<String> {
         let place =
             [("", &self.check), ("group ", &self.group), ("system ", &self.system), ("since ", &self.since)];
         let because = shortened(&self.because.join("; "), SENTENCE_MAX);
+        let [down, degraded, then] = if is_over {
+            ["Was down: ", "Was degraded: ", "At that time: "]
+        } else {
+            ["Down: ", "Degraded: ", ""]
+        };
         let mut lines = labelled(&[
-            ("Down: ", &self.down),
-            ("Degraded: ", &self.degraded),
-            ("", &self.description),
+            (down, &self.down),
+            (degraded, &self.degraded),
+            (then, &self.description),
             ("Because: ", &because),
             ("", &labelled(&place).join(", ")),
             ("Help: ", &self.explain),
@@ -172,6 +194,10 @@ impl Message {
     }
 }
 
+pub(super) fn over_in_words(summary: &str) -> String {
+    clipped(&format!("already over: {summary}"), HEADLINE_MAX)
+}
+
 /// Returns the texts that are not empty, each after its label.
 fn labelled(texts: &[(&str, &String)]) -> Vec<String> {
     texts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}{text}")).collect()
@@ -192,18 +218,18 @@ fn affected(event: &Value) -> [String; 2] {
     else {
         return Default::default();
     };
-    // The list begins with the streams that are down.
-    let is_down = |(asset, place): &(&HurtAsset, u64)| {
-        *place < streams.unavailable || (asset.consumer.is_some() && asset.online <= asset.replicas / 2)
+    // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
+    let is_down = |asset: &&HurtAsset| {
+        asset.state.map_or(asset.online <= asset.replicas / 2, |state| state == Harm::Unavailable)
     };
-    let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().zip(0..).partition(is_down);
+    let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(is_down);
     let kinds = [
         (streams.unavailable, consumers.unavailable, down),
         (streams.no_margin, consumers.no_margin, degraded),
     ];
     kinds.map(|(streams, consumers, named)| {
         let Some(counts) = assets_in_words(streams, consumers) else { return String::new() };
-        let names: Vec<String> = named.iter().map(|(asset, _)| asset.to_string()).collect();
+        let names: Vec<String> = named.iter().map(ToString::to_string).collect();
         let more = if streams.saturating_add(consumers) > names.len() as u64 { ", …" } else { "" };
         let names = if names.is_empty() { String::new() } else { format!(" ({}{more})", names.join(", ")) };
         format!("{}{counts}{names}", if complete { "" } else { "at least " })

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::alertmanager::{Annotations, Labels};
 use super::connection::Link;
-use super::message::{Message, advised};
+use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
 use crate::alert::State;
 use crate::base::code;
 use crate::check::{self, Severity};
@@ -17,15 +17,6 @@ use crate::name::{printable, shortened};
 use crate::publish::event::brief::{Brief, HEADLINE_MAX, clipped};
 use crate::publish::system::looks_generated;
 use crate::stamp::{Stamp, human_duration, parse_wall_ns};
-
-/// The name of the alert that nobody is watching.
-pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str =
-    "check whether the NATS servers and metawatch run, and whether forward reaches them";
-/// The types of the documents that a webhook gets besides alert events.
-const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
-pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
-pub(super) const TEST_TYPE: &str = "io.metawatch.forward.v1.test";
 
 /// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
 const NAME_MAX: usize = 1 << 10;
@@ -78,6 +69,7 @@ struct QuietDocument<'a> {
     id: &'a str,
     timestamp: String,
     state: State,
+    severity: Severity,
     summary: &'a str,
     since: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,6 +178,7 @@ impl Notice {
             id: &id,
             timestamp: now.to_string(),
             state: State::Firing,
+            severity: Severity::Critical,
             summary,
             since: now.to_string(),
             system: None,
@@ -218,6 +211,7 @@ impl Notice {
             id: &id,
             timestamp: now.to_string(),
             state,
+            severity: Severity::Critical,
             summary,
             since: since.to_string(),
             system: system.as_deref(),

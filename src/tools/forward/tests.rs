@@ -70,6 +70,8 @@ struct Stage {
     forward: Forward,
     now: u64,
     posts: Vec<(u64, Post)>,
+    /// The keys of the posts whose incident was over.
+    over: Vec<String>,
     lines: Vec<String>,
 }
 
@@ -81,7 +83,7 @@ impl Stage {
     fn with(kinds: &[ReceiverKind], rules: ForwardRules) -> Self {
         let receivers = kinds.iter().enumerate().map(|(number, kind)| (*kind, format!("receiver {number}")));
         let forward = Forward::new(receivers.collect(), rules, at(0));
-        Self { forward, now: 0, posts: Vec::new(), lines: Vec::new() }
+        Self { forward, now: 0, posts: Vec::new(), over: Vec::new(), lines: Vec::new() }
     }
 
     fn tell(&mut self, lines: Vec<Line>) {
@@ -106,6 +108,7 @@ impl Stage {
         self.tell(lines);
         for _ in 0..10_000 {
             let Some(post) = self.forward.next(at(self.now)) else { return };
+            self.over.extend(post.key.clone().filter(|_| self.forward.is_over(post.receiver)));
             let lines = self.forward.done(post.receiver, &answer(&post), at(self.now));
             self.tell(lines);
             self.posts.push((self.now, post));
@@ -369,7 +372,7 @@ fn a_receiver_that_is_down_for_an_hour_gets_everything_in_order_and_is_told_of_o
 #[test]
 fn a_receiver_says_itself_when_it_may_be_asked_again_within_reason() {
     for (code, retry_after, next) in
-        [(429, Some(7), 7), (503, None, 1), (503, Some(100_000), 600), (408, None, 1)]
+        [(429, Some(7), 7), (503, None, 1), (503, Some(100_000), 60), (408, None, 1)]
     {
         let mut stage = Stage::new(&[ReceiverKind::Webhook]);
         stage.event("a", 1, State::Firing);
@@ -399,7 +402,7 @@ fn a_redirect_and_a_refused_login_are_told_and_nothing_is_posted_elsewhere() {
             stage.event("b", 1, State::Firing);
             let open = [event("a", 1, State::Firing), event("b", 1, State::Firing)];
             stage.run(1_800, &[&open[0], &open[1]], |_| status(code));
-            assert!((8..16).contains(&stage.posts.len()), "{code} {kind:?}: {}", stage.posts.len());
+            assert!((30..40).contains(&stage.posts.len()), "{code} {kind:?}: {}", stage.posts.len());
             assert!(stage.lines[0].contains(words), "{:?}", stage.lines);
             let fault = stage.lines.iter().filter(|line| line.contains("does not accept alerts")).count();
             assert_eq!(fault, 1, "{:?}", stage.lines);

@@ -3,7 +3,8 @@
 //! Each incident has a lane of its own. A refused event waits there. If a newer event of the same incident is
 //! waiting behind it, it is tried once more, and then the newer one replaces it. A lane that grows too long
 //! keeps only its newest event and its newest page. Lanes with a critical event are posted first and dropped
-//! last. All events that are not delivered are counted.
+//! last. All events that are not delivered are counted. An event whose end is waiting behind it is posted as
+//! already over.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::answer::parked;
+use super::answer::{PAUSE_MAX, parked};
 use crate::stamp::Stamp;
 
 /// The largest number of waiting events of one incident ...
@@ -158,6 +159,13 @@ impl Queue {
         Some(delivery)
     }
 
+    /// Whether the current event is followed by its end.
+    pub(super) fn is_over(&self) -> bool {
+        let lane = self.on_the_way.as_ref().and_then(|name| self.lanes.get(name));
+        lane.and_then(|lane| lane.waiting.iter().position(|delivery| delivery.is_end))
+            .is_some_and(|end| end > 0)
+    }
+
     /// Records that the current event was accepted.
     pub(super) fn taken(&mut self) {
         let Some(name) = self.on_the_way.take() else { return };
@@ -195,7 +203,8 @@ impl Queue {
             self.pop(&name);
             self.overtaken += 1;
         } else {
-            lane.parked_until = Some(now.plus(if newer { AGAIN } else { parked() }));
+            let longest = if lane.is_critical() { PAUSE_MAX } else { parked() };
+            lane.parked_until = Some(now.plus(if newer { AGAIN } else { longest }));
         }
         Some(Refusal { id, again, replaced: again && newer })
     }

@@ -152,8 +152,10 @@ async fn the_least_user_forwards_whole_events_after_a_late_start_and_after_a_who
     cluster.boot(&server).unwrap();
     late.first(&incident, "resolved").await;
     let _back = Forwarder::start_in(&cluster, &with_state, &least);
-    for mock in [late, away] {
+    for (mock, is_over) in [(late, false), (away, true)] {
         let page = mock.first(&incident, "firing").await;
+        let (head, _) = mock.sent(1).await.into_iter().find(|(_, body)| *body == page).unwrap();
+        assert_eq!(head.contains("metawatch-already-over: true"), is_over, "{head}");
         assert!(page["cause"]["kind"] == "crashed" && page["group"]["online"] == 2, "{page:#}");
         assert!(page["advice"][0]["do"].is_string(), "{page:#}");
         assert_eq!(mock.first(&incident, "resolved").await["reason"], "recovered");

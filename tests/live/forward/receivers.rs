@@ -147,6 +147,17 @@ async fn a_given_header_replaces_ours() {
     );
 }
 
+/// Checks that `--receiver-tlsca` adds to the system's certificates, which may be missing.
+pub(super) async fn check_authorities(hook: &str, ca: &Path) {
+    let (ca, other) = (ca.to_str().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&other, rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert.pem())
+        .unwrap();
+    for (system, given) in [(ca, other.path().to_str().unwrap()), ("/dev/null", ca)] {
+        let flags = ["--pagerduty", KEY, "--pagerduty-url", hook, "--receiver-tlsca", given];
+        assert_eq!(try_out(&flags, &[("SSL_CERT_FILE", system)]).await, Ok(()));
+    }
+}
+
 /// Checks that the HTTPS receiver at this address is reached through a proxy, unless it is exempt.
 pub(super) async fn check_proxy(address: &str, ca: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -36,8 +36,24 @@ fn a_first_start_posts_what_is_open_in_full_and_nothing_that_is_over() {
     assert!(stage.posts.iter().all(|(_, post)| post.body.contains("start s1 again")));
 }
 
+impl Stage {
+    /// Checks that no receiver has been told of a critical alert as an open one.
+    #[track_caller]
+    fn assert_nobody_is_woken(&self) {
+        for (_, post) in self.posts.iter().filter(|(_, post)| post.key.is_some()) {
+            let message = Message::new(&post.body, post.key.iter().all(|key| self.over.contains(key)));
+            assert!(message.for_pagerduty("key").contains(r#""event_action":"resolve""#), "{}", post.body);
+            let chat = message.for_slack();
+            assert!(chat.contains("RESOLVED: ") && !chat.contains("To do"), "{chat}");
+        }
+        let alerts = self.alerts();
+        let pages = |(at, name, end): &(u64, String, String)| name.ends_with("critical") && *end > wall(*at);
+        assert!(!alerts.iter().any(pages), "{alerts:?}");
+    }
+}
+
 #[test]
-fn what_began_and_ended_during_a_restart_is_told_once_and_fires_for_a_minute() {
+fn what_began_and_ended_during_a_restart_is_told_once_as_over_and_wakes_nobody() {
     let mut stage = Stage::new(&BOTH);
     stage.ask(&[]);
     stage.restart(&BOTH, 600);
@@ -45,9 +61,48 @@ fn what_began_and_ended_during_a_restart_is_told_once_and_fires_for_a_minute() {
     stage.ask(&[("a", Some(590))]);
     stage.run(660, &[], |_| OK);
     assert_eq!(stage.keys(), ["a.1", "a.2"]);
-    let ends: Vec<_> = stage.alerts().into_iter().map(|(at, _, end)| (at, end)).collect();
-    assert_eq!(ends, [(600, wall(900)), (660, wall(660))]);
-    assert!(stage.posts.last().unwrap().1.body.contains("already over: s1 is offline"));
+    stage.assert_nobody_is_woken();
+    let warnings = stage.alerts().into_iter().filter(|(_, name, _)| name == "META_001/warning");
+    assert_eq!(
+        warnings.map(|(at, _, end)| (at, end)).collect::<Vec<_>>(),
+        [(600, wall(900)), (660, wall(660))]
+    );
+    let (chat, alerts) = (Message::new(&stage.posts[0].1.body, true), &stage.posts.last().unwrap().1.body);
+    for body in [&chat.for_slack(), &alerts.to_string()] {
+        assert!(body.contains("already over: s1 is offline"), "{body}");
+    }
+}
+
+#[test]
+fn a_page_that_was_saved_or_that_waited_for_its_receiver_wakes_nobody_once_it_is_over() {
+    for restarts in [true, false] {
+        let mut stage = Stage::new(&BOTH);
+        stage.ask(&[]);
+        stage.event("a", 1, State::Firing);
+        stage.post(|_| down());
+        stage.posts.clear();
+        if restarts {
+            stage.restart(&BOTH, 600);
+            stage.forward.await_history(at(600));
+            stage.post(|_| OK);
+        }
+        stage.now += 1;
+        stage.ask(&[("a", Some(1))]);
+        assert_eq!(stage.keys(), ["a.1", "a.2"]);
+        stage.assert_nobody_is_woken();
+    }
+}
+
+#[test]
+fn a_saved_page_waits_for_the_history_for_five_seconds_at_most() {
+    let mut stage = Stage::new(&BOTH);
+    stage.event("a", 1, State::Firing);
+    stage.restart(&BOTH, 10);
+    stage.forward.await_history(at(10));
+    assert_eq!(stage.forward.next_wake(at(10)), Some(at(15)));
+    stage.now = 15;
+    stage.post(|_| OK);
+    assert_eq!((stage.keys(), stage.over), (vec!["a.1".to_owned()], Vec::new()));
 }
 
 #[test]

@@ -14,17 +14,32 @@ fn what_is_refused_is_tried_again_and_holds_up_no_other_incident() {
     stage.event("b", 1, State::Firing);
     stage.post(|post| if is_poison(post) { status(422) } else { OK });
     assert_eq!(stage.keys(), ["a.1", "b.1"]);
-    stage.now = 299;
+    stage.now = 59;
     stage.post(|_| OK);
     assert_eq!(stage.keys().len(), 2);
-    stage.now = 300;
+    stage.now = 60;
     stage.post(|_| status(422));
-    stage.now = 600;
+    stage.now = 120;
     stage.post(|_| OK);
     assert_eq!(stage.keys(), ["a.1", "b.1", "a.1", "a.1"]);
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
     assert_eq!(reported("refuses the event a.1 (posted again later): it answers 422"), 1);
     assert_eq!(reported("accepts alerts again"), 0, "it did all the time: {:?}", stage.lines);
+}
+
+#[test]
+fn no_answer_holds_a_page_for_more_than_a_minute() {
+    for code in [302, 400, 401, 404, 413, 429, 503] {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook, ReceiverKind::Alertmanager]);
+        stage.event("a", 1, State::Firing);
+        let open = event("a", 1, State::Firing);
+        stage.run(900, &[&open], |_| Answer::Status { code, retry_after: Some(1_500) });
+        for receiver in 0..2 {
+            let tries = stage.posts.iter().filter(|(_, post)| post.receiver == receiver).map(|(at, _)| *at);
+            let times: Vec<u64> = [0].into_iter().chain(tries).chain([900]).collect();
+            assert!(times.windows(2).all(|pair| pair[1] - pair[0] <= MINUTE), "{code}: {times:?}");
+        }
+    }
 }
 
 #[test]
