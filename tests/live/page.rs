@@ -203,7 +203,7 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     cluster.kill(&follower).unwrap();
     browser
         .wait(
-            "document.title.startsWith('CRITICAL') && document.querySelector('.incident .command') !== null",
+            "document.title.startsWith('CRITICAL') && document.querySelectorAll('.incident .command').length > 1",
         )
         .await;
     let text = browser.text().await;
@@ -213,6 +213,8 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
         "Failures left",
         "Copy",
         "nats --server",
+        "metawatch explain META_001 crashed",
+        "no server is connected to it",
     ] {
         assert!(text.contains(words), "no {words:?} in {text}");
     }

@@ -99,9 +99,11 @@ pub(crate) fn filled(text: &str, columns: usize) -> Vec<String> {
         let mut piece = String::new();
         for character in line.chars() {
             piece.push(character);
-            if width(&piece) > columns && piece.len() > character.len_utf8() {
+            while width(&piece) > columns && piece.len() > character.len_utf8() {
                 piece.pop();
-                lines.push(std::mem::take(&mut piece));
+                // A list of addresses breaks after a comma, not inside a port number.
+                let rest = piece.split_off(piece.rfind(',').map_or(piece.len(), |comma| comma + 1));
+                lines.push(std::mem::replace(&mut piece, rest));
                 piece.push(character);
             }
         }
@@ -118,4 +120,16 @@ pub(crate) fn whole_parts(text: &str, columns: usize) -> &str {
     let ends = [", ", "; ", ": "].into_iter().flat_map(|end| text.match_indices(end));
     let parts = ends.map(|(at, _)| &text[..at]).filter(|part| width(part) <= columns);
     parts.max_by_key(|part| part.len()).filter(|part| width(part) >= columns / 2).unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::filled;
+
+    #[test]
+    fn a_long_word_breaks_after_a_comma_if_it_has_one() {
+        assert_eq!(filled("s1:4222,s2:4222,s3:4222", 20), ["s1:4222,s2:4222,", "s3:4222"]);
+        assert_eq!(filled("a,bcdefgh", 3), ["a,", "bcd", "efg", "h"]);
+        assert_eq!(filled(",ab日", 3), [",", "ab", "日"]);
+    }
 }
