@@ -73,7 +73,7 @@ pub enum ColorWhen {
 /// Which evidence may call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BasisWord {
-    /// The servers' own flag, or two independent witnesses that agree without it.
+    /// The servers' own flag, or two independent signs that agree without it.
     Observed,
     /// The servers' own flag only; everything else stays a warning.
     Reported,
@@ -137,7 +137,7 @@ pub struct LifeFlags {
 /// The flags of `metawatch run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunFlags {
-    /// Time between two epochs; shorter while something looks suspicious
+    /// Time between two epochs (polls of all servers); shorter while something looks suspicious
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
     pub interval: Duration,

@@ -92,7 +92,7 @@ Examples:
 
 Give it the same flags and variables as `run`: it checks what `run` would use.
 It shows each missing permission, and at the end all of them as a block to paste:
-  warning  right       may not publish $SYS.REQ.SERVER.PING.STATSZ: a crash
+  warning  permission  may not publish $SYS.REQ.SERVER.PING.STATSZ: a crash
                        is critical after about 5 s instead of 3 s, the loss of
                        a leader later
            add         \"$SYS.REQ.SERVER.PING.STATSZ\" to publish
