@@ -26,6 +26,7 @@ pub use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, de
 pub use fields::FLAWS_MAX;
 pub use statsz::{RouteTo, Statsz};
 pub use template::{Changes, Template, Templates};
+pub(crate) use version::answers_in_lame_duck_mode;
 pub use version::{Version, decides_alone, version};
 
 use serde::{Deserialize, Serialize};
@@ -317,7 +318,7 @@ pub struct Announcement {
 pub enum AnnouncementKind {
     /// It shuts down now.
     Shutdown,
-    /// It disconnects its clients first, and already answers no requests.
+    /// It disconnects its clients first. Older versions already answer no requests.
     Lameduck,
 }
 

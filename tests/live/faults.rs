@@ -10,7 +10,8 @@ use metawatch::check::{CauseKind, Grounds};
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::{Seen, Watch, Watching};
-use crate::cluster::{Cluster, LONG, Layout, Mode, Node, tested_version};
+use crate::cluster::{Cluster, LONG, Layout, Mode, Node, binary, tested_version};
+use crate::support::skipped;
 
 async fn watched(layout: Layout) -> (Cluster, Watch) {
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
@@ -166,6 +167,32 @@ async fn lame_duck_fires_while_the_process_still_runs() {
     cluster.wait_for_end(&follower).await.unwrap();
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
+}
+
+#[tokio::test]
+async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_answers() {
+    const VERSION: &str = "2.15.3";
+    if binary::nats_server(Some(VERSION)).is_err() {
+        return skipped(&format!("lame duck mode of nats-server {VERSION}, because it is not installed"));
+    }
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some(VERSION))).await.unwrap();
+    let leader = cluster.leader().await.unwrap().unwrap();
+    let follower = cluster.follower("").await.unwrap();
+    let mut watch = watched_through(&cluster, &leader).await;
+    // Without a client it would exit at once.
+    let login = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+    let _client = login.connect(cluster.url(&follower)).await.unwrap();
+    cluster.lame_duck(&follower).unwrap();
+    let stopping = watch.expect_peer(&follower, State::Firing).await.event;
+    let evidence = stopping.evidence.as_ref().unwrap();
+    assert!(evidence.answers && evidence.announced.as_deref() == Some("LAMEDUCK"), "{stopping:#?}");
+    cluster.kill(&follower).unwrap();
+    let gone = watch.expect_peer(&follower, State::Firing).await.event;
+    assert!(!gone.evidence.as_ref().unwrap().answers, "{gone:#?}");
+    cluster.boot(&follower).unwrap();
+    watch.expect_peer(&follower, State::Resolved).await;
+    let seen = watch.stop().await;
+    fired(&seen).into_iter().for_each(|seen| check(seen, Grounds::Reported, &[CauseKind::Stopping]));
 }
 
 #[tokio::test]

@@ -60,6 +60,14 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
             say("if it hits whichever server leads, look for a client request that sets it off"),
             say("do not stop another server until the restarts have ended"),
         ],
+        Situation::LameDuck => vec![
+            say(format!(
+                "{name} exits when its clients have left: wait for its restart before you stop another server"
+            )),
+            say(format!(
+                "if nobody meant to stop {name}, look at its supervisor, and start it again once it has exited"
+            )),
+        ],
         Situation::RouteMissing => vec![
             say(
                 "check the network between the two ends in both directions: a firewall, name resolution, the \

@@ -9,7 +9,8 @@ use super::{Alert, AlertTable, Identity, Reason, State, Transition};
 use crate::base::code;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
-    self, CauseKind, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Verdict, Witness,
+    self, CauseKind, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Situation, Verdict,
+    Witness,
 };
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
@@ -73,7 +74,12 @@ impl AlertTable {
     }
 
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
-    fn stop<'a>(&'a self, finding: &Finding, group: &'a GroupView, history: &'a History) -> Option<Stop<'a>> {
+    fn stop<'a>(
+        &'a self,
+        finding: &Judgement,
+        group: &'a GroupView,
+        history: &'a History,
+    ) -> Option<Stop<'a>> {
         if finding.verdict.is_well() || finding.check != code::META_001 {
             return None;
         }
@@ -81,7 +87,9 @@ impl AlertTable {
         let open = self.get(&Identity::of(finding)).filter(|alert| alert.is_open());
         let since = open.map(|alert| alert.since).or(finding.problem.since)?;
         let planned = open.filter(|alert| alert.is_planned_stop());
-        let stop = Stop { group, history, peer, since, planned, is_fault: finding.verdict == Verdict::Fault };
+        let (is_fault, is_lame_duck) =
+            (finding.verdict == Verdict::Fault, finding.situation == Some(Situation::LameDuck));
+        let stop = Stop { group, history, peer, since, planned, is_fault, is_lame_duck };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
             && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
@@ -132,7 +140,7 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
         PlannedStop::NotAlone(other) => format!("and so is {}", stop.group.label_of(other)),
     };
     let name = stop.peer.label();
-    if has_other_cause {
+    if has_other_cause || stop.is_lame_duck {
         format!("{}, {rest}", check::offline(&name, Some(judgement)))
     } else {
         format!("{name} is offline (stopped), {rest}")
@@ -147,12 +155,13 @@ struct Stop<'a> {
     /// Its alert as of the last epoch, once that is a planned stop.
     planned: Option<&'a Alert>,
     is_fault: bool,
+    is_lame_duck: bool,
 }
 
 impl Stop<'_> {
     fn is_back(&self) -> bool {
         let lives = self.peer.has_other_sign_of_life() && !self.peer.symptoms.flagged;
-        self.peer.answer == Answer::Member || lives
+        (self.peer.answer == Answer::Member || lives) && !self.is_lame_duck
     }
 
     /// Whether it ran again after its announcement, and is gone without a new one.
@@ -164,11 +173,14 @@ impl Stop<'_> {
         let is_unflagged = self.peer.row.as_ref().is_some_and(|row| !row.offline)
             && self.planned.is_none_or(|alert| alert.grounds != Some(Grounds::Reported));
         // The time of an answer that another watcher heard is only known roughly, so it proves no new run.
+        // The first run that we hear may be the one in lame duck mode. That one leaves its flag behind.
+        let new_run = if self.peer.symptoms.flagged {
+            self.history.restarted_at(self.group, self.peer.id)
+        } else {
+            self.history.run_first_heard(&self.group.domain, self.peer.id)
+        };
         let has_answered = self.planned.is_some()
-            && self
-                .history
-                .run_first_heard(&self.group.domain, self.peer.id)
-                .is_some_and(|at| at > self.since)
+            && new_run.is_some_and(|at| at > self.since)
             && self.peer.symptoms.announced.is_none()
             && self.peer.last_heard.is_some_and(|heard| heard.since(self.since) > LAST_ANSWER_MAX);
         let is_gone = self.is_fault && self.peer.answer == Answer::None && !self.is_back();

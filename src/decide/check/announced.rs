@@ -9,7 +9,7 @@ use crate::stamp::Stamp;
 use crate::view::{GroupView, PeerView};
 
 /// For this long after its first answer, a new run may be slow and still flagged (measured: up to 11 s).
-const STARTING_MAX: Duration = Duration::from_secs(20);
+pub(super) const STARTING_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the first announced cause for the subject of a finding; `None` if none was announced.
 pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;

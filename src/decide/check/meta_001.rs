@@ -14,7 +14,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::{Check, Context, Judgement, Problem, Severity, Subject};
+use super::{CauseKind, Check, Context, Judgement, Problem, Severity, Situation, Subject};
 use crate::base::code;
 use crate::view::GroupView;
 use facts::Case;
@@ -49,6 +49,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             let since = Some(since.unwrap_or(context.opened));
             finding.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
             finding.explain(situation, because);
+            // The exit at the end of lame duck mode is news, although the cause stays.
+            finding.occurrence = (situation.kind() == CauseKind::Stopping)
+                .then_some(u64::from(situation == Situation::LameDuck));
         }
         findings.push(finding);
     }

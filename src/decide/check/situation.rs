@@ -11,6 +11,8 @@ pub(crate) enum Situation {
     Plain(CauseKind),
     /// The peer answers, but contradicting lists came under the leader's name.
     ListDisputed,
+    /// The peer is in lame duck mode, and still answers.
+    LameDuck,
     /// The peer is silent, and our own server has no routes.
     OutOfSight,
     /// The peer is the leader, and sends too much to answer in time.
@@ -51,6 +53,7 @@ impl Situation {
             Self::ListDisputed | Self::LeaderDisputed | Self::AssetsBroken | Self::MessagesLost => {
                 CauseKind::Unknown
             }
+            Self::LameDuck => CauseKind::Stopping,
             Self::OutOfSight => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
             Self::Busy => CauseKind::MonitoringStuck,

@@ -89,10 +89,11 @@ impl PeerEvidence<'_> {
         let (was_away, was_silent) = (trackers.is_away(), trackers.silence.streak().is_some());
         self.deliver_reports(&mut trackers);
         let cluster = self.cluster(&trackers);
-        shown.answers_statsz =
-            gathered.asked_statsz && self.reply_index.has_statsz_of(*id, &group.domain, &cluster);
+        let statsz = self.reply_index.own_statsz(*id, &group.domain, &cluster);
+        shown.answers_statsz = gathered.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
-            trackers.announcement.on_answer(gathered.opened);
+            let server = seen.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
+            trackers.announcement.on_answer(gathered.opened, server.map(|server| &server.id));
         }
         shown.announced = trackers.announcement.get();
         let last_heard = self.server.map(|server| server.last_heard);
@@ -134,7 +135,7 @@ impl PeerEvidence<'_> {
             let is_own = self.seen.has_sent(&stop.server.domain, &stop.server.id);
             trackers.flag.on_stop(*at, is_own);
             if is_own {
-                trackers.announcement.on_stop(*at, stop.kind);
+                trackers.announcement.on_stop(*at, stop.kind, &stop.server.id);
             }
         }
         let first_heard = self.server.and_then(|server| server.first_heard);

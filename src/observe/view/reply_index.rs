@@ -140,12 +140,12 @@ impl<'a> ReplyIndex<'a> {
         clusters.filter(|(_, replies)| replies.iter().any(holds)).map(|(cluster, _)| *cluster).next()
     }
 
-    /// Whether the server itself answered `STATSZ` from this cluster, or from any if `cluster` is empty.
-    pub(super) fn has_statsz_of(&self, peer: PeerId, domain: &Name, cluster: &Name) -> bool {
+    /// Returns the server's own answer to `STATSZ` from this cluster, or from any if `cluster` is empty.
+    pub(super) fn own_statsz(&self, peer: PeerId, domain: &Name, cluster: &Name) -> Option<&'a Statsz> {
         let is_its_own = |reply: &&Statsz| {
             reply.server.domain == *domain && (cluster.is_empty() || reply.server.cluster == *cluster)
         };
-        self.statsz_of.get(&peer).is_some_and(|replies| replies.iter().any(is_its_own))
+        self.statsz_of.get(&peer)?.iter().copied().find(is_its_own)
     }
 
     /// Whether a server with this id sent anything but a reply to `JSZ`.

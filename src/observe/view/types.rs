@@ -435,7 +435,7 @@ pub struct Symptoms {
     pub said_removed: bool,
     /// Whether it answers with JetStream off, and has done so since its current run started.
     pub off_since_start: bool,
-    /// When and how it announced its stop, if it has not answered since.
+    /// When and how it announced its stop, if it has not come back since. In lame duck mode it may still answer.
     pub announced: Option<(Stamp, AnnouncementKind)>,
     /// Since when it has answered and followed the leader, although the leader's complete list lacks it.
     pub unlisted: Option<Streak>,

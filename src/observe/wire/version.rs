@@ -30,3 +30,13 @@ pub fn decides_alone(text: &str) -> Option<bool> {
         release => release > (2, 12),
     })
 }
+
+/// Whether a server of this version may go on answering and voting in lame duck mode, while its leader flags it
+/// as offline. Measured: 2.14.10 and 2.15.3 do; 2.10.25 to 2.14.6 and 2.15.1 fall silent at once.
+pub(crate) fn answers_in_lame_duck_mode(text: &str) -> bool {
+    version(text).is_some_and(|(major, minor, patch, _)| match (major, minor) {
+        (2, 14) => patch > 6,
+        (2, 15) => patch > 1,
+        release => release > (2, 15),
+    })
+}

@@ -20,6 +20,7 @@ pub(super) const CAUSES: &[Row] = &[
     (Plain(Kind::DamagedId),            &[BadId],                      &[],           &[bad_id]),
     (Situation::ListDisputed,           &[ListDisputed],               &[],           &[disputed, answers]),
     (Plain(Kind::Unlisted),             &[Unlisted],                   &[],           &[follows, not_in_list]),
+    (Situation::LameDuck,               &[LameDuck],                   &[],           &[lame_duck, answers]),
     (Plain(Kind::FlagContradicted),     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
     (Plain(Kind::JetstreamDisabled),    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
     (Situation::Renamed,                &[NamesChanged],               LIVES,         &[silence, new_names]),
@@ -85,6 +86,8 @@ fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
         Situation::Busy | Situation::Overloaded => {
             say("runs, but does not answer in time (probably overloaded)")
         }
+        Situation::LameDuck if case.facts.has(Announced) => say("is stopping (lame duck mode)"),
+        Situation::LameDuck => say("is stopping (probably in lame duck mode)"),
         Situation::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
         Situation::Renamed => say("is offline (probably renamed)"),
         Situation::CrashLoop => say("runs again, but is in a crash loop"),
@@ -179,6 +182,14 @@ fn stop(case: &Case<'_>) -> Option<String> {
     heard.or(say(
         "it was flagged within 2 min of its last sign of life: without an announced stop that takes longer",
     ))
+}
+
+fn lame_duck(case: &Case<'_>) -> Option<String> {
+    if case.facts.has(Announced) {
+        return stop(case);
+    }
+    let version = &case.peer.load.as_ref()?.version;
+    Some(format!("it is flagged as offline while it runs, as nats-server {version} is in lame duck mode"))
 }
 
 fn before_term(case: &Case<'_>) -> Option<String> {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use self::Fact::*;
-use crate::check::returning::{is_behind_a_catch_up, may_miss_heartbeats};
+use crate::check::announced::STARTING_MAX;
+use crate::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
 use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
 use crate::rules::{
     HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN,
@@ -11,9 +12,9 @@ use crate::rules::{
 };
 use crate::stamp::Stamp;
 use crate::view::{Answer, Contact, GroupView, MESH_MAX, PeerView, Streak};
-use crate::wire::Row;
+use crate::wire::{AnnouncementKind, Row, answers_in_lame_duck_mode};
 
-/// Each fact is defined by the line that sets it, and described in `docs/how-it-decides.md`.
+/// Each fact is defined by the line that sets it, and described in `docs/internals/how-it-decides.md`.
 #[rustfmt::skip]
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
@@ -22,6 +23,7 @@ pub(super) enum Fact {
     // Circumstances.
     AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief,
     Unled, QuorumGone, ContactLostEarlier, WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping, Busy,
+    LameDuck,
     // Combinations of these.
     Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent,
     // What only tells causes apart.
@@ -135,7 +137,11 @@ impl<'a> Case<'a> {
         facts.set(AnswersAsMember, peer.answer == Answer::Member);
         let listed_well = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
         facts.set(InContact, peer.leader || (listed_well && peer.contact == Contact::Fresh));
-        facts.set(FlagIsNew, shown.flag_epochs < STANDING_EPOCHS_MIN);
+        facts.set(LameDuck, is_lame_duck(group, peer, context));
+        facts.set(
+            FlagIsNew,
+            shown.flag_epochs < STANDING_EPOCHS_MIN && !(facts.has(LameDuck) && facts.has(Announced)),
+        );
         facts.set(Absent, shown.absent_epochs >= STANDING_EPOCHS_MIN);
         // It may have been started again while we did not watch.
         facts.set(MayBeBack, shown.leader_still_hears && !peer.watched_since_heard);
@@ -180,6 +186,20 @@ impl<'a> Case<'a> {
         context.history.restarts(group).is_some_and(|restarts| restarts.is_unstable(peer.id, context.now))
             && meta_103::CHECK.is_chosen(context.rules)
             && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
+    }
+}
+
+/// Whether the peer still answers in lame duck mode. If we began to listen after the announcement, only the flag
+/// shows that, unless an earlier run has left it behind.
+fn is_lame_duck(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    let Some(load) = &peer.load else { return false };
+    match peer.symptoms.announced {
+        Some((at, kind)) => kind == AnnouncementKind::Lameduck && at <= context.opened,
+        None => {
+            peer.contradicts_its_flag()
+                && answers_in_lame_duck_mode(load.version.as_str())
+                && !has_returned(group, peer, STARTING_MAX, context)
+        }
     }
 }
 

@@ -115,7 +115,7 @@ impl History {
             let opened =
                 self.openings.iter().find(|(number, _)| *number == late.epoch).map(|(_, opened)| *opened);
             let Some(opened) = opened else { continue };
-            self.was_alive(&ServerKey::of(&late.server), opened);
+            self.was_alive(&late.server, opened);
             let delay = late.heard.since(opened).min(LATENESS_MAX);
             let entry =
                 latest.entry(ServerKey::of(&late.server)).or_insert((&late.server, late.heard, delay));
@@ -135,8 +135,8 @@ impl History {
     }
 
     /// Takes in that a server was alive at this moment: it answered a question that was sent then, however
-    /// late. Its silence cannot have begun before, an earlier stop is over, and its group is heard.
-    fn was_alive(&mut self, server: &ServerKey, at: Stamp) {
+    /// late. Its silence cannot have begun before, an earlier stop may be over, and its group is heard.
+    fn was_alive(&mut self, server: &Server, at: Stamp) {
         let group_of = self.group_of.get(&server.domain);
         let Some(group) = group_of.and_then(|group_of| group_of.get(&server.peer)) else { return };
         let Some(group) = self.groups.get_mut(group) else { return };
@@ -144,7 +144,7 @@ impl History {
         let Some(peer) = group.peers.get_mut(&server.peer) else { return };
         peer.trackers.change(|trackers| {
             trackers.silence.on_late_answer(at);
-            trackers.announcement.on_answer(at);
+            trackers.announcement.on_answer(at, Some(&server.id));
         });
     }
 }

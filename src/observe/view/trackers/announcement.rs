@@ -1,5 +1,6 @@
-//! The announcement of a stop, which remains valid until the peer answers.
+//! The announcement of a stop. It remains valid until another run of the peer answers.
 
+use crate::name::Name;
 use crate::stamp::Stamp;
 use crate::view::ages::{HistoryTimes, Saved};
 use crate::wire::AnnouncementKind::{self, Lameduck, Shutdown};
@@ -7,29 +8,43 @@ use crate::wire::AnnouncementKind::{self, Lameduck, Shutdown};
 const FIELDS: [(&str, AnnouncementKind); 2] = [("shutdown_ms", Shutdown), ("lameduck_ms", Lameduck)];
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Announcement(Option<(Stamp, AnnouncementKind)>);
+pub(crate) struct Announcement {
+    made: Option<(Stamp, AnnouncementKind)>,
+    /// The run that is in lame duck mode. It may go on answering until it exits.
+    lame_duck: Option<Name>,
+}
 
 impl Announcement {
     pub(crate) fn get(&self) -> Option<(Stamp, AnnouncementKind)> {
-        self.0
+        self.made
     }
 
-    pub(crate) fn on_stop(&mut self, at: Stamp, kind: AnnouncementKind) {
-        self.0 = Some((at, kind));
+    pub(crate) fn on_stop(&mut self, at: Stamp, kind: AnnouncementKind, run: &Name) {
+        // The SHUTDOWN at the end of lame duck mode belongs to the same stop.
+        if self.lame_duck.as_ref() != Some(run) {
+            let lame_duck = (kind == Lameduck && !run.is_empty()).then(|| run.clone());
+            *self = Self { made: Some((at, kind)), lame_duck };
+        }
     }
 
-    /// The peer has answered a request that was sent at this time. A later announcement remains.
-    pub(crate) fn on_answer(&mut self, asked: Stamp) {
-        self.0 = self.0.filter(|(at, _)| *at > asked);
+    /// A run of the peer has answered a request that was sent at this time. A later announcement remains.
+    /// SHUTDOWN is the last message of a run, so any answer to a later request refutes it.
+    pub(crate) fn on_answer(&mut self, asked: Stamp, run: Option<&Name>) {
+        let is_lame_duck = run.is_some() && run == self.lame_duck.as_ref();
+        if !is_lame_duck && self.made.is_some_and(|(at, _)| at <= asked) {
+            *self = Self::default();
+        }
     }
 
     pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
         for (field, kind) in FIELDS {
-            saved.put_time(field, self.0.filter(|(_, own)| *own == kind).map(|(at, _)| at), now);
+            saved.put_time(field, self.made.filter(|(_, own)| *own == kind).map(|(at, _)| at), now);
         }
+        saved.put("lameduck_run", self.lame_duck.as_ref());
     }
 
     pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
-        self.0 = FIELDS.into_iter().find_map(|(field, kind)| Some((saved.time(field, at)?, kind)));
+        self.made = FIELDS.into_iter().find_map(|(field, kind)| Some((saved.time(field, at)?, kind)));
+        self.lame_duck = self.made.and(saved.get("lameduck_run"));
     }
 }

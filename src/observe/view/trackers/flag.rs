@@ -62,8 +62,8 @@ impl Flag {
                 if seen.group.authority.is_some() {
                     self.state = State::Clear;
                 } else if let State::Set { announced, .. } = &mut self.state {
-                    // A peer that answers has been started again.
-                    *announced &= is_mute;
+                    // A peer that answers has been started again, unless it is still stopping.
+                    *announced &= is_mute || stops;
                 }
                 return false;
             }
