@@ -80,6 +80,13 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         {
             check_own_routes().into()
         }
+        Situation::MajorityUnreachable => {
+            let look = say(
+                "run `metawatch check` at one of the silent servers: if it answers, the network between them and \
+                 this side is at fault",
+            );
+            [look].into_iter().chain(by_cause()).collect()
+        }
         Situation::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         Situation::CutOffFromLeader => vec![
             say(format!("{name} runs and answers metawatch: check the network between it and the leader")),

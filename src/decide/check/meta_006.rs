@@ -18,7 +18,7 @@ use crate::name::{Name, join_some};
 use crate::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
-use crate::stamp::human_duration;
+use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, GroupView, PeerView, Route, Streak};
 use crate::wire::Row;
 
@@ -64,7 +64,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let can_work = group.led && (enough || group.online.is_none());
     let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&finding));
-    let verdict = match leaderless.or(short) {
+    let disconnected = disconnected_since(group, context);
+    let since =
+        [leaderless, short].into_iter().flatten().map(|streak| streak.since).chain(disconnected).min();
+    let verdict = match since {
         Some(_) => Verdict::Fault,
         None if hidden.is_some() => Verdict::Suspect,
         None if can_work => Verdict::Clear,
@@ -80,14 +83,18 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         problem.witnesses.push(Witness::Leaderless);
         cause = Some(without_a_leader(group, streak));
     }
-    cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if short.is_some() {
         problem.witnesses.push(Witness::Short);
         cause = cause.or_else(|| too_few_online(group));
     }
+    if disconnected.is_some() {
+        problem.witnesses.push(Witness::Disconnected);
+        cause = cause.or_else(|| Some(without_routes(group, context)));
+    }
+    cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if verdict == Verdict::Fault {
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
-        problem.since = [leaderless, short].into_iter().flatten().map(|streak| streak.since).min();
+        problem.since = since;
     }
     finding.problem = problem.into();
     if let Some((situation, because)) = cause {
@@ -96,11 +103,49 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     findings.push(finding.with(verdict));
 }
 
-/// A server that has had no route since its start cannot tell whether the others have a leader.
+/// Returns since when too few members for a quorum are left, if the routes to the others have closed. No election
+/// can help then, so there is nothing to wait for. If our side is the one that is cut off, its clients have no
+/// JetStream either.
+fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp> {
+    let (size, quorum) = group.size.zip(group.quorum).filter(|_| group.quorum_gone())?;
+    let members = || group.peers.iter().filter(|peer| peer.member);
+    let unreachable = || members().filter(|peer| context.history.is_unreachable(group, peer));
+    let gone = unreachable().count() + members().filter(|peer| peer.answer == Answer::Disabled).count();
+    let is_lost = size < quorum + gone as u64 && context.history.has_survivor(group);
+    unreachable().filter_map(|peer| peer.symptoms.down_since).max().filter(|_| is_lost)
+}
+
+fn without_routes(group: &GroupView, context: &Context<'_>) -> Cause {
+    let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
+    let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
+    let mut because = vec![format!("the connections to {lost} have closed"), answering(group)];
+    because.extend(switched_off(group));
+    because.extend(group.quorum.map(|quorum| format!("the quorum is {quorum}")));
+    (CauseKind::TooFewMembers.into(), because)
+}
+
+fn answering(group: &GroupView) -> String {
+    let size = group.size.map_or_else(|| "the".to_owned(), |size| size.to_string());
+    format!("{} of {size} members answer", group.answering)
+}
+
+/// Whether enough silent members for a quorum may still run, on the other side of a partition.
+fn may_work_elsewhere(group: &GroupView) -> bool {
+    let may_run =
+        |peer: &&PeerView| peer.member && peer.answer == Answer::None && !peer.is_known_to_be_down();
+    group.quorum.is_some_and(|quorum| group.peers.iter().filter(may_run).count() as u64 >= quorum)
+}
+
+/// Servers that are cut off from a majority cannot tell whether it has a leader.
 fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Context<'_>) -> Cause {
     if let Some(own) = context.history.started_alone(group) {
         cause.0 = Situation::GroupOutOfSight;
         cause.1.insert(0, format!("{} has no routes", own.label()));
+    } else if cause.0 == CauseKind::TooFewMembers.into()
+        && may_work_elsewhere(group)
+        && context.history.has_survivor(group)
+    {
+        cause.0 = Situation::MajorityUnreachable;
     }
     cause
 }
@@ -161,8 +206,6 @@ fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Ca
 /// Explains why the group has no leader.
 fn without_a_leader(group: &GroupView, streak: Streak) -> Cause {
     let duration = human_duration(streak.duration());
-    let size = group.size.map_or_else(|| "the".to_owned(), |size| size.to_string());
-    let answering = format!("{} of {size} members answer", group.answering);
     let mut because = if group.without_list.is_empty() {
         vec![format!("no member has claimed to lead for {duration}")]
     } else {
@@ -172,7 +215,7 @@ fn without_a_leader(group: &GroupView, streak: Streak) -> Cause {
         )]
     };
     let outsiders = !group.outsiders.is_empty();
-    because.push(answering);
+    because.push(answering(group));
     because.extend(switched_off(group));
     if outsiders {
         let names = join_some(group.outsiders.iter().map(Name::to_string));

@@ -29,6 +29,8 @@ pub(crate) enum Situation {
     LeaderDisputed,
     /// Group: it shows no leader, and our own server has no routes.
     GroupOutOfSight,
+    /// Group: a majority has fallen silent. It is down, or works on the other side of a partition.
+    MajorityUnreachable,
     /// Group: its leader sends too much to answer in time.
     LeaderOverloaded,
     /// Group: two running members have no route to each other.
@@ -59,6 +61,7 @@ impl Situation {
             Self::Busy => CauseKind::MonitoringStuck,
             Self::CutOffFromLeader | Self::GroupOutOfSight | Self::RouteMissing => CauseKind::PartlyCutOff,
             Self::Renamed => CauseKind::Renamed,
+            Self::MajorityUnreachable => CauseKind::TooFewMembers,
             Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,
             Self::MemoryFilling => CauseKind::StorageFilling,
             Self::AllWereDown => CauseKind::Restarted,

@@ -465,6 +465,11 @@ impl PeerView {
         self.symptoms.leader_still_hears || self.symptoms.answers_statsz
     }
 
+    /// Whether it announced its stop, or lost its routes while our side could not be the one that is cut off.
+    pub(crate) fn is_known_to_be_down(&self) -> bool {
+        self.symptoms.announced.is_some() || self.symptoms.flag_announced || self.symptoms.routes_closed
+    }
+
     /// Whether its offline flag contradicts the other evidence: it answers and is in contact with the leader.
     pub fn contradicts_its_flag(&self) -> bool {
         let lives =

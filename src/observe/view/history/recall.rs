@@ -55,14 +55,24 @@ impl History {
             Some(heard) => self.restarted_at(group, id) > Some(heard),
             None => knows_nobody,
         };
-        let may_run = |peer: &PeerView| {
-            let shown = &peer.symptoms;
-            shown.announced.is_none() && !shown.flag_announced && !shown.routes_closed
-        };
         // Without enough others that may run, the quorum is lost on either side.
-        let down = others().filter(|peer| peer.member && !may_run(peer)).count() as u64;
+        let down = others().filter(|peer| peer.member && peer.is_known_to_be_down()).count() as u64;
         let may_work = group.size? > group.quorum? + down;
         group.peer(id).filter(|_| never_met && may_work && group.authority.is_none())
+    }
+
+    /// Whether the servers that answer have lost all connections to a silent peer, whichever side is at fault.
+    pub(crate) fn is_unreachable(&self, group: &GroupView, peer: &PeerView) -> bool {
+        let known = self.group(&group.key).and_then(|group| group.peers.get(&peer.id));
+        known.is_some_and(|known| known.trackers.routes.is_unreachable()) && !peer.has_other_sign_of_life()
+    }
+
+    /// Whether a member answers that already ran when we last heard a member that is silent now. Servers that
+    /// have just started have lost nobody: they may not have connected yet.
+    pub(crate) fn has_survivor(&self, group: &GroupView) -> bool {
+        let with = |answer| group.peers.iter().filter(move |peer| peer.member && peer.answer == answer);
+        let Some(lost_at) = with(Answer::None).filter_map(|peer| peer.last_heard).max() else { return false };
+        with(Answer::Member).any(|peer| self.run_first_heard(&group.domain, peer.id) <= Some(lost_at))
     }
 
     /// Whether a peer does not answer although we are connected to it, or our own server holds a route to it.

@@ -29,6 +29,8 @@ const FLOOD_MIN: u128 = 500;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Routes {
     state: State,
+    /// The same as the answering servers see it, even if they may be the ones that are cut off.
+    our_side: State,
     /// For how many epochs no answering server held a connection to it, even if few answered.
     closed_epochs: u32,
     were_held: bool,
@@ -48,6 +50,34 @@ enum State {
     BrieflyLost(Stamp),
     /// Lost since then, for this many epochs.
     Lost(Stamp, u32),
+}
+
+impl State {
+    /// Returns since when and for how many epochs they have been lost. A brief loss is one epoch.
+    fn lost(self) -> Option<(Stamp, u32)> {
+        match self {
+            Self::Open => None,
+            Self::BrieflyLost(since) => Some((since, 1)),
+            Self::Lost(since, epochs) => Some((since, epochs)),
+        }
+    }
+
+    fn is_lasting(self) -> bool {
+        matches!(self, Self::Lost(_, STANDING_EPOCHS_MIN..))
+    }
+
+    /// Takes in an epoch that shows no connection.
+    fn on_lost(&mut self, gathered: &EpochData, silence: &Silence) {
+        let EpochData { opened, closed, .. } = *gathered;
+        let (since, epochs) = self.lost().unwrap_or((opened, 0));
+        // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
+        // other silence may have begun with a lost answer, for which an epoch waited for seconds.
+        let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
+        // A request that finds no route is lost at once. The peer may return while the epoch waits for others.
+        let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
+        let is_brief = closed.since(since) < least || asked_for < RECONNECT_MAX;
+        *self = if is_brief { Self::BrieflyLost(since) } else { Self::Lost(since, epochs.saturating_add(1)) };
+    }
 }
 
 /// The counter of one run of a server.
@@ -85,7 +115,7 @@ impl Routes {
     pub(crate) fn on_held(&mut self, lives: bool) {
         // If all connections to the peer had closed, it was not frozen: it is being started.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
-        (self.state, self.were_held) = (State::Open, lives || !reopened);
+        (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
         if !reopened {
             self.closed_epochs = 0;
         }
@@ -93,33 +123,25 @@ impl Routes {
 
     /// No server that answers holds a connection to the peer.
     pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &Silence) {
-        let EpochData { opened, closed, .. } = *seen.gathered;
         self.closed_epochs = self.closed_epochs.saturating_add(1);
+        self.our_side.on_lost(seen.gathered, silence);
         if seen.may_be_cut_off {
             return;
         }
-        let (since, epochs) = self.lost().unwrap_or((opened, 0));
-        // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
-        // other silence may have begun with a lost answer, for which an epoch waited for seconds.
-        let least = if silence.leader_heard_until().is_some() { SILENCE_MIN } else { DISCONNECTED_MIN };
-        // A request that finds no route is lost at once. The peer may return while the epoch waits for others.
-        let asked_for = silence.streak().map_or(Duration::ZERO, |streak| opened.since(streak.since));
-        let is_brief = closed.since(since) < least || asked_for < RECONNECT_MAX;
-        self.state =
-            if is_brief { State::BrieflyLost(since) } else { State::Lost(since, epochs.saturating_add(1)) };
-        if matches!(self.state, State::Lost(_, STANDING_EPOCHS_MIN..)) {
+        self.state.on_lost(seen.gathered, silence);
+        if self.state.is_lasting() {
             // Connections that were held earlier in this silence show nothing any more.
             (self.were_held, self.were_lost) = (false, true);
         }
     }
 
-    /// Returns since when and for how many epochs they have been lost. A brief loss is one epoch.
     pub(crate) fn lost(&self) -> Option<(Stamp, u32)> {
-        match self.state {
-            State::Open => None,
-            State::BrieflyLost(since) => Some((since, 1)),
-            State::Lost(since, epochs) => Some((since, epochs)),
-        }
+        self.state.lost()
+    }
+
+    /// Whether no answering server has had a connection to it for longer than one takes to recover.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.our_side.is_lasting()
     }
 
     /// A server has reported how many messages it has received from the peer.
