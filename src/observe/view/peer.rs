@@ -191,7 +191,7 @@ impl PeerEvidence<'_> {
             Some((_, Route::Lost)) if !shown.answers_statsz => {
                 trackers.routes.on_lost(&self.seen, &trackers.silence)
             }
-            Some(_) => trackers.routes.on_held(shown.answers_statsz),
+            Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}
         }
         // If two runs of one reporter answered, the one that holds a connection counts.

@@ -1,6 +1,7 @@
 //! The most likely cause of what happened to a peer. The first row that matches gives it, with its reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::facts::{Case, Fact, Fact::*, Facts};
 use crate::decide::check::CauseKind as Kind;
@@ -9,6 +10,9 @@ use crate::name::{Name, join_some, printable};
 use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, Contact, MESH_MAX, PeerView, Route};
+
+/// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
+const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// Words one reason for a cause, if it applies.
 type Reason = fn(&Case<'_>) -> Option<String>;
@@ -35,6 +39,7 @@ pub(super) const CAUSES: &[Row] = &[
     (Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
     (Plain(Kind::PartlyCutOff),         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
     (Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
+    (Plain(Kind::FrozenOrPartitioned),  &[RoutesStale],                &[Answers],    &[silence, lost, stale]),
     (Plain(Kind::Crashed),              &[RoutesClosed, ClosedAtOnce], &[Answers],    &[silence, crashed]),
     (Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],               &[Answers],    &[silence, closed]),
     (Plain(Kind::CrashedOrUnreachable), &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
@@ -63,11 +68,13 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<St
     facts.set(RoutesHeld, shown.routes_held);
     facts.set(RoutesClosed, shown.routes_closed);
     // If we missed its last moments, we go by the leader, which flags every peer that announces a stop.
-    let unannounced = peer.watched_since_heard || peer.row.as_ref().is_some_and(|row| !row.offline);
+    let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline);
+    let unannounced = peer.watched_since_heard || (is_unflagged && !may_have_timed_out(case));
     facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer));
     facts.set(ComingBack, peer.is_coming_back(case.context.now));
     let (group, history) = (case.group, case.context.history);
     facts.set(Overloaded, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer));
+    facts.set(RoutesStale, history.routes_went_stale(group, peer));
     facts.set(NamesChanged, new_names(case).is_some());
     facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));
     let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
@@ -93,6 +100,12 @@ fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
         Situation::CrashLoop => say("runs again, but is in a crash loop"),
         _ => None,
     }
+}
+
+/// Whether the peer has been gone for so long that the others would have closed its routes anyway.
+fn may_have_timed_out(case: &Case<'_>) -> bool {
+    let heard = last_alive(case).map(|at| case.context.now.since(at));
+    heard.into_iter().chain(case.peer.leader_heard).min().is_none_or(|ago| ago >= ROUTE_TIMEOUT_MIN)
 }
 
 fn has_reopened(peer: &PeerView) -> bool {
@@ -249,6 +262,12 @@ fn held(case: &Case<'_>) -> Option<String> {
         (None, Some(holders)) => format!("{holders} still had a gateway connection to its cluster"),
         (holders, _) => format!("{} still had a route to it", holders.as_deref().unwrap_or("other servers")),
     })
+}
+
+fn stale(_: &Case<'_>) -> Option<String> {
+    say(
+        "its routes stayed open at first; that they closed later shows no crash, because silent routes time out",
+    )
 }
 
 fn standstill(case: &Case<'_>) -> Option<String> {

@@ -29,6 +29,7 @@ pub(super) enum Fact {
     // What only tells causes apart.
     Answers, AnswersOff, AnswersStatsz, OthersReceive, BadId, DefiesFlag, LongGone, HasSuccessor, StopKnown,
     NeverHeard, RoutesHeld, RoutesClosed, ClosedAtOnce, ComingBack, Overloaded, NamesChanged, ListDisputed,
+    RoutesStale,
 }
 
 const WITNESSES: [(Fact, Witness); 10] = [

@@ -6,11 +6,16 @@ use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 use crate::view::mesh::Mesh;
 use crate::view::restarts::Restarts;
+use crate::view::trackers::Trackers;
 use crate::view::{Answer, GroupView, PeerView, Route};
 
 impl History {
     fn server_of(&self, group: &GroupView, peer: PeerId) -> Option<&ServerHistory> {
         self.server(&ServerKey { peer, domain: group.domain.clone() })
+    }
+
+    fn trackers_of(&self, group: &GroupView, peer: &PeerView) -> Option<&Trackers> {
+        Some(&self.group(&group.key)?.peers.get(&peer.id)?.trackers)
     }
 
     /// Returns when a silent peer last gave another sign of life than an answer.
@@ -63,8 +68,13 @@ impl History {
 
     /// Whether the servers that answer have lost all connections to a silent peer, whichever side is at fault.
     pub(crate) fn is_unreachable(&self, group: &GroupView, peer: &PeerView) -> bool {
-        let known = self.group(&group.key).and_then(|group| group.peers.get(&peer.id));
-        known.is_some_and(|known| known.trackers.routes.is_unreachable()) && !peer.has_other_sign_of_life()
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.is_unreachable())
+            && !peer.has_other_sign_of_life()
+    }
+
+    /// Whether the routes to a silent peer stayed open for a while although it gave no sign of life.
+    pub(crate) fn routes_went_stale(&self, group: &GroupView, peer: &PeerView) -> bool {
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
     }
 
     /// Whether a member answers that already ran when we last heard a member that is silent now. Servers that
@@ -88,7 +98,7 @@ impl History {
 
     /// Whether a silent peer within reach has sent a flood of messages in this silence, and still sends.
     pub(crate) fn is_flooding(&self, group: &GroupView, peer: &PeerView) -> bool {
-        let known = self.group(&group.key).and_then(|group| group.peers.get(&peer.id));
-        known.is_some_and(|known| known.trackers.routes.is_flooding()) && self.is_within_reach(group, peer)
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.is_flooding())
+            && self.is_within_reach(group, peer)
     }
 }

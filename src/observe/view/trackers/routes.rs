@@ -35,6 +35,9 @@ pub(crate) struct Routes {
     closed_epochs: u32,
     were_held: bool,
     were_lost: bool,
+    /// Whether connections stayed open to a peer that gave no sign of life. The other servers close those
+    /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
+    went_stale: bool,
     flooded: bool,
     /// How many messages each run of a server has received from it.
     received: BTreeMap<Name, Count>,
@@ -112,13 +115,20 @@ impl Routes {
     }
 
     /// A server holds a connection to the peer, or the peer itself has answered `STATSZ` (`lives`).
-    pub(crate) fn on_held(&mut self, lives: bool) {
+    pub(crate) fn on_held(&mut self, lives: bool, silence: &Silence) {
         // If all connections to the peer had closed, it was not frozen: it is being started.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
         (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
         if !reopened {
             self.closed_epochs = 0;
         }
+        let Some(streak) = silence.streak().filter(|_| self.were_held && !self.were_lost) else { return };
+        let sent = self.received.values().filter(|count| count.grew).map(|count| count.since).max();
+        let alive = sent.max(silence.last_sign_of_life());
+        let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
+        // A silence that begins again after a gap is no sign of life.
+        let has_life = lives || alive.is_some_and(lately);
+        self.went_stale = !has_life && (self.went_stale || !lately(streak.since));
     }
 
     /// No server that answers holds a connection to the peer.
@@ -142,6 +152,11 @@ impl Routes {
     /// Whether no answering server has had a connection to it for longer than one takes to recover.
     pub(crate) fn is_unreachable(&self) -> bool {
         self.our_side.is_lasting()
+    }
+
+    /// Whether the closing of its connections shows nothing about its process.
+    pub(crate) fn went_stale(&self) -> bool {
+        self.went_stale
     }
 
     /// A server has reported how many messages it has received from the peer.
@@ -175,14 +190,17 @@ impl Routes {
     }
 
     pub(super) fn after_gap(&mut self) {
-        *self = Self { were_held: self.were_held, cluster: self.cluster.take(), ..Self::default() };
+        let Self { were_held, went_stale, .. } = *self;
+        *self = Self { were_held, went_stale, cluster: self.cluster.take(), ..Self::default() };
     }
 
     pub(super) fn save(&self, saved: &mut Saved) {
         saved.put("cluster_by_routes", self.cluster());
+        saved.put("routes_stale", self.went_stale);
     }
 
     pub(super) fn restore(&mut self, saved: &Saved) {
         self.cluster = saved.get("cluster_by_routes");
+        self.went_stale = saved.get("routes_stale");
     }
 }
