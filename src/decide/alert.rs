@@ -325,9 +325,11 @@ impl AlertTable {
         transitions
     }
 
-    /// Returns the last announced cause of a firing alert about a peer; `None` if it was unknown.
+    /// Returns the last announced cause of a firing alert about a peer; `None` if it was unknown, or if the peer has
+    /// run since.
     pub fn announced_cause(&self, identity: &Identity) -> Option<CauseKind> {
-        let alert = self.alerts.get(identity).filter(|alert| alert.state == State::Firing)?;
+        let alert =
+            self.alerts.get(identity).filter(|alert| alert.state == State::Firing && !alert.runs_again())?;
         alert
             .announced_causes
             .last()

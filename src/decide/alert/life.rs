@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sha2::{Digest, Sha256};
 
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
-use crate::check::{CauseKind, Finding, Grounds, Judgement, Severity, Verdict, Witness};
+use crate::check::{CauseKind, Finding, Grounds, Judgement, Severity, Situation, Verdict, Witness};
 use crate::name::{PeerId, base62};
 use crate::stamp::Stamp;
 
@@ -13,12 +13,16 @@ use crate::stamp::Stamp;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum News {
     Confirmed,
+    DownAgain,
     Worse,
     HappenedAgain,
     Unexplained,
     OtherCause,
     NowReported,
 }
+
+/// The only announced cause while a peer runs between two crashes. No fault is without grounds.
+const RUNS_AGAIN: (Option<Grounds>, Option<CauseKind>) = (None, Some(CauseKind::Restarted));
 
 impl Alert {
     pub(super) fn open(
@@ -126,13 +130,23 @@ impl Alert {
         self.followed_up.clear();
     }
 
-    fn suspect(&mut self, finding: &Finding, now: Stamp) -> Option<Reason> {
+    fn suspect(&mut self, finding: &Judgement, now: Stamp) -> Option<Reason> {
         if self.is_open() {
-            return None;
+            // A crash loop holds the alert open, but its last event must not call a running server offline.
+            let is_news = finding.situation == Some(Situation::CrashLoop) && !self.runs_again();
+            return is_news.then(|| {
+                self.announced_causes = vec![RUNS_AGAIN];
+                Reason::Updated
+            });
         }
         self.reopen(finding, now);
         self.state = State::Suspected;
         Some(Reason::Suspected)
+    }
+
+    /// Whether the last event said that the peer runs again.
+    pub(super) fn runs_again(&self) -> bool {
+        self.announced_causes.last() == Some(&RUNS_AGAIN)
     }
 
     fn fire(&mut self, finding: &Judgement, now: Stamp) -> Option<Reason> {
@@ -144,6 +158,9 @@ impl Alert {
         (self.state, self.fired) = (State::Firing, true);
         (self.worst, self.grounds) = (self.worst.max(finding.severity), finding.problem.grounds);
         let news = news?;
+        if self.runs_again() {
+            self.announced_causes.clear();
+        }
         if news != News::Worse {
             self.announced_causes.push((self.grounds, finding.cause()));
         }
@@ -159,6 +176,7 @@ impl Alert {
         let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
             _ if self.state != State::Firing => Some(News::Confirmed),
+            _ if self.runs_again() => Some(News::DownAgain),
             _ if finding.severity > self.worst => Some(News::Worse),
             _ if told.len() >= UPDATES_MAX => None,
             _ if again => Some(News::HappenedAgain),
