@@ -22,8 +22,8 @@ impl Past {
     pub(super) fn tick(&mut self, system: &System, who: usize, disconnected: bool, led: bool) {
         let server = &system.servers[who];
         for (last, holds) in [
-            (&mut self.stopped, server.announced && !system.runs(who)),
-            (&mut self.disconnected, disconnected),
+            (&mut self.stopped, server.announced && (server.lingers || !system.runs(who))),
+            (&mut self.disconnected, disconnected && system.is_reset(who)),
             (&mut self.switched_off, system.runs(who) && !server.jetstream),
             (&mut self.alive, server.process != Process::Gone),
             (&mut self.out, !(led && system.takes_part(who))),
@@ -37,7 +37,7 @@ impl Past {
     pub(super) fn wrong_cause(&self, event: &AlertEvent, since: Ms) -> Option<&'static str> {
         let (last, why) = match event.cause.as_ref()?.kind {
             CauseKind::Stopping => (self.stopped, "it was not stopped"),
-            CauseKind::Crashed => (self.disconnected, "its routes did not close"),
+            CauseKind::Crashed => (self.disconnected, "its routes did not close, or only timed out"),
             CauseKind::JetstreamDisabled => (self.switched_off, "its JetStream was not off"),
             CauseKind::HiddenFromUs | CauseKind::MonitoringStuck | CauseKind::PartlyCutOff => {
                 (self.alive, "its process has ended")

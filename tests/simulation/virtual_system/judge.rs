@@ -199,7 +199,7 @@ impl Judge {
             let heard = from.is_some_and(|from| system.is_open(from, who));
             let led = leader.is_some_and(|leader| system.is_open(leader, who));
             let lost = (leader.is_some() && !led) || (!heard && !sees_leader);
-            let away = !system.takes_part(who) || lost;
+            let away = !system.takes_part(who) || lost || server.lingers;
             truth.past.tick(system, who, (!heard || away) && is_disconnected(system, who, from), led);
             let before = truth.away;
             truth.away.take(away, now, RETURNS_AFTER);

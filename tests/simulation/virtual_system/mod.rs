@@ -15,6 +15,7 @@ mod explanations;
 mod grey;
 mod judge;
 mod limits;
+mod outages;
 mod raft;
 mod replies;
 mod scenario;

@@ -69,6 +69,8 @@ pub(super) struct Server {
     pub(super) received: [u64; SERVERS_MAX],
     /// Whether it has announced since its start that it stops or that its disk is full.
     pub(super) announced: bool,
+    /// Whether it is in lame duck mode and still answers and votes, as from 2.14.10 and 2.15.3 on.
+    pub(super) lingers: bool,
     /// Until when it may not return after its removal from the group.
     pub(super) shut_out_until: Ms,
     frozen_at: Ms,
@@ -178,6 +180,18 @@ impl System {
         self.reach.routes[one] & (1 << other) != 0
     }
 
+    /// Whether a route to a server has closed for another reason than pings that timed out.
+    pub(super) fn is_reset(&self, who: usize) -> bool {
+        let is_closed = |other: usize| {
+            let Link { blocked, up_at } = self.links[who.min(other)][who.max(other)];
+            blocked.map_or(self.now < up_at, |blocked| blocked.how == Block::Closed)
+        };
+        let server = &self.servers[who];
+        server.process == Process::Gone
+            || self.now < server.ready_at
+            || (0..self.servers.len()).any(is_closed)
+    }
+
     fn update_reach(&mut self) {
         let now = self.now;
         let mut reach = Reach { until: Ms::MAX, ..Reach::default() };
@@ -190,12 +204,14 @@ impl System {
                 };
                 let hears = one == other || (now >= up_at && blocked.is_none_or(passes));
                 let stands = blocked.map_or(now >= up_at, |blocked| blocked.stands(now));
-                let listens = peer.process != Process::Gone && now >= peer.ready_at;
+                let stale_at =
+                    if peer.process == Process::Frozen { peer.frozen_at + ROUTE_PINGS_FAIL } else { Ms::MAX };
+                let listens = peer.process != Process::Gone && (peer.ready_at..stale_at).contains(&now);
                 reach.hears[one] |= u32::from(hears) << other;
                 reach.open[one] |= u32::from(hears && blocked.is_none()) << other;
                 reach.routes[one] |= u32::from(stands && listens) << other;
                 let closes_at = blocked.map_or(0, |blocked| blocked.since + ROUTE_PINGS_FAIL);
-                let changes = [up_at, closes_at, peer.ready_at].into_iter().filter(|at| *at > now);
+                let changes = [up_at, closes_at, peer.ready_at, stale_at].into_iter().filter(|at| *at > now);
                 reach.until = changes.fold(reach.until, Ms::min);
             }
         }
@@ -227,7 +243,7 @@ impl System {
     fn hear_others(&mut self, who: usize) {
         for other in (0..self.servers.len()).filter(|other| *other != who) {
             let open = self.hears(who, other) && self.runs(other);
-            let tells = open && self.now >= self.servers[other].statsz_at;
+            let tells = open && self.now >= self.servers[other].statsz_at && !self.servers[other].lingers;
             let known = &mut self.servers[who].knows[other];
             if tells || (open && !known.registered) {
                 *known = Known { named: true, offline: false, heard: self.now, registered: true };
@@ -257,6 +273,10 @@ impl System {
         let begins = change == Change::Begins;
         match *what {
             What::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),
+            // Every other server has a recent patch release.
+            What::LameDuck(who) if begins && self.servers[who].minor >= 14 && who.is_multiple_of(2) => {
+                self.stop(who, "LAMEDUCK", Process::Runs);
+            }
             What::LameDuck(who) if begins => self.stop(who, "LAMEDUCK", Process::LameDuck),
             What::Crashes(who) if begins => self.servers[who].process = Process::Gone,
             What::Stops(who) | What::LameDuck(who) | What::Crashes(who) => self.start(who),
@@ -322,10 +342,13 @@ impl System {
             }
         }
         (self.servers[who].process, self.servers[who].announced) = (process, true);
+        self.servers[who].lingers = process == Process::Runs;
     }
 
     fn start(&mut self, who: usize) {
-        if !matches!(self.servers[who].process, Process::Gone | Process::LameDuck) {
+        if !matches!(self.servers[who].process, Process::Gone | Process::LameDuck)
+            && !self.servers[who].lingers
+        {
             return;
         }
         let ready_at = self.now + STARTS_WITHIN + self.random.below(400) as u64;
@@ -333,7 +356,7 @@ impl System {
         let server = &mut self.servers[who];
         (server.process, server.jetstream, server.ready_at) = (Process::Runs, true, ready_at);
         server.run += 1;
-        server.announced = false;
+        (server.announced, server.lingers) = (false, false);
         server.raft.restart(ready_at + election);
         (server.sweeps_at, server.statsz_at) = (ready_at + SWEEP_EVERY, ready_at);
         server.received = [0; SERVERS_MAX];
@@ -449,6 +472,7 @@ impl Server {
             knows: [Known::default(); SERVERS_MAX],
             received: [100; SERVERS_MAX],
             announced: false,
+            lingers: false,
             shut_out_until: 0,
             frozen_at: 0,
             sweeps_at: random.below(SWEEP_EVERY as usize) as Ms,

@@ -1,0 +1,66 @@
+//! How soon the worst outages are critical at the default interval, and that their causes last.
+
+use super::run;
+use super::system::Ms;
+use super::trial::{BEGINS, Block, Happening, Trial, What};
+
+/// Returns the events, with their times, of a system in which only this happens. s1 leads at first.
+fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<What>) -> String {
+    let happenings = all.into_iter().map(|what| Happening { at, lasts, what }).collect();
+    let calm =
+        Trial { versions: vec![15; size], interval: 2_000, lossy: 0, late: 0, delay: 2, ..Trial::new(at) };
+    let trial = Trial { watched_from, statsz: true, events: true, happenings, ..calm };
+    let outcome = run(&trial, false);
+    assert!(outcome.broken.is_none(), "{:?}\n{trial}{}", outcome.broken, outcome.reported);
+    outcome.reported
+}
+
+/// Returns moments that are spread over one interval.
+fn moments() -> impl Iterator<Item = Ms> {
+    (BEGINS + 100..BEGINS + 2_100).step_by(500)
+}
+
+#[test]
+fn a_lost_majority_is_critical_within_five_seconds() {
+    let crashes = |all: &[usize]| all.iter().copied().map(What::Crashes).collect::<Vec<_>>();
+    for (size, own, what) in [
+        (3, 0, crashes(&[1, 2])),
+        (3, 1, crashes(&[0, 2])),
+        (3, 0, crashes(&[0, 2])),
+        (5, 1, crashes(&[2, 3, 4])),
+        (5, 1, crashes(&[0, 3, 4])),
+        (3, 1, vec![What::Apart(vec![1], Block::Closed)]),
+        (5, 0, vec![What::Apart(vec![0, 1], Block::Closed)]),
+    ] {
+        for at in moments() {
+            let events = events(size, own, at, 8_000, what.clone());
+            let first = events.lines().find(|line| line.contains("META_006 the group firing"));
+            let seconds = first.and_then(|line| line.split_once('s')?.0.trim().parse::<f64>().ok());
+            let is_soon = seconds.is_some_and(|seconds| seconds * 1_000.0 <= (at + 4_500) as f64);
+            assert!(is_soon, "{what:?} of {size} at {at} ms\n{events}");
+        }
+    }
+}
+
+#[test]
+fn routes_that_recover_by_themselves_are_no_lost_majority() {
+    for (size, side) in [(3, vec![0]), (3, vec![1]), (5, vec![0, 1])] {
+        for at in moments() {
+            let events = events(size, side[0], at, 200, vec![What::Apart(side.clone(), Block::Closed)]);
+            assert!(!events.contains("firing"), "{side:?} of {size} at {at} ms\n{events}");
+        }
+    }
+}
+
+#[test]
+fn a_freeze_or_a_partition_keeps_its_cause_when_the_routes_time_out() {
+    for what in [
+        What::Freezes(0),
+        What::Freezes(2),
+        What::Apart(vec![2], Block::Stalled),
+        What::Apart(vec![1], Block::Stalled),
+    ] {
+        let events = events(3, 1, BEGINS, 260_000, vec![what]);
+        assert!(events.contains("(frozen_or_partitioned)") && !events.contains("(crashed"), "{events}");
+    }
+}
