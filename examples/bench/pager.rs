@@ -71,11 +71,21 @@ impl Pager {
 
     /// Waits for a page about this peer. Returns how long after `since` it came.
     pub(crate) async fn paged(&mut self, peer: &str, since: Instant) -> io::Result<Duration> {
-        let fits = |page: &Page| page.at >= since && page.labels["peer"] == peer;
+        self.paged_with("peer", peer, since).await
+    }
+
+    /// Does the same for a page with this label.
+    pub(crate) async fn paged_with(
+        &mut self,
+        label: &str,
+        value: &str,
+        since: Instant,
+    ) -> io::Result<Duration> {
+        let fits = |page: &Page| page.at >= since && page.labels[label] == value;
         timeout(LONG, self.pages.wait_for(|pages| pages.iter().any(fits))).await.ok();
         let page = self.pages().into_iter().find(fits);
         page.map(|page| page.at - since)
-            .ok_or_else(|| io::Error::other(format!("no page for {peer} in {LONG:?}")))
+            .ok_or_else(|| io::Error::other(format!("no page for {value} in {LONG:?}")))
     }
 }
 

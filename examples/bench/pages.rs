@@ -1,6 +1,7 @@
 //! From kill -9 to the receiver behind a real Alertmanager. One `run` and one `forward` get a single address,
 //! the shipped user, and the variables of the shipped units.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -10,11 +11,15 @@ use tokio::process::Child;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout};
 use crate::figures::{Samples, progress, say};
 use crate::pager::Pager;
 use crate::tools::{self, Tool};
+
+/// How long after a rolling restart the host freezes.
+const SETTLE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Situation {
@@ -24,17 +29,22 @@ enum Situation {
     LateJoiner,
     Balancer,
     Second,
-    Together,
+    /// A majority of this many servers. The watcher's own is not among them, so only a poll shows it.
+    Majority(usize),
+    /// Each of three servers has a sidecar.
+    FrozenHost,
 }
 
-const SITUATIONS: [(Situation, &str); 7] = [
+const SITUATIONS: [(Situation, &str); 9] = [
     (Situation::Another, "another server"),
     (Situation::Own, "its own server"),
     (Situation::Tls, "its own, TLS by name"),
     (Situation::LateJoiner, "its own, the others joined late"),
     (Situation::Balancer, "its own, behind a load balancer"),
     (Situation::Second, "a second of three, right after the first page"),
-    (Situation::Together, "two of three at once"),
+    (Situation::Majority(3), "a majority, two of three"),
+    (Situation::Majority(5), "a majority, three of five"),
+    (Situation::FrozenHost, "none, but a host freezes after a rolling restart"),
 ];
 
 /// Measures the situations whose name holds `only`. In every other round the victim leads the meta group.
@@ -43,7 +53,11 @@ pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
     for (situation, name) in SITUATIONS.into_iter().filter(|(_, name)| name.contains(only)) {
         let mut samples = Samples::default();
         for leads in [false, true].into_iter().cycle().take(rounds) {
-            let took = measure(situation, leads).await?;
+            let took = if situation == Situation::FrozenHost {
+                freeze_host(leads).await?
+            } else {
+                measure(situation, leads).await?
+            };
             progress(&format!("  {name}, {}: {took:.1?}", if leads { "leader" } else { "follower" }));
             samples.push(took);
         }
@@ -55,7 +69,8 @@ pub(crate) async fn run(rounds: usize, only: &str) -> io::Result<()> {
 async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let mut site = Site::prepare(situation).await?;
     let mut pager = Pager::start(&site.cluster.folder()).await?;
-    let (early, late) = ["s1", "s2", "s3"].split_at(if situation == Situation::LateJoiner { 1 } else { 3 });
+    let names = site.cluster.names();
+    let (early, late) = names.split_at(if situation == Situation::LateJoiner { 1 } else { names.len() });
     early.iter().try_for_each(|name| site.cluster.boot(name))?;
     if late.is_empty() {
         site.cluster.wait_until_well().await?;
@@ -66,11 +81,21 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     late.iter().try_for_each(|name| cluster.boot(name))?;
     cluster.wait_until_well().await?;
     let own = cluster.server_of("run").await?;
-    let victim = if situation == Situation::Another { "s2" } else { &own };
+    let victims = match situation {
+        Situation::Another => &names[1..2],
+        Situation::Majority(size) => &names[size / 2..],
+        Situation::Own
+        | Situation::Tls
+        | Situation::LateJoiner
+        | Situation::Balancer
+        | Situation::Second
+        | Situation::FrozenHost => std::slice::from_ref(&own),
+    };
     let mut watch = cluster.observe(Watching::default()).await?;
     // The first victim of two is s3, which must not lead.
-    let fits =
-        |leader: String| (leader == victim) == leads && (situation != Situation::Second || leader != "s3");
+    let fits = |leader: String| {
+        victims.contains(&leader) == leads && (situation != Situation::Second || leader != "s3")
+    };
     while !cluster.leader().await?.is_some_and(fits) {
         cluster.step_down().await?;
         cluster.wait_until_well().await?;
@@ -82,14 +107,56 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
         cluster.kill("s3")?;
         pager.paged("s3", Instant::now()).await?;
     }
-    if situation == Situation::Together {
-        cluster.kill("s3")?;
-    }
     let killed = Instant::now();
-    cluster.kill(victim)?;
-    let took = pager.paged(victim, killed).await;
+    victims.iter().try_for_each(|victim| cluster.kill(victim))?;
+    let took = match victims {
+        [victim] => pager.paged(victim, killed).await,
+        _ => pager.paged_with("alertname", "META_006", killed).await,
+    };
     if !took.as_ref().is_ok_and(|took| took.as_secs() < 10) {
         progress(&format!("{}{}", site.log("run"), site.log("forward")));
+    }
+    took
+}
+
+/// Restarts each server under its sidecar. Then freezes the server to which the active watcher is connected,
+/// together with the sidecar of that host.
+async fn freeze_host(leads: bool) -> io::Result<Duration> {
+    let mut site = Site::prepare(Situation::FrozenHost).await?;
+    let mut pager = Pager::start(&site.cluster.folder()).await?;
+    let names = site.cluster.names();
+    names.iter().try_for_each(|name| site.cluster.boot(name))?;
+    site.cluster.wait_until_well().await?;
+    let mut sidecars = BTreeMap::new();
+    for name in &names {
+        let flags = ["--interval", "2s", "--planned-grace", "5m"];
+        let sidecar =
+            Sidecar::start(&site.cluster, &tools::metawatch()?, name, &site.cluster.url(name), &flags)?;
+        sidecars.insert(name, sidecar);
+    }
+    let _forward = site.start("forward", include_str!("../deploy/metawatch-forward.service"), &pager).await?;
+    let cluster = &mut site.cluster;
+    for name in &names {
+        cluster.observe(Watching::default()).await?.expect_status(Status::Ok).await;
+        cluster.stop(name).await?;
+        sleep(Duration::from_secs(2)).await;
+        cluster.boot(name)?;
+        cluster.wait_until_well().await?;
+    }
+    sleep(SETTLE).await;
+    let mut watch = cluster.observe(Watching::default()).await?;
+    let host = cluster.server_of(&watch.expect_status(Status::Ok).await.speaker).await?;
+    while cluster.leader().await?.is_none_or(|leader| (leader == host) != leads) {
+        cluster.step_down().await?;
+        cluster.wait_until_well().await?;
+    }
+    watch.expect_status(Status::Ok).await;
+    let frozen = Instant::now();
+    cluster.freeze(&host)?;
+    sidecars[&host].signal("STOP")?;
+    let took = pager.paged(&host, frozen).await;
+    for page in pager.pages().iter().filter(|page| page.labels["peer"] != host.as_str()) {
+        say(&format!("FALSE page: {}", page.labels))?;
     }
     took
 }
@@ -109,7 +176,8 @@ impl Site {
             .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
             .replace("password: $", "password: ");
         let extra = "include own.conf\n".to_owned();
-        let layout = Layout { advertised: true, accounts: Some(accounts), extra, ..Layout::cluster(3) };
+        let size = if let Situation::Majority(size) = situation { size } else { 3 };
+        let layout = Layout { advertised: true, accounts: Some(accounts), extra, ..Layout::cluster(size) };
         let cluster = Cluster::prepare(layout).await?;
         let (mut url, mut flags, mut own) = (cluster.url("s1"), Vec::new(), String::new());
         if situation == Situation::Tls {

@@ -17,6 +17,8 @@ use crate::witness::{AWAY, Away};
 const BUSY: usize = 16;
 /// The longest pause of a server and the longest hang of a disk, in milliseconds.
 const PAUSE_MAX: u64 = 2_900;
+/// The longest time for which new routes are refused, in milliseconds. Servers try again after a second.
+const FLAP_MAX: u64 = 500;
 /// After this time the servers have decided which routes they keep.
 const SETTLED: Duration = Duration::from_secs(10);
 /// A request without an answer is dropped after this time. The next round asks again.
@@ -30,6 +32,8 @@ pub(crate) enum Stress {
     /// Servers are frozen for up to 2.9 s: sometimes one, sometimes two at once, sometimes one while the
     /// leader changes.
     Pauses,
+    /// All routes of a server are reset, and refused for up to 0.5 s.
+    Flaps,
     /// 16 busy processes next to the servers, elections, new streams.
     Load,
     /// All routes are delayed by 150 to 300 ms in each direction.
@@ -41,7 +45,7 @@ pub(crate) enum Stress {
 impl Stress {
     /// Returns the stress with this name on the command line.
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let all = [Self::None, Self::Pauses, Self::Load, Self::Wan, Self::Disk];
+        let all = [Self::None, Self::Pauses, Self::Flaps, Self::Load, Self::Wan, Self::Disk];
         all.into_iter().find(|stress| stress.name() == name)
     }
 
@@ -49,6 +53,7 @@ impl Stress {
         match self {
             Self::None => "none",
             Self::Pauses => "pauses",
+            Self::Flaps => "flaps",
             Self::Load => "load",
             Self::Wan => "wan",
             Self::Disk => "disk",
@@ -59,6 +64,7 @@ impl Stress {
         match self {
             Self::None => "churn",
             Self::Pauses => "pauses of up to 2.9 s",
+            Self::Flaps => "route flaps",
             Self::Load => "16 busy processes",
             Self::Wan => "routes of 150 to 300 ms each way",
             Self::Disk => "file systems that hang for up to 2.9 s",
@@ -116,7 +122,7 @@ impl Scene {
                 cluster.wait_until_well().await?;
                 cluster
             }
-            Stress::Wan => Cluster::start(Layout::cluster(3).proxied()).await?,
+            Stress::Wan | Stress::Flaps => Cluster::start(Layout::cluster(3).proxied()).await?,
             Stress::None | Stress::Pauses | Stress::Load => Cluster::start(Layout::cluster(3)).await?,
         };
         let app = cluster.client("app").await?;
@@ -150,7 +156,7 @@ impl Scene {
                 tokio::time::sleep(SETTLED).await;
                 self.cluster.names().iter().for_each(|name| self.cluster.routes(name, Mode::Slow));
             }
-            Stress::None | Stress::Pauses | Stress::Disk => {}
+            Stress::None | Stress::Pauses | Stress::Flaps | Stress::Disk => {}
         }
         Ok(())
     }
@@ -161,6 +167,7 @@ impl Scene {
         match self.stress {
             Stress::None => self.live().await?,
             Stress::Pauses => self.pause().await?,
+            Stress::Flaps => self.flap().await,
             Stress::Disk => self.hang().await?,
             Stress::Load | Stress::Wan => tokio::time::sleep(self.moments.between(3_000, 6_000)).await,
         }
@@ -186,7 +193,7 @@ impl Scene {
         let Counts { stops, crashes, elections, streams, pauses } = &self.counts;
         let own = match self.stress {
             Stress::None => format!("{stops} restarts of 3 s, {crashes} crashes with a restart at once, "),
-            Stress::Pauses | Stress::Disk => format!("{pauses} of them, "),
+            Stress::Pauses | Stress::Flaps | Stress::Disk => format!("{pauses} of them, "),
             Stress::Load | Stress::Wan => String::new(),
         };
         format!("{own}{elections} elections, {streams} streams created and deleted")
@@ -250,6 +257,17 @@ impl Scene {
         Ok(())
     }
 
+    /// Resets the routes of one server. If the watcher is connected to it, that looks like a lost majority.
+    async fn flap(&mut self) {
+        let names = self.cluster.names();
+        let name = &names[self.moments.between(0, names.len() as u64).as_millis() as usize];
+        self.cluster.routes(name, Mode::Reset);
+        tokio::time::sleep(self.moments.between(50, FLAP_MAX)).await;
+        self.cluster.routes(name, Mode::Pass);
+        self.counts.pauses += 1;
+        tokio::time::sleep(self.moments.between(4_000, 9_000)).await;
+    }
+
     /// Makes the disk of a server hang.
     async fn hang(&mut self) -> io::Result<()> {
         let which = self.moments.between(0, self.disks.len() as u64).as_millis() as usize;
@@ -288,7 +306,7 @@ impl Scene {
         let limit = match self.stress {
             // The pause continues in the meantime and must end in time.
             Stress::Pauses => Duration::from_millis(500),
-            Stress::None | Stress::Load | Stress::Wan | Stress::Disk => PATIENCE,
+            Stress::None | Stress::Flaps | Stress::Load | Stress::Wan | Stress::Disk => PATIENCE,
         };
         let asked = tokio::time::timeout(limit, self.cluster.step_down()).await;
         self.counts.elections += usize::from(matches!(asked, Ok(Ok(()))));
