@@ -111,6 +111,7 @@ impl AlertTable {
         let is_overdue = now.since(stop.since) >= grace;
         match () {
             () if stop.has_crashed() => PlannedStop::FailedAfterRestart,
+            () if stop.is_fault && !stop.is_back() && stop.is_repeated() => PlannedStop::Repeated,
             () if is_overdue && (stop.is_fault || !stop.is_back()) => PlannedStop::Overdue(grace),
             () if stop.is_back() => PlannedStop::InGrace(grace),
             () if needs_all || faults.any(|fault| fault.check == code::META_006) => PlannedStop::QuorumLost,
@@ -126,6 +127,7 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
         PlannedStop::Overdue(_) => true,
         PlannedStop::InGrace(_)
         | PlannedStop::FailedAfterRestart
+        | PlannedStop::Repeated
         | PlannedStop::QuorumLost
         | PlannedStop::NotAlone(_) => stop.peer.answer != Answer::None && cause != CauseKind::Unknown,
     });
@@ -136,6 +138,7 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
         }
         PlannedStop::Overdue(grace) => format!("not back within {}", human_duration(grace)),
         PlannedStop::FailedAfterRestart => "and it failed after its restart".to_owned(),
+        PlannedStop::Repeated => "and it keeps being stopped".to_owned(),
         PlannedStop::QuorumLost => "and the quorum is lost".to_owned(),
         PlannedStop::NotAlone(other) => format!("and so is {}", stop.group.label_of(other)),
     };
@@ -162,6 +165,10 @@ impl Stop<'_> {
     fn is_back(&self) -> bool {
         let lives = self.peer.has_other_sign_of_life() && !self.peer.symptoms.flagged;
         (self.peer.answer == Answer::Member || lives) && !self.is_lame_duck
+    }
+
+    fn is_repeated(&self) -> bool {
+        self.history.restarts(self.group).is_some_and(|all| all.announced.are_repeated(self.group, self.peer))
     }
 
     /// Whether it ran again after its announcement, and is gone without a new one.

@@ -18,7 +18,7 @@ pub(crate) struct Judgement {
     pub(crate) rule: Option<&'static str>,
     /// What has happened; set together with the cause of the finding.
     pub(crate) situation: Option<Situation>,
-    /// Tells a restart or a removal from the one before it, which has the same cause.
+    /// Tells a restart, a removal or a phase of a stop from the one before it, which has the same cause.
     pub(crate) occurrence: Option<u64>,
     /// The peers to which a fault of the whole group is due, if it is due to some.
     pub(crate) due_to: Vec<PeerId>,
@@ -35,6 +35,8 @@ pub(crate) enum PlannedStop {
     Overdue(Duration),
     /// The server ran again, and is gone without an announcement.
     FailedAfterRestart,
+    /// The server is stopped again and again.
+    Repeated,
     QuorumLost,
     /// This peer is offline, too.
     NotAlone(PeerId),

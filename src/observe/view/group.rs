@@ -209,9 +209,9 @@ impl Merge<'_> {
     fn track_restarts_and_routes(&self, view: &GroupView, group: &mut GroupHistory) {
         let (mut servers, mut reports) = (self.history.servers_in(&view.domain), BTreeMap::new());
         for peer in view.peers.iter().filter(|peer| peer.member) {
-            for (_, stop) in self.reply_index.announcements_of(peer.id) {
+            for (at, stop) in self.reply_index.announcements_of(peer.id) {
                 if stop.server.domain == view.domain {
-                    group.restarts.on_stop(&stop.server.id);
+                    group.restarts.on_stop(*at, peer.id, &stop.server.id);
                 }
             }
             let new = servers(peer.id).and_then(|server| server.runs.new_run());

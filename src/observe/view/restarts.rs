@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::ages::{HistoryTimes, Saved};
 use super::load::NewRun;
+use super::stops::Stops;
 use super::{Answer, GroupView, PeerView};
 use crate::name::{Name, PeerId};
 use crate::stamp::{Stamp, millis};
@@ -21,6 +22,7 @@ pub(crate) struct Restarts {
     recent: VecDeque<Crash>,
     /// The runs whose stop was announced.
     stopped: VecDeque<Name>,
+    pub(crate) announced: Stops,
     last_loop: Option<Loop>,
     /// The last runs that an earlier watcher heard, and whether they led, until their servers answer.
     earlier: BTreeMap<PeerId, (Name, bool)>,
@@ -71,7 +73,14 @@ impl Restarts {
         now.since(last.at) <= last.at.since(third.at).min(LOOP_WINDOW)
     }
 
-    pub(super) fn on_stop(&mut self, run: &Name) {
+    /// A run has announced its stop.
+    pub(super) fn on_stop(&mut self, at: Stamp, peer: PeerId, run: &Name) {
+        self.announced.on_stop(at, peer, run);
+        self.excuse(run);
+    }
+
+    /// The end of this run is no crash.
+    fn excuse(&mut self, run: &Name) {
         if !self.stopped.contains(run) {
             keep(&mut self.stopped, run.clone());
         }
@@ -91,7 +100,7 @@ impl Restarts {
         if peer.answer == Answer::None {
             if peer.symptoms.flag_announced {
                 let run = self.earlier.remove(&peer.id).map_or(peer.server_id.clone(), |(run, _)| run);
-                self.on_stop(&run);
+                self.on_stop(now, peer.id, &run);
             }
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
             let waits =
@@ -102,7 +111,10 @@ impl Restarts {
         }
         let earlier = (peer.answer == Answer::Member).then(|| self.earlier.remove(&peer.id)).flatten();
         let (run, cost_leader) = match (new.filter(|new| new.at == now), earlier) {
-            (Some(new), _) if new.is_upgrade => return self.on_stop(&new.after),
+            (Some(new), _) if new.is_upgrade => {
+                self.announced.on_upgrade(&new.after);
+                return self.excuse(&new.after);
+            }
             (Some(new), earlier) => {
                 let was_replaced =
                     group.leader_changes.iter().any(|it| it.from.0 == peer.id && it.at > new.last_heard);
@@ -163,6 +175,7 @@ impl Restarts {
         saved.put("restarts", recent.collect::<Vec<_>>());
         saved.put("stopped_runs", self.stopped.clone());
         saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
+        self.announced.save(&mut saved, now);
         saved
     }
 
@@ -178,6 +191,7 @@ impl Restarts {
         Self {
             recent: saved.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
             stopped: Self::stops(saved),
+            announced: Stops::restore(saved, at),
             last_loop: saved.get::<Option<_>>("loop").map(last),
             earlier: BTreeMap::new(),
         }
@@ -207,7 +221,8 @@ impl Restarts {
 
     /// Adds the restarts that another watcher has counted.
     pub(super) fn add(&mut self, other: Self, now: Stamp) {
-        other.stopped.iter().for_each(|run| self.on_stop(run));
+        other.stopped.iter().for_each(|run| self.excuse(run));
+        self.announced.add(other.announced);
         self.retract(&other.stopped);
         for crash in other.recent {
             // What we had to forget is counted already.

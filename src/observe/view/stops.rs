@@ -1,0 +1,85 @@
+//! The announced stops in a group, and whether one server is stopped again and again, as by a liveness probe.
+
+use std::time::Duration;
+
+use super::ages::{HistoryTimes, Saved};
+use super::{GroupView, PeerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, millis};
+
+/// From this many stops in a row on, they are not planned. A change and its rollback are two.
+const REPEATED_MIN: usize = 3;
+/// Stops are in a row if they are at most this far apart. Kubernetes waits up to 5 minutes before the next start,
+/// and the probe and lame duck mode take minutes, too.
+const APART_MAX: Duration = Duration::from_secs(600);
+/// At most this many stops are remembered.
+const KEPT_MAX: usize = 32;
+
+/// The stops, ordered by time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stops(Vec<Stop>);
+
+#[derive(Clone, Debug)]
+struct Stop {
+    at: Stamp,
+    peer: PeerId,
+    run: Name,
+    /// Whether the next run had another version.
+    upgraded: bool,
+}
+
+impl Stops {
+    /// Whether the last stop of a peer is at least its third in a row. An upgrade ends the row, and so does a
+    /// rolling restart of its cluster.
+    pub(crate) fn are_repeated(&self, group: &GroupView, peer: &PeerView) -> bool {
+        let own: Vec<&Stop> = self.0.iter().filter(|stop| stop.peer == peer.id).collect();
+        let Some(row @ [first, .., last]) = own.last_chunk::<REPEATED_MIN>() else { return false };
+        let follows = |pair: &[&Stop]| !pair[0].upgraded && pair[1].at.since(pair[0].at) <= APART_MAX;
+        let was_stopped = |other: &PeerView| {
+            self.0.iter().any(|stop| stop.peer == other.id && (first.at..=last.at).contains(&stop.at))
+        };
+        let is_neighbour =
+            |other: &&PeerView| other.member && other.id != peer.id && other.cluster == peer.cluster;
+        let mut others = group.peers.iter().filter(is_neighbour).peekable();
+        let is_rolled = others.peek().is_some() && others.all(was_stopped);
+        row.windows(2).all(follows) && !is_rolled
+    }
+
+    pub(super) fn on_stop(&mut self, at: Stamp, peer: PeerId, run: &Name) {
+        self.insert(Stop { at, peer, run: run.clone(), upgraded: false });
+    }
+
+    /// The run after this one has another version.
+    pub(super) fn on_upgrade(&mut self, run: &Name) {
+        self.0.iter_mut().filter(|stop| stop.run == *run).for_each(|stop| stop.upgraded = true);
+    }
+
+    fn insert(&mut self, stop: Stop) {
+        match self.0.iter_mut().find(|known| known.run == stop.run) {
+            Some(known) => known.upgraded |= stop.upgraded,
+            None if stop.run.is_empty() => {}
+            None => {
+                self.0.insert(self.0.partition_point(|known| known.at <= stop.at), stop);
+                self.0.drain(..self.0.len().saturating_sub(KEPT_MAX));
+            }
+        }
+    }
+
+    /// Adds the stops that another watcher has heard.
+    pub(super) fn add(&mut self, other: Self) {
+        other.0.into_iter().for_each(|stop| self.insert(stop));
+    }
+
+    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+        let all = self.0.iter().map(|stop| (millis(now.since(stop.at)), stop.peer, &stop.run, stop.upgraded));
+        saved.put("stops", all.collect::<Vec<_>>());
+    }
+
+    pub(super) fn restore(saved: &Saved, at: HistoryTimes) -> Self {
+        let mut stops = Self::default();
+        for (age, peer, run, upgraded) in saved.get::<Vec<_>>("stops").into_iter().take(KEPT_MAX) {
+            stops.insert(Stop { at: at.ago(age), peer, run, upgraded });
+        }
+        stops
+    }
+}
