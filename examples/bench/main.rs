@@ -71,7 +71,7 @@ commands:
            partitions; needs no server; about 5 minutes
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
-  pages    from kill -9 to the receiver behind a real Alertmanager, in seven situations; about 90 s a round
+  pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -90,7 +90,7 @@ options:
   --rounds N     how often each fault is made [default: 5]
   --fault TEXT   `faults`, `pages` and `stops` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
-  --stress NAME  what `churn` does instead: pauses, load, wan, or disk (as root); NATS_SERVER chooses the server
+  --stress NAME  what `churn` does instead: pauses, flaps, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
   --sidecars N   how many watchers `churn` runs [default: 1]
   --record FILE  where `churn` lets every epoch be recorded

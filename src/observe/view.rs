@@ -26,7 +26,6 @@ mod reply_index;
 mod restarts;
 mod settled;
 mod sighting;
-mod stops;
 mod stores;
 mod streak;
 mod trackers;

@@ -68,6 +68,65 @@ fn an_announced_stop_pages_only_when_something_else_goes_wrong() {
 }
 
 #[test]
+fn a_server_that_answers_in_lame_duck_mode_keeps_its_grace_until_it_is_back() {
+    let enters = "+1s s3 version 2.14.10; s3 announces LAMEDUCK; s1 says s3 offline\n+1s×5\n";
+    for (then, words) in [
+        ("+1s×5 s3 crashed", None),
+        ("+1s×5 s3 announces SHUTDOWN; s3 crashed\n+1s×30 s3 restarted; s3 well", None),
+        ("+1s×25", Some("s3 is stopping (lame duck mode), not back within 30 s")),
+        ("+1s×5 s2 crashed", Some("and so is s2")),
+        ("+1s s3 restarted\n+1s×5 s3 crashed", Some("it failed after its restart")),
+    ] {
+        let page = page("s1 s2 s3 s4 s5", &format!("{enters}{then}"));
+        assert_eq!(
+            page.as_ref().map(|page| words.is_some_and(|words| page.contains(words))),
+            words.map(|_| true),
+            "{then}: {page:?}"
+        );
+    }
+    let killed = path("cases/lame-duck-killed.2.15.3.ndjson.gz");
+    assert_eq!(firing(&killed, "5m", "critical"), [] as [Value; 0]);
+    // A watcher that starts in the middle of it has heard no announcement.
+    let recording = String::from_utf8(crate::core::recordings::read(&killed)).unwrap();
+    let later: Vec<&str> = recording.lines().skip_while(|line| !line.contains("LAMEDUCK")).skip(1).collect();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, later.join("\n") + "\n").unwrap();
+    assert_eq!(firing(file.path(), "5m", "warning").len(), 2);
+    assert_eq!(firing(file.path(), "5m", "critical"), [] as [Value; 0]);
+}
+
+#[test]
+fn the_third_stop_in_a_row_pages_unless_it_is_part_of_an_upgrade_or_a_roll() {
+    let restart = |name: &str, then: &str| {
+        let stop = STOP.replace("s3", name);
+        format!("{stop}+1s×3 {name} restarted; {name} well; {then}\n")
+    };
+    let (plain, upgrade) = (restart("s3", ""), restart("s3", "s3 version 2.15"));
+    let rollback = restart("s3", "s3 version 2.14");
+    let leader = "+1s s1 announces LAMEDUCK; s1 restarted\n+1s\n";
+    let other = format!("{plain}{}", restart("s2", ""));
+    for (script, pages) in [
+        (plain.repeat(2), false),
+        (plain.repeat(3), true),
+        (format!("{plain}+5s×100\n").repeat(3), true),
+        (format!("{plain}+5s×125\n").repeat(3), false),
+        (format!("{upgrade}{rollback}{upgrade}{rollback}"), false),
+        (format!("{upgrade}{}", upgrade.repeat(3)), true),
+        (format!("{other}{leader}").repeat(4), false),
+        (other.repeat(3), true),
+    ] {
+        let page = page("s1 s2 s3", &script);
+        assert_eq!(
+            page.as_ref().map(|page| page.contains("keeps being stopped")),
+            pages.then_some(true),
+            "{script}{page:?}"
+        );
+    }
+    let probed = path("cases/probe-loop.2.12.ndjson.gz");
+    assert_eq!([firing(&probed, "15s", "warning").len(), firing(&probed, "15s", "critical").len()], [2, 4]);
+}
+
+#[test]
 fn a_server_that_answers_is_not_called_stopped_during_the_grace() {
     let script = "+1s×10 s3 restarted; s3 disabled; s1 says s3 online";
     let script = format!("group s1 s2 s3 leader s1 version 2.14\n+1s×3\n{STOP}{script}");

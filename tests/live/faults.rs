@@ -140,7 +140,7 @@ async fn short_pauses_and_slow_routes_raise_no_alarm() {
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         cluster.thaw(paused).unwrap();
         if begun.elapsed() > SHORT_PAUSE_MAX {
-            return crate::support::skipped("short pauses, because this machine made one longer");
+            return skipped("short pauses, because this machine made one longer");
         }
         cluster.wait_until_well().await.unwrap();
         watch.expect_status(Status::Ok).await;
@@ -388,9 +388,9 @@ async fn jetstream_that_is_switched_off_by_a_reload_is_found() {
 async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_comes() {
     // Later versions switch JetStream off only sometimes or never. The test is skipped without such a server
     // or without a disk that can be filled. The recordings contain the same fault.
-    let server = metawatch::shell::demo::binary::nats_server(Some("2.10.25"));
+    let server = binary::nats_server(Some("2.10.25"));
     if server.is_err() || !crate::cluster::tiny_disk::can_mount() {
-        return crate::support::skipped("a full disk takes nats-server 2.10 and the rights to mount one");
+        return skipped("a full disk takes nats-server 2.10 and the rights to mount one");
     }
     let mut layout = Layout::cluster(3).version(Some("2.10.25"));
     layout.nodes[2].tiny_disk = true;

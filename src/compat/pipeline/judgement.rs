@@ -19,6 +19,8 @@ use crate::publish::system::looks_generated;
 
 /// The words by which a released finding of SERVER_019 is about memory.
 const OF_MEMORY: &str = "max_memory_store";
+/// The words by which a finding of META_006 names a partition as a possibility.
+const OF_A_PARTITION: &str = "may have a quorum of their own";
 
 /// Returns the judgement that a finding most likely came from.
 fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
@@ -26,8 +28,15 @@ fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
     let words = finding.problem.words.as_ref();
     let situation = finding.problem.cause.as_ref().map(|cause| match (finding.check, cause.kind, peer) {
         (code::META_001, CauseKind::Unknown, _) if words.is_some() => Situation::ListDisputed,
+        (code::META_001, CauseKind::Restarted, _) => Situation::CrashLoop,
+        (code::META_001, CauseKind::Stopping, Some(peer)) if words.is_some() && peer.load.is_some() => {
+            Situation::LameDuck
+        }
         (code::META_001, kind, Some(peer)) => Situation::of_reported(kind, peer),
         (code::META_002, ..) => Situation::LeaderDisputed,
+        (code::META_006, ..) if cause.because.iter().any(|reason| reason.contains(OF_A_PARTITION)) => {
+            Situation::MajorityUnreachable
+        }
         (code::META_006, CauseKind::PartlyCutOff, _) => Situation::GroupOutOfSight,
         (code::META_006, CauseKind::PendingHigh, _) => Situation::LeaderOverloaded,
         (code::META_103, ..) => Situation::CrashLoop,
@@ -45,6 +54,8 @@ fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
     let is_change = matches!(finding.cause(), Some(CauseKind::Restarted | CauseKind::SizeDecreased));
     let hash = words.filter(|_| is_change).map(Sha256::digest);
     let occurrence = hash.and_then(|hash| Some(u64::from_le_bytes(*hash.first_chunk()?)));
+    let phase = (finding.cause() == Some(CauseKind::Stopping)).then_some(u64::from(words.is_some()));
+    let occurrence = if finding.check == code::META_001 { phase } else { occurrence };
     Judgement { situation, occurrence, ..finding.clone().into() }
 }
 

@@ -185,8 +185,9 @@ impl Alert {
             Some(CauseKind::ElectionUnderWay) => None,
             None | Some(CauseKind::Unknown) => Some(News::Unexplained),
             _ if told.iter().all(|(_, earlier)| *earlier != cause) => Some(News::OtherCause),
-            // It is no news that the servers' own report is missing this time.
-            _ => (grounds == Some(Grounds::Reported)).then_some(News::NowReported),
+            // It is no news that the servers' own report is missing this time, or that a leader notices what it
+            // has lost.
+            _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some()).then_some(News::NowReported),
         }
     }
 

@@ -146,6 +146,7 @@ fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Contex
         && context.history.has_survivor(group)
     {
         cause.0 = Situation::MajorityUnreachable;
+        cause.1.push("the silent members may have a quorum of their own".to_owned());
     }
     cause
 }

@@ -11,7 +11,7 @@ use crate::epoch::ServerKey;
 use crate::name::Name;
 use crate::rare::Rare;
 use crate::rules::NAMESAKE_FLAG_MAX;
-use crate::wire::{AdvisoryKind, Statsz};
+use crate::wire::{AdvisoryKind, Statsz, answers_in_lame_duck_mode};
 
 /// All evidence about one peer in this epoch.
 pub(super) struct PeerEvidence<'a> {
@@ -93,6 +93,9 @@ impl PeerEvidence<'_> {
         shown.answers_statsz = gathered.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
             let server = seen.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
+            // A version that falls silent in lame duck mode refutes its announcement with any answer.
+            let is_flagged = seen.row.is_some_and(|row| row.offline);
+            let server = server.filter(|own| is_flagged || answers_in_lame_duck_mode(own.version.as_str()));
             trackers.announcement.on_answer(gathered.opened, server.map(|server| &server.id));
         }
         shown.announced = trackers.announcement.get();

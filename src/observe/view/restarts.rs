@@ -1,14 +1,16 @@
 //! The unannounced restarts in a group, and whether they form a crash loop.
 
+mod stops;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::ages::{HistoryTimes, Saved};
 use super::load::NewRun;
-use super::stops::Stops;
 use super::{Answer, GroupView, PeerView};
 use crate::name::{Name, PeerId};
 use crate::stamp::{Stamp, millis};
+use stops::Stops;
 
 /// This many restarts within [`LOOP_WINDOW`] are a loop.
 const LOOP_MIN: usize = 3;

@@ -291,6 +291,10 @@ fn group_words(
             "quorum lost, or metawatch's server is cut off",
             "is out of sight: metawatch's server has no routes and may be the one that is cut off",
         ),
+        Some(Situation::MajorityUnreachable) => (
+            "quorum lost, or metawatch's server is cut off",
+            "has lost its quorum, or metawatch's server is cut off from it; the JetStream API does not work there",
+        ),
         Some(Situation::LeaderOverloaded) => (
             "the meta leader is probably overloaded",
             "has a leader that does not answer in time and is probably overloaded",

@@ -15,6 +15,7 @@ pub(super) struct Limits {
     pub(super) single_fault: Ms,
     pub(super) overlapping_faults: Ms,
     pub(super) slow_answers: Ms,
+    pub(super) disconnected_majority: Ms,
     pub(super) lost_quorum: Ms,
 }
 
@@ -35,6 +36,7 @@ pub(super) static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
         single_fault: row("single fault"),
         overlapping_faults: row("overlapping faults"),
         slow_answers: row("slow answers"),
+        disconnected_majority: row("disconnected majority"),
         lost_quorum: row("lost quorum"),
     }
 });

@@ -190,7 +190,10 @@ fn a_removal_needs_a_majority_of_those_who_remain() {
         let Outcome { reported, broken, .. } = run(&trial, false);
         assert!(broken.is_none(), "{broken:?}{trial}{reported}");
         assert_eq!(reported.contains("META_001 s2 resolved removed"), is_removed, "{trial}{reported}");
-        assert_eq!(reported.contains("META_006 the group firing"), !is_removed, "{trial}{reported}");
+        // The crashed servers return after 75 s.
+        let is_back =
+            outages::first(&reported, "META_006 the group resolved").expect("a lost quorum") < 75_000;
+        assert_eq!(is_back, is_removed, "{trial}{reported}");
     }
 }
 

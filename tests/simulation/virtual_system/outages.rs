@@ -1,23 +1,32 @@
 //! How soon the worst outages are critical at the default interval, and that their causes last.
 
+use super::limits::LIMITS;
 use super::run;
 use super::system::Ms;
 use super::trial::{BEGINS, Block, Happening, Trial, What};
+
+const INTERVAL: Ms = 2_000;
 
 /// Returns the events, with their times, of a system in which only this happens. s1 leads at first.
 fn events(size: usize, watched_from: usize, at: Ms, lasts: Ms, all: Vec<What>) -> String {
     let happenings = all.into_iter().map(|what| Happening { at, lasts, what }).collect();
     let calm =
-        Trial { versions: vec![15; size], interval: 2_000, lossy: 0, late: 0, delay: 2, ..Trial::new(at) };
+        Trial { versions: vec![15; size], interval: INTERVAL, lossy: 0, late: 0, delay: 2, ..Trial::new(at) };
     let trial = Trial { watched_from, statsz: true, events: true, happenings, ..calm };
     let outcome = run(&trial, false);
     assert!(outcome.broken.is_none(), "{:?}\n{trial}{}", outcome.broken, outcome.reported);
     outcome.reported
 }
 
+/// Returns the time of the first event with these words.
+pub(super) fn first(events: &str, words: &str) -> Option<Ms> {
+    let (seconds, _) = events.lines().find(|line| line.contains(words))?.split_once('s')?;
+    Some((seconds.trim().parse::<f64>().ok()? * 1_000.0).round() as Ms)
+}
+
 /// Returns moments that are spread over one interval.
 fn moments() -> impl Iterator<Item = Ms> {
-    (BEGINS + 100..BEGINS + 2_100).step_by(500)
+    (BEGINS + 100..BEGINS + INTERVAL).step_by(500)
 }
 
 #[test]
@@ -34,9 +43,8 @@ fn a_lost_majority_is_critical_within_five_seconds() {
     ] {
         for at in moments() {
             let events = events(size, own, at, 8_000, what.clone());
-            let first = events.lines().find(|line| line.contains("META_006 the group firing"));
-            let seconds = first.and_then(|line| line.split_once('s')?.0.trim().parse::<f64>().ok());
-            let is_soon = seconds.is_some_and(|seconds| seconds * 1_000.0 <= (at + 4_500) as f64);
+            let due = at + INTERVAL + LIMITS.disconnected_majority;
+            let is_soon = first(&events, "META_006 the group firing").is_some_and(|fired| fired <= due);
             assert!(is_soon, "{what:?} of {size} at {at} ms\n{events}");
         }
     }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::ages::{HistoryTimes, Saved};
-use super::{GroupView, PeerView};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
+use crate::observe::view::ages::{HistoryTimes, Saved};
+use crate::observe::view::{GroupView, PeerView};
 
 /// From this many stops in a row on, they are not planned. A change and its rollback are two.
 const REPEATED_MIN: usize = 3;
