@@ -12,8 +12,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use super::asset_words::assets_in_words;
-use super::asset_words::condition_in_words;
+use super::asset_words::{assets_in_words, condition_in_words};
 pub(crate) use super::catch_up::CatchUp;
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
@@ -45,7 +44,7 @@ pub(crate) struct AssetImpact {
     pub(crate) age_ms: u64,
     /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) worst: Vec<HurtAsset>,
+    pub(crate) worst: Vec<AffectedAsset>,
     /// Whether Raft groups may have more voters than replicas, because `RAFTZ` could not be had before 2.15.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) voters_unchecked: bool,
@@ -63,7 +62,8 @@ pub(crate) struct Counts {
 
 /// A stream or a consumer that lacks replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct HurtAsset {
+#[schemars(rename = "HurtAsset")]
+pub(crate) struct AffectedAsset {
     /// The id of its account: the name, or the public key under an operator.
     pub(crate) account: String,
     /// The name of the account, if that is not its id.
@@ -205,14 +205,14 @@ impl AssetReport {
         placements.filter_map(|it| Some((it, it.condition.harm(&it.members, &self.online)?)))
     }
 
-    fn describe(&self, key: &AssetKey, placement: &Placement, harm: Harm) -> HurtAsset {
+    fn describe(&self, key: &AssetKey, placement: &Placement, harm: Harm) -> AffectedAsset {
         let Placement { members, condition, .. } = placement;
         let replicas = members.len().saturating_add(condition.unassigned);
         let label = |peer| self.labels.get(&peer).cloned().unwrap_or_default();
-        HurtAsset {
+        AffectedAsset {
             state: Some(harm),
             reason: condition_in_words(condition, members.len(), label),
-            ..HurtAsset::new(
+            ..AffectedAsset::new(
                 key,
                 &self.inventory.accounts,
                 replicas,
@@ -222,7 +222,7 @@ impl AssetReport {
     }
 
     /// Returns all assets that are affected in this way, ordered by name.
-    pub(crate) fn list(&self, wanted: Harm) -> Vec<HurtAsset> {
+    pub(crate) fn list(&self, wanted: Harm) -> Vec<AffectedAsset> {
         let mut assets = Vec::new();
         for (placement, harm) in self.affected().filter(|(_, harm)| *harm == wanted) {
             assets.extend(placement.keys().map(|key| self.describe(&key, placement, harm)));
@@ -289,7 +289,7 @@ impl AssetImpact {
     }
 }
 
-impl HurtAsset {
+impl AffectedAsset {
     pub(crate) fn new(key: &AssetKey, accounts: &AccountNames, replicas: usize, online: usize) -> Self {
         Self {
             account: key.account.to_string(),
@@ -305,7 +305,7 @@ impl HurtAsset {
 }
 
 /// `APP/ORDERS/worker`, printed safely. Servers allow no slash in the name of a stream or a consumer.
-impl fmt::Display for HurtAsset {
+impl fmt::Display for AffectedAsset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let account = self.account_name.as_ref().unwrap_or(&self.account);
         write!(f, "{}/{}", printable(account), printable(&self.stream))?;

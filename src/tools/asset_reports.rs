@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::decide::asset_words::assets_in_words;
-use crate::decide::impact::{AssetImpact, AssetReports, CatchUp, Harm, HurtAsset, Selection};
+use crate::decide::impact::{AffectedAsset, AssetImpact, AssetReports, CatchUp, Harm, Selection};
 use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
 use crate::name::{Name, printable, thousands};
 use crate::stamp::human_duration;
@@ -36,7 +36,7 @@ pub(crate) struct ImpactList {
 #[derive(Debug, Serialize)]
 struct Listed {
     #[serde(flatten)]
-    asset: HurtAsset,
+    asset: AffectedAsset,
     group: Name,
 }
 
@@ -109,7 +109,7 @@ impl ImpactList {
     }
 }
 
-fn labelled(asset: &HurtAsset, group: Option<&Name>) -> String {
+fn labelled(asset: &AffectedAsset, group: Option<&Name>) -> String {
     let kind = if asset.consumer.is_some() { "consumer" } else { "stream" };
     format!("{kind} {asset}{}", group.map(|group| format!(" in {group}")).unwrap_or_default())
 }

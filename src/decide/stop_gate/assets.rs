@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{Case, Quorum, REPLICATED, Ruling, Safety, Stop};
 use crate::decide::asset_words::{counted, membership_in_words, replica_in_words};
-use crate::decide::impact::HurtAsset;
+use crate::decide::impact::AffectedAsset;
 use crate::name::{PeerId, printable};
 use crate::observe::census::{AssetKey, Census, Health, Raftz, Target};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
@@ -18,7 +18,7 @@ const EXPLAINED_MAX: usize = 20;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct AssetQuorum {
     #[serde(flatten)]
-    pub(crate) asset: HurtAsset,
+    pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: Quorum,
     /// Whether it is a stream in memory of which no whole copy would be left.
@@ -162,7 +162,7 @@ impl<'a> Left<'a> {
         let because = because.into_iter().chain(membership).collect();
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
-            asset: HurtAsset::new(asset.key, &case.earlier.accounts, size, online),
+            asset: AffectedAsset::new(asset.key, &case.earlier.accounts, size, online),
             quorum: Quorum { group: case.group.key.clone(), in_sync, needed, because },
             loses_messages,
             broken: replication::Condition::of(asset).is_broken(),

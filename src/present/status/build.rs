@@ -104,7 +104,7 @@ impl SystemStatus {
     }
 }
 
-/// Returns the worst incident, what is hurt, and the numbers.
+/// Returns the worst incident, what is affected, and the numbers.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     let view = &assessment.step.view;
     let counts = status.counts;

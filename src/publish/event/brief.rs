@@ -1,7 +1,8 @@
 //! The summary of an event, which fits a lock screen: `prod: s3 crashed. Down: LOGS. 2 of 3 peers online.`
 
 use crate::base::name::{printable, thousands};
-use crate::decide::impact::{AssetImpact, assets_in_words};
+use crate::decide::asset_words::assets_in_words;
+use crate::decide::impact::AssetImpact;
 
 /// The most characters in the first line of a page.
 pub(crate) const HEADLINE_MAX: usize = 120;

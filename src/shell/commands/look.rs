@@ -44,7 +44,7 @@ impl AssetFlags {
     }
 }
 
-/// Asks what is hurt and what still catches up, in the time that is `left`.
+/// Asks what is affected and what still catches up, in the time that is `left`.
 pub(super) fn assets(
     seen: &Observed,
     flags: &AssetFlags,

@@ -98,7 +98,7 @@ impl Observer {
         }
     }
 
-    /// With the prefix of the watchers, it also shows what is hurt and what still catches up.
+    /// With the prefix of the watchers, it also shows what is affected and what still catches up.
     pub(crate) fn show_assets(&mut self, prefix: Option<String>) {
         self.assets.prefix = prefix;
     }

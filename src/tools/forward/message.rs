@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::base::name::{printable, shortened};
 use crate::decide::advice::Advice;
-use crate::decide::impact::{AssetImpact, Harm, HurtAsset, assets_in_words};
+use crate::decide::asset_words::assets_in_words;
+use crate::decide::impact::{AffectedAsset, AssetImpact, Harm};
 use crate::publish::event::brief::{HEADLINE_MAX, clipped};
 use crate::publish::event::explain_command;
 
@@ -219,7 +220,7 @@ fn affected(event: &Value) -> [String; 2] {
         return Default::default();
     };
     // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
-    let is_down = |asset: &&HurtAsset| {
+    let is_down = |asset: &&AffectedAsset| {
         asset.state.map_or(asset.online <= asset.replicas / 2, |state| state == Harm::Unavailable)
     };
     let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(is_down);

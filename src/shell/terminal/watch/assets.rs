@@ -12,7 +12,7 @@ use crate::shell::config::ConnectConfig;
 use crate::shell::nats::inventory;
 use crate::stamp::Stamp;
 
-/// The time between two looks while something is hurt or behind, and otherwise.
+/// The time between two looks while something is affected or behind, and otherwise.
 const EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
 
 #[derive(Default)]
