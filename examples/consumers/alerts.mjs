@@ -34,7 +34,11 @@ function onHeartbeat(beat) {
     listed.add(one.incident).add(about);
     // Its event may be on its way, so what only one heartbeat lists can wait for the next.
     const words = `${one.check} ${one.name}, since ${one.since}`;
-    if (system.listed.has(one.incident)) learn(one, words, about, source);
+    if (!system.listed.has(one.incident)) continue;
+    // No single event may hide what the heartbeats go on showing.
+    const known = incidents.get(one.incident);
+    if (known && system.last - known.seen > 3_000) known.seq = 0;
+    learn(one, words, about, source);
   }
   system.listed = listed;
   const calm = beat.status === "ok" || beat.calm;
@@ -78,16 +82,18 @@ function close(incident, words) {
 function hear({ system_aliases: aliases = [], interval_ms: interval = 0 }, { system, watcher }) {
   const now = performance.now();
   const ids = [system, ...aliases];
-  const patience = Math.min(14_400_000, Math.max(10_000, 4 * interval));
+  const told = Math.min(14_400_000, Math.max(10_000, 4 * interval));
+  let patience = told;
   let known = { watcher, since: now, listed: new Set() };
   // It may have had another id, or none because its watchers had not seen it yet.
   for (const [name, before] of systems) {
     if (name !== "" && !before.ids.some((id) => ids.includes(id))) continue;
     systems.delete(name);
+    patience = Math.min(patience, before.told ?? told); // A longer one must be told twice.
     if (before.quiet) console.log(`all well metawatch is heard again ${system}`.trimEnd());
     if (before.watcher === watcher && now - before.last <= before.patience) known = before;
   }
-  systems.set(system, Object.assign(known, { ids, last: now, patience, quiet: false }));
+  systems.set(system, Object.assign(known, { ids, last: now, patience, told, quiet: false }));
   // The first one was heard longest ago.
   if (systems.size > 64) systems.delete(systems.keys().next().value);
   return known;

@@ -51,6 +51,9 @@ class Consumer:
             listed |= {one["incident"], about}
             # Its event may be on its way, so what only one heartbeat lists can wait for the next.
             if one["incident"] in system["listed"]:
+                known = self.incidents.get(one["incident"])
+                if known and system["last"] - known["seen"] > 3:
+                    known["seq"] = 0  # No single event may hide what the heartbeats go on showing.
                 self.learn(one, f"{one['check']} {one['name']}, since {one['since']}", about, source)
         system["listed"] = listed
         calm = beat["status"] == "ok" or beat.get("calm")
@@ -89,16 +92,17 @@ class Consumer:
     def hear(self, beat: dict, system: str, watcher: str) -> dict:
         """Returns what is known of the system that a heartbeat is about."""
         now, ids = time.monotonic(), {system, *beat.get("system_aliases", [])}
-        patience = min(14_400, max(10, 4 * beat.get("interval_ms", 0) / 1_000))
+        patience = told = min(14_400, max(10, 4 * beat.get("interval_ms", 0) / 1_000))
         known = {"watcher": watcher, "since": now, "listed": set()}
         # It may have had another id, or none because its watchers had not seen it yet.
         for name in [name for name, one in self.systems.items() if name == "" or ids & one["ids"]]:
             before = self.systems.pop(name)
+            patience = min(patience, before.get("told", told))  # A longer one must be told twice.
             if before["quiet"]:
                 say(f"all well metawatch is heard again {system}")
             if before["watcher"] == watcher and now - before["last"] <= before["patience"]:
                 known = before
-        known.update(ids=ids, last=now, patience=patience, quiet=False)
+        known.update(ids=ids, last=now, patience=patience, told=told, quiet=False)
         self.systems[system] = known
         if len(self.systems) > 64:
             del self.systems[next(iter(self.systems))]  # It was heard longest ago.

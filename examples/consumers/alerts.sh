@@ -45,9 +45,11 @@ def hear($beat; $source; $now):
   | (if any($same[]; .quiet) then say("all well metawatch is heard again \($source.system)") else . end)
   | ([$same[] | select(.watcher == $source.watcher and $now - .last <= .patience)] | first) as $known
   | .systems |= with_entries(select($same[.key] | not))
-  | ([10, ([($beat.interval_ms // 0) / 250, 14400] | min)] | max) as $patience
+  | ([10, ([($beat.interval_ms // 0) / 250, 14400] | min)] | max) as $told
+  # A longer one must be told twice.
+  | ([$told, ($same[].told | numbers)] | min) as $patience
   | .systems[$source.system] = ($known // {watcher: $source.watcher, since: $now, listed: {}})
-      + {$ids, last: $now, $patience, quiet: false}
+      + {$ids, last: $now, $patience, $told, quiet: false}
   | if (.systems | length) > 64 then
       # Forget the one that was heard longest ago.
       .systems |= (to_entries | sort_by(.value.last) | .[1:] | from_entries)
@@ -60,7 +62,9 @@ def on_heartbeat($beat; $now):
   | [$beat.active[] | . + {about: "\(.check) \(.group) \(.peer)"}] as $active
   # Its event may be on its way, so what only one heartbeat lists can wait for the next.
   | reduce ($active[] | select($system.listed[.incident])) as $one (.;
-      learn($one; "\($one.check) \($one.name), since \($one.since)"; $one.about; $source; $now))
+      # No single event may hide what the heartbeats go on showing.
+      (if $now - (.incidents[$one.incident].seen // $now) > 3 then .incidents[$one.incident].seq = 0 else . end)
+      | learn($one; "\($one.check) \($one.name), since \($one.since)"; $one.about; $source; $now))
   | ([$active[] | {(.incident, .about): true}] | add // {}) as $listed
   | .systems[$source.system].listed = $listed
   | ($beat.status == "ok" or $beat.calm) as $calm

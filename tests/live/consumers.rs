@@ -199,6 +199,10 @@ async fn check(language: &str, command: Option<Command>, address: impl Fn(&str) 
         stranger.publish(firing.subject.clone(), payload.clone().into()).await.unwrap();
         stranger.publish("metawatch.heartbeat", "}{".into()).await.unwrap();
     }
+    // One heartbeat with a long interval delays no alarm.
+    let mut slow = beat.clone();
+    slow["interval_ms"] = 3_600_000.into();
+    stranger.publish("metawatch.heartbeat", slow.to_string().into()).await.unwrap();
     stranger.flush().await.unwrap();
     // The consumer has received heartbeats of two systems.
     consumer.expect("PAGE     metawatch is quiet");
@@ -464,16 +468,32 @@ async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_and_afte
     first.expect("OVER quiet");
 
     cluster.freeze(&own).unwrap();
-    let incident = watch.expect_peer(&own, State::Firing).await.event.incident;
+    let event = watch.expect_peer(&own, State::Firing).await.event;
+    let incident = event.incident.clone();
     let (page, over) = (format!("PAGE {incident} META_001 "), format!("OVER {incident} "));
     first.skip_to(&page);
-    for example in examples.into_iter().flatten() {
+    for example in examples.iter().flatten() {
         while !example.expect("").contains(&format!(" {own}")) {}
+    }
+    // A single false end hides nothing that the heartbeats go on showing.
+    let end = AlertEvent { state: State::Resolved, seq: 1_000, summary: "false".to_owned(), ..event };
+    let sender = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+    let sender = sender.connect(&other).await.unwrap();
+    for kind in ["alert", "critical"] {
+        let subject = format!("metawatch.{kind}.META_001.default.{own}.resolved");
+        sender.publish(subject, serde_json::to_vec(&end).unwrap().into()).await.unwrap();
+    }
+    sender.flush().await.unwrap();
+    first.skip_to(&over);
+    first.expect(&page);
+    for example in examples.into_iter().flatten() {
+        example.skip_to("all well false");
+        example.expect("PAGE     ");
     }
     let pagers = [first, start(late, &other)];
     pagers[1].skip_to(&format!("{page}{own} "));
     cluster.thaw(&own).unwrap();
-    watch.expect_peer(&own, State::Resolved).await;
+    watch.expect("the true end", |event| event.state == State::Resolved && event.seq < 1_000).await;
     pagers.iter().for_each(|pager| pager.skip_to(&over));
     cluster.kill(&own).unwrap();
     assert_eq!(watch.expect_peer(&own, State::Firing).await.event.incident, incident);
