@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::timing::ANSWER_WINDOW;
+use super::timing::{ANSWER_WINDOW, SUBSCRIBED_WITHIN};
 use super::{CANDIDATES_MAX, Chunk, Election, PeerMessage, Role, StateUpdate};
 use crate::replicated_state::StateVersion;
 use crate::stamp::Stamp;
@@ -153,7 +153,8 @@ impl Election {
         self.candidates.insert(message.instance.clone(), (message.clone(), now));
         if lacks && self.role != Role::Active {
             let among = if self.role == Role::Reserve { ANSWER_WINDOW } else { Duration::ZERO };
-            let soon = self.chance.part_of(among);
+            let earliest = if self.role == Role::Joining { SUBSCRIBED_WITHIN } else { Duration::ZERO };
+            let soon = earliest + self.chance.part_of(among);
             self.send_by(now.plus(soon));
         }
     }

@@ -26,6 +26,8 @@ const LEASE_UNIT_MAX: Duration = Duration::from_secs(2);
 pub(super) const SETTLE: Duration = Duration::from_millis(150);
 /// A watcher that holds a newer state than a candidate says so within this time.
 pub(super) const ANSWER_WINDOW: Duration = Duration::from_millis(60);
+/// A candidate that was no standby has only just subscribed. An answer within this time may not reach it.
+pub(super) const SUBSCRIBED_WITHIN: Duration = Duration::from_millis(30);
 /// A watcher that sees the servers but has not received its own messages after this many units never will.
 pub(super) const ISOLATED_UNITS: u32 = 3;
 /// How many bytes of state may be delivered per unit, to all watchers together.
