@@ -13,7 +13,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::code;
-use crate::check::{CauseKind, Finding};
+use crate::base::rules::LEADERLESS_MIN;
+use crate::check::{CauseKind, Finding, Witness};
 use crate::name::{Name, PeerId, join_some};
 use crate::stamp::human_duration;
 use crate::view::{Answer, GroupView, PeerView, label};
@@ -164,6 +165,11 @@ impl Question {
 /// absence.
 pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Question> {
     if !finding.verdict.is_bad() {
+        return Vec::new();
+    }
+    // Closed routes show a lost quorum before the members notice it, and they are asked only once.
+    let is_early = group.leaderless.is_none_or(|streak| streak.duration() < LEADERLESS_MIN);
+    if finding.check == code::META_006 && finding.problem.witnesses == [Witness::Disconnected] && is_early {
         return Vec::new();
     }
     let cause = finding.cause();

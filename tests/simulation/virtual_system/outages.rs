@@ -51,6 +51,15 @@ fn a_lost_majority_is_critical_within_five_seconds() {
 }
 
 #[test]
+fn the_last_member_is_asked_about_a_lost_majority_when_it_has_noticed() {
+    for (own, other) in [(0, 1), (1, 0)] {
+        let events = events(3, own, BEGINS, 30_000, vec![What::Crashes(other), What::Crashes(2)]);
+        let diagnosed = first(&events, "META_006 the group firing diagnosed");
+        assert!(diagnosed.is_some_and(|at| at >= BEGINS + 10_000), "{events}");
+    }
+}
+
+#[test]
 fn routes_that_recover_by_themselves_are_no_lost_majority() {
     for (size, side) in [(3, vec![0]), (3, vec![1]), (5, vec![0, 1])] {
         for at in moments() {

@@ -202,7 +202,7 @@ fn lame_duck(case: &Case<'_>) -> Option<String> {
         return stop(case);
     }
     let version = &case.peer.load.as_ref()?.version;
-    Some(format!("it is flagged as offline while it runs, as nats-server {version} is in lame duck mode"))
+    Some(format!("its offline flag is the sign of lame duck mode on nats-server {version}"))
 }
 
 fn before_term(case: &Case<'_>) -> Option<String> {
