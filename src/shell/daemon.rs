@@ -128,11 +128,9 @@ pub(crate) async fn watch(
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
-    let prefix = settings.prefix.clone();
-    let instance = settings.monitor.instance.clone();
+    let (prefix, instance) = (settings.prefix.clone(), settings.monitor.instance.clone());
     let client = poller.collector.client().clone();
-    let peer_limit = client.server_info().max_payload;
-    let timeout = config.timeout;
+    let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
     let (annex_files, annexes) = AnnexFiles::open(state_path.as_deref());

@@ -43,23 +43,9 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::StreamsLost => for_lost_streams(),
         Situation::AssetsBroken => for_broken_assets(),
         Situation::MessagesLost => for_lost_messages(),
-        Situation::AllWereDown => vec![
-            say(
-                "find out what stopped them all: read the end of their previous logs, and those of their hosts",
-            ),
-            say(
-                "check the streams: those in memory are empty, and after a power cut the last writes may be lost",
-            ),
-        ],
+        Situation::AllWereDown => for_blackout(),
         _ if is_diagnosed => by_cause(),
-        Situation::CrashLoop => vec![
-            say(
-                "read the end of the log of the previous run, and the log of its host: look for a panic, out of \
-                 memory, or a supervisor that kills the server",
-            ),
-            say("if it hits whichever server leads, look for a client request that sets it off"),
-            say("do not stop another server until the restarts have ended"),
-        ],
+        Situation::CrashLoop => for_crash_loop(),
         Situation::LameDuck => vec![
             say(format!(
                 "{name} exits when its clients have left: wait for its restart before you stop another server"
@@ -105,6 +91,26 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         | Situation::GroupOutOfSight
         | Situation::LeaderOverloaded => by_cause(),
     }
+}
+
+fn for_blackout() -> Vec<Advice> {
+    vec![
+        say("find out what stopped them all: read the end of their previous logs, and those of their hosts"),
+        say(
+            "check the streams: those in memory are empty, and after a power cut the last writes may be lost",
+        ),
+    ]
+}
+
+fn for_crash_loop() -> Vec<Advice> {
+    vec![
+        say(
+            "read the end of the log of the previous run, and the log of its host: look for a panic, out of \
+                 memory, or a supervisor that kills the server",
+        ),
+        say("if it hits whichever server leads, look for a client request that sets it off"),
+        say("do not stop another server until the restarts have ended"),
+    ]
 }
 
 fn of_peer(cause: CauseKind, peer: &PeerView, around: Circumstances<'_>) -> Vec<Advice> {
