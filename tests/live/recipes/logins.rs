@@ -109,7 +109,7 @@ async fn after_a_reload_an_application_keeps_its_stream_and_cannot_speak_for_met
     fs::write(&file, head.clone() + &before).unwrap();
     let (binary, mut reaper) =
         (nats_server(tested_version().as_deref()).unwrap(), Reaper::start(home).unwrap());
-    let mut server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
+    let server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
     let login = || password("app", "app");
     ask(&url, &login, "$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS"}"#).await.unwrap();
     let app = login().connect(&url).await.unwrap();
