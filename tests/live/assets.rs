@@ -1,5 +1,7 @@
 //! The impact of crashes and the gate for stops, on clusters with streams.
 
+mod replicas;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
