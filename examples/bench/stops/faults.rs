@@ -99,6 +99,8 @@ impl System<'_> {
                 self.damage(&server, &name, &snapshot)?;
                 self.cluster.boot(&server)?;
                 self.compare_impact().await?;
+                // A damaged replica may have been elected by now, and no stop is to blame for that.
+                self.audit().await;
             }
         }
         Ok(holders)

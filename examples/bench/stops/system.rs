@@ -21,8 +21,8 @@ use crate::{assets, tools};
 /// Few, because with many streams one of them blocks every second stop, and hides a wrong ruling on another.
 const STREAMS: usize = 7;
 pub(super) const REPLICAS: [usize; 8] = [1, 2, 2, 3, 3, 3, 3, 5];
-/// An asset that serves no request in this time is unavailable.
-const WINDOW: Duration = Duration::from_millis(1_500);
+/// A working asset serves a request in this time, unless the machine is overloaded.
+pub(super) const WINDOW: Duration = Duration::from_millis(1_500);
 /// A stream that is not healthy this long after all servers run is replaced.
 const RECOVERY: Duration = Duration::from_secs(20);
 
@@ -84,8 +84,8 @@ impl<'a> System<'a> {
         self.tally.note(finding, text, &self.evidence, &self.cluster);
     }
 
-    /// Returns the streams and durable consumers that do not work now.
-    pub(super) async fn unavailable(&self) -> BTreeSet<String> {
+    /// Returns the streams and durable consumers that serve no request in this time.
+    pub(super) async fn unavailable(&self, window: Duration) -> BTreeSet<String> {
         let begun = Instant::now();
         let failing = || {
             let of = |stream: &Stream| {
@@ -95,8 +95,8 @@ impl<'a> System<'a> {
             };
             self.streams.iter().flat_map(of).collect::<BTreeSet<_>>()
         };
-        join_all(self.streams.iter().map(|stream| stream.probe(&self.app, WINDOW))).await;
-        while begun.elapsed() < WINDOW && !failing().is_empty() {
+        join_all(self.streams.iter().map(|stream| stream.probe(&self.app, window))).await;
+        while begun.elapsed() < window && !failing().is_empty() {
             sleep(Duration::from_millis(50)).await;
         }
         failing()
@@ -160,7 +160,7 @@ impl<'a> System<'a> {
         let mut sick: BTreeMap<_, _> = sound.map(|stream| (stream.name.clone(), String::new())).collect();
         let begun = Instant::now();
         while !sick.is_empty() && begun.elapsed() < RECOVERY {
-            let (failing, snapshot) = (self.unavailable().await, self.snapshot().await);
+            let (failing, snapshot) = (self.unavailable(WINDOW).await, self.snapshot().await);
             for stream in &self.streams {
                 let fails = stream.assets().find(|asset| failing.contains(*asset));
                 match snapshot.ailment(stream).or_else(|| fails.map(|asset| format!("{asset} does not work")))

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::Finding;
 use super::faults::Fault;
-use super::system::System;
+use super::system::{System, WINDOW};
 use super::workload::Stream;
 use crate::assets::ask;
 use crate::cluster::application::names;
@@ -174,7 +174,9 @@ impl System<'_> {
         let (begun, urls, mut agreed) = (Instant::now(), self.cluster.urls(), None);
         self.tally.impacts += 1;
         loop {
-            let (answer, found) = tokio::join!(ask(&urls, "impact"), self.unavailable());
+            // A difference that lasts must not come from a slow machine.
+            let window = WINDOW.max(begun.elapsed() / 3);
+            let (answer, found) = tokio::join!(ask(&urls, "impact"), self.unavailable(window));
             let answer = answer.unwrap_or_else(|error| json!({"failed": error.to_string()}));
             let listed = names(&answer["unavailable"]);
             let agrees = listed == found && answer["failed"].is_null();
