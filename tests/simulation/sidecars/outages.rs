@@ -32,7 +32,7 @@ pub(super) struct Trial {
     /// The times in which no watcher ran.
     pub(super) blackouts: Vec<Range<i64>>,
     /// Whether watchers and their files have random trouble.
-    is_rough: bool,
+    pub(super) is_rough: bool,
 }
 
 impl Trial {

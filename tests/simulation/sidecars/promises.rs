@@ -49,6 +49,7 @@ fn is_unwatched(trial: &Trial, time: &Range<i64>) -> bool {
 }
 
 /// A stop that ends in time pages nobody. An overdue one pages once, when its grace ends, and a crash at once.
+/// So does the third stop of a server, unless troubled watchers have missed an earlier one.
 pub(super) fn pages(trial: &Trial) -> Verdict {
     for outage in trial.outages.iter().filter(|outage| !is_unwatched(trial, &outage.time)) {
         let (mut pages, mut is_paging, mut has_fired) = (Vec::new(), false, false);
@@ -59,7 +60,13 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
             has_fired |= event.state == State::Firing;
         }
         let lasted = outage.time.end - outage.time.start;
+        let is_earlier_stop = |other: &&Outage| {
+            other.is_announced && other.server == outage.server && other.time.start < outage.time.start
+        };
+        let is_repeated = trial.outages.iter().filter(is_earlier_stop).count() >= 2;
         let is_right = match (outage.is_announced, &pages[..]) {
+            (true, [after]) if is_repeated && *after <= GAP + 2 * DETECTION => true,
+            (true, _) if is_repeated && !trial.is_rough && trial.blackouts.is_empty() => false,
             (true, []) => lasted < GRACE && (has_fired || lasted <= GAP + DETECTION),
             (true, [after]) => lasted >= GRACE && (GRACE - SKEW..=GRACE + SKEW + GAP).contains(after),
             (false, [after]) => *after <= GAP + 2 * DETECTION,
