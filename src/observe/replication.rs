@@ -98,8 +98,9 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) sequence: u64,
     pub(crate) target: u64,
     pub(crate) is_mirror: bool,
-    /// Whether it is a stream in memory that holds messages or is being written to.
-    pub(crate) has_messages_in_memory: bool,
+    pub(crate) in_memory: bool,
+    /// Whether it holds messages or is being written to.
+    pub(crate) has_messages: bool,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(crate) created_ns: i64,
     pub(crate) listed_ns: i64,
@@ -203,7 +204,8 @@ impl<'a> Evidence<'a> {
             sequence,
             target,
             is_mirror: config.is_mirror,
-            has_messages_in_memory: config.in_memory && (holds_messages || sequence > target),
+            in_memory: config.in_memory,
+            has_messages: holds_messages || sequence > target,
             created_ns: asset.created_ns,
             listed_ns: asset.listed_ns,
         }

@@ -100,6 +100,8 @@ struct Left<'a> {
     in_sync: usize,
     needed: usize,
     loses_messages: bool,
+    /// Whether only a replica with holes stays, which may then be elected.
+    takes_the_only_whole: bool,
 }
 
 impl<'a> Left<'a> {
@@ -111,16 +113,23 @@ impl<'a> Left<'a> {
             .partition(|(peer, _)| stopping.contains(peer));
         let size = asset.replicas.len().max(asset.configured);
         let states = || staying.iter().map(|(_, own)| own.state);
-        let has_copy = states().any(|state| matches!(state, ReplicaState::InSync | ReplicaState::Leaderless));
+        let is_whole = |state| matches!(state, ReplicaState::InSync | ReplicaState::Leaderless);
+        let has_copy = states().any(is_whole);
         // A copy that is still empty can go: that may be the cure.
-        let holds_some = going.iter().any(|(_, own)| own.messages > 0 || own.state == ReplicaState::InSync);
+        let holds_some = going.iter().any(|(_, own)| own.sequence > 0 || own.state == ReplicaState::InSync);
+        // A consumer that outlives the sequence of its stream skips the messages that reuse it.
+        let is_at_stake = asset.has_messages || (asset.sequence > 0 && !staying.is_empty());
+        let takes_the_only_whole = !has_copy
+            && states().any(|state| state == ReplicaState::Holes)
+            && going.iter().any(|(_, own)| is_whole(own.state));
         Self {
             asset,
             is_touched: !going.is_empty(),
             size,
             in_sync: states().filter(|state| *state == ReplicaState::InSync).count(),
             needed: quorum(size.max(asset.voters)),
-            loses_messages: asset.has_messages_in_memory && holds_some && !has_copy,
+            loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
+            takes_the_only_whole,
             staying,
         }
     }
@@ -141,10 +150,11 @@ impl<'a> Left<'a> {
         }
         // The loss of a stream whose every replica is told to stop is the caller's choice.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
-        let may_be_in_memory = asset.has_messages_in_memory || asset.change == Some(Change::Created);
+        let may_be_in_memory =
+            (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
         is_touched.then_some(if size >= REPLICATED {
             List::Changing
-        } else if stop.strict || (self.loses_messages && must_keep) {
+        } else if stop.strict || self.takes_the_only_whole || (self.loses_messages && must_keep) {
             List::Blocking
         } else if is_changing && may_be_in_memory && must_keep {
             List::Changing

@@ -93,8 +93,14 @@ fn a_memory_stream_keeps_a_whole_copy() {
         world.store(2, "S", store);
         assert_eq!((answers(&world, &[1]), answers(&world, &[2])), ([Unsafe; 2], [Safe; 2]), "{store:?}");
         world.change_all("S", "/config/storage", "file");
-        assert_eq!(answers(&world, &[1]), [Safe; 2]);
+        let has_holes = store[1] > store[2];
+        assert_eq!(answers(&world, &[1]), [if has_holes { Unsafe } else { Safe }; 2], "{store:?}");
     }
+    let mut drained = two.clone();
+    (1..=2).for_each(|server| drained.store(server, "S", [113, 112, 0]));
+    assert_eq!(answers(&drained, &[1]), [Safe; 2]);
+    drained.store(2, "S", [0, 0, 0]);
+    assert_eq!((answers(&drained, &[1]), answers(&drained, &[2])), ([Unsafe; 2], [Safe; 2]));
     let mut one = World::new(5, &[("S", &[1])]);
     assert_eq!((answers(&one, &[1]), answers(&one, &[2])), ([Safe, Unsafe], [Safe; 2]));
     one.store(1, "S", [1001, 1000, 0]);
