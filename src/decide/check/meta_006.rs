@@ -110,8 +110,7 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
     let (size, quorum) = group.size.zip(group.quorum).filter(|_| group.quorum_gone())?;
     let members = || group.peers.iter().filter(|peer| peer.member);
     let unreachable = || members().filter(|peer| context.history.is_unreachable(group, peer));
-    let gone = unreachable().count() + members().filter(|peer| peer.answer == Answer::Disabled).count();
-    let is_lost = size < quorum + gone as u64 && context.history.has_survivor(group);
+    let is_lost = size < quorum + unreachable().count() as u64 && context.history.has_survivor(group);
     unreachable().filter_map(|peer| peer.symptoms.down_since).max().filter(|_| is_lost)
 }
 
