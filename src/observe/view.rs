@@ -48,6 +48,7 @@ pub(crate) use remarks::{RemarkKind, Remarks, Scope};
 pub(crate) use restarts::{LOOP_WINDOW, Loop, Restarts};
 pub(crate) use stores::{Loss, Stored, Stores};
 pub use streak::Streak;
+pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
 pub(crate) use types::label;
 pub use types::{
     Answer, Authority, ClusterView, Contact, EpochFacts, GroupView, LeaderChange, Opinion, Part, PeerView,

@@ -11,6 +11,8 @@ mod silence;
 
 use std::sync::LazyLock;
 
+pub(crate) use routes::ROUTE_TIMEOUT_MIN;
+
 use super::ages::{HistoryTimes, Saved};
 use crate::rare::StaticDefault;
 use crate::stamp::Stamp;

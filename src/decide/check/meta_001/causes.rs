@@ -1,18 +1,15 @@
 //! The most likely cause of what happened to a peer. The first row that matches gives it, with its reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use super::facts::{Case, Fact, Fact::*, Facts};
 use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::Situation::{self, Plain};
 use crate::name::{Name, join_some, printable};
+use crate::observe::view::ROUTE_TIMEOUT_MIN;
 use crate::rules::STANDING_EPOCHS_MIN;
 use crate::stamp::{Stamp, human_duration};
 use crate::view::{Answer, Contact, MESH_MAX, PeerView, Route};
-
-/// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
-const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// Words one reason for a cause, if it applies.
 type Reason = fn(&Case<'_>) -> Option<String>;
@@ -70,7 +67,8 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<St
     // If we missed its last moments, we go by the leader, which flags every peer that announces a stop.
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline);
     let unannounced = peer.watched_since_heard || (is_unflagged && !may_have_timed_out(case));
-    facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer));
+    let outlived = case.context.history.routes_outlived_pings(case.group, peer);
+    facts.set(ClosedAtOnce, unannounced && shown.gateways.is_empty() && !has_reopened(peer) && !outlived);
     facts.set(ComingBack, peer.is_coming_back(case.context.now));
     let (group, history) = (case.group, case.context.history);
     facts.set(Overloaded, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer));

@@ -77,6 +77,11 @@ impl History {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
     }
 
+    /// Whether the routes to a silent peer were open for so long that they may have timed out.
+    pub(crate) fn routes_outlived_pings(&self, group: &GroupView, peer: &PeerView) -> bool {
+        self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings())
+    }
+
     /// Whether a member answers that already ran when we last heard a member that is silent now. Servers that
     /// have just started have lost nobody: they may not have connected yet.
     pub(crate) fn has_survivor(&self, group: &GroupView) -> bool {

@@ -21,6 +21,8 @@ use crate::view::ages::Saved;
 use crate::view::sighting::Sighting;
 use crate::wire::Server;
 
+/// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
+pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// At most this many servers have their counters remembered for one peer.
 const COUNTED_MAX: usize = 256;
 /// From this many messages a second on one route, a server counts as loaded. An idle one sends a few.
@@ -38,6 +40,8 @@ pub(crate) struct Routes {
     /// Whether connections stayed open to a peer that gave no sign of life. The other servers close those
     /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
     went_stale: bool,
+    /// Whether they stayed open until pings could time out. In a one-way partition, the peer still sends on them.
+    outlived_pings: bool,
     flooded: bool,
     /// How many messages each run of a server has received from it.
     received: BTreeMap<Name, Count>,
@@ -123,6 +127,7 @@ impl Routes {
             self.closed_epochs = 0;
         }
         let Some(streak) = silence.streak().filter(|_| self.were_held && !self.were_lost) else { return };
+        self.outlived_pings = streak.until.since(streak.since) >= ROUTE_TIMEOUT_MIN;
         let sent = self.received.values().filter(|count| count.grew).map(|count| count.since).max();
         let alive = sent.max(silence.last_sign_of_life());
         let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
@@ -157,6 +162,10 @@ impl Routes {
     /// Whether the closing of its connections shows nothing about its process.
     pub(crate) fn went_stale(&self) -> bool {
         self.went_stale
+    }
+
+    pub(crate) fn outlived_pings(&self) -> bool {
+        self.outlived_pings
     }
 
     /// A server has reported how many messages it has received from the peer.
