@@ -63,7 +63,6 @@ pub(crate) enum ReplicaState {
 pub(crate) struct JudgedReplica {
     pub(crate) state: ReplicaState,
     pub(crate) sequence: u64,
-    pub(crate) messages: u64,
     /// How many messages it lacks, if it is behind or has holes.
     pub(crate) lacks: u64,
 }
@@ -221,7 +220,7 @@ impl<'a> Evidence<'a> {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, messages: 0, lacks: 0 };
+            return JudgedReplica { state, sequence: 0, lacks: 0 };
         };
         let holes = self.holes(peer);
         let (state, lacks) = match leader {
@@ -239,7 +238,7 @@ impl<'a> Evidence<'a> {
             }
             Some(_) => (ReplicaState::Lagging, 0),
         };
-        JudgedReplica { state, sequence: own.sequence, messages: own.messages, lacks }
+        JudgedReplica { state, sequence: own.sequence, lacks }
     }
 
     /// A healthy follower's lag is the rate times the round trip, so what the leader has written between the

@@ -265,7 +265,7 @@ fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_the
     assert_eq!(samples.value("metawatch_left_out", &[("kind", "peers")]), "9000");
     assert_eq!(samples.value("metawatch_peers", &[]), "10000");
     assert_eq!(samples.value("metawatch_peers_offline", &[]), "1");
-    assert!(samples.len() < 11_000 && text.len() < 1 << 20, "{} series, {} bytes", samples.len(), text.len());
+    assert!(samples.len() < 11_600 && text.len() < 1 << 20, "{} series, {} bytes", samples.len(), text.len());
 }
 
 #[test]

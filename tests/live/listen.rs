@@ -123,7 +123,7 @@ async fn a_script_waits_for_an_alert_and_goes_by_the_exit_code() {
     let reported = String::from_utf8_lossy(&late.stdout).into_owned();
     assert_eq!(late.status.code(), Some(0), "{late:?}");
     assert!(
-        reported.contains(&format!("firing    META_001 default {follower}  {follower} is offline")),
+        reported.contains(&format!("firing    META_001 default {follower}  c1: {follower} is offline")),
         "{reported}"
     );
     let late = run(&["--once", "--state", "firing", "--format", "json", "--for", "80s"]).await.unwrap();

@@ -46,14 +46,20 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     watch.expect_peer("s1", State::Resolved).await;
     watch.expect_status(Status::Ok).await;
     assert!(accused(watch.seen()).iter().all(|name| name == "s1"), "{}", watch.story());
-    assert_ne!(cluster.server_of("watcher").await.unwrap(), "s1", "it does not go back by itself");
+    let is_home = async {
+        while !watcher.log().contains("the first of the given servers works again") {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    assert!(tokio::time::timeout(LONG, is_home).await.is_ok(), "{}", watcher.log());
+    assert_eq!(cluster.server_of("watcher").await.unwrap(), "s1");
     let log = watcher.log();
-    // One line each for the connection, the fault, and its end. There may be a suspicion before, and one
-    // update of the cause.
+    // One line each for the connection, the fault, its end, and the return. There may be a suspicion before,
+    // and one update of the cause.
     let count = |text: &str| log.lines().filter(|line| line.contains(text)).count();
-    assert_eq!((count("connection timed out, connected again"), count("s1 is back")), (1, 1), "{log}");
+    assert_eq!((count(", connected again"), count("s1 is back")), (1, 1), "{log}");
     let reported = log.lines().count() - told_before;
-    assert!((3..=5).contains(&reported), "{reported} lines: {log}");
+    assert!((4..=6).contains(&reported), "{reported} lines: {log}");
     // All other lines are about the alerts.
     let warnings = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
     let other: Vec<&str> =

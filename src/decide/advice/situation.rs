@@ -51,7 +51,7 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
                 "{name} exits when its clients have left: wait for its restart before you stop another server"
             )),
             say(format!(
-                "if nobody meant to stop {name}, look at its supervisor, and start it again once it has exited"
+                "if nobody meant to stop {name}, look at its supervisor: it must bring the server back after the exit"
             )),
         ],
         Situation::RouteMissing => vec![

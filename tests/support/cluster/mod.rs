@@ -253,7 +253,9 @@ impl Cluster {
 
     /// Removes a peer from the meta group, by name, or by id if the name is unknown.
     pub async fn peer_remove(&self, name: &str) -> io::Result<()> {
-        let request = format!(r#"{{"peer":"{name}"}}"#);
+        // A leader that has started since the peer died knows only its id.
+        let id = metawatch::name::PeerId::of_server(name);
+        let request = serde_json::json!({"peer": name, "peer_id": id}).to_string();
         let reply = self.api("$JS.API.SERVER.REMOVE", request).await?;
         if reply.get("success") == Some(&Value::Bool(true)) {
             return Ok(());
