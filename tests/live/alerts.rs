@@ -125,8 +125,10 @@ async fn without_any_server_the_status_is_unknown_and_no_alert_is_made_up() {
     }
     cluster.wait_until_well().await.unwrap();
     watch.expect_status(Status::Ok).await;
-    let fired = watch.stop().await.into_iter().filter(|seen| seen.event.state == State::Firing).count();
-    assert_eq!(fired, 0);
+    // That all servers were down is true, and may be told once they are back.
+    let seen = watch.stop().await;
+    let fired = seen.iter().filter(|seen| seen.event.state == State::Firing);
+    assert_eq!(fired.filter(|seen| seen.event.check != "META_108").count(), 0, "{seen:#?}");
 }
 
 fn restricted(name: &'static str, besides: &[&str]) -> User {
