@@ -101,7 +101,9 @@ impl Restarts {
     ) {
         if peer.answer == Answer::None {
             if peer.symptoms.flag_announced {
-                let run = self.earlier.remove(&peer.id).map_or(peer.server_id.clone(), |(run, _)| run);
+                // Without a reply the flag is an old one, and the recalled run may have begun since.
+                let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
+                let run = earlier.map_or(peer.server_id.clone(), |(run, _)| run);
                 self.on_stop(now, peer.id, &run);
             }
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
