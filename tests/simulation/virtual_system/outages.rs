@@ -70,6 +70,14 @@ fn routes_that_recover_by_themselves_are_no_lost_majority() {
 }
 
 #[test]
+fn a_one_way_partition_is_no_crash_whenever_the_routes_time_out() {
+    for (size, peer) in [(3, 2), (4, 3), (5, 3)] {
+        let events = events(size, 1, BEGINS, 100_000, vec![What::Apart(vec![peer], Block::OneWay)]);
+        assert!(events.contains("firing") && !events.contains("(crashed)"), "{events}");
+    }
+}
+
+#[test]
 fn a_freeze_or_a_partition_keeps_its_cause_when_the_routes_time_out() {
     for what in [
         What::Freezes(0),

@@ -127,7 +127,6 @@ impl Routes {
             self.closed_epochs = 0;
         }
         let Some(streak) = silence.streak().filter(|_| self.were_held && !self.were_lost) else { return };
-        self.outlived_pings = streak.until.since(streak.since) >= ROUTE_TIMEOUT_MIN;
         let sent = self.received.values().filter(|count| count.grew).map(|count| count.since).max();
         let alive = sent.max(silence.last_sign_of_life());
         let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
@@ -138,6 +137,11 @@ impl Routes {
 
     /// No server that answers holds a connection to the peer.
     pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &Silence) {
+        if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
+            // The fault began before the first request that it swallowed.
+            let lasted = seen.gathered.closed.since(streak.since) + seen.rules.interval * 2;
+            self.outlived_pings = lasted >= ROUTE_TIMEOUT_MIN;
+        }
         self.closed_epochs = self.closed_epochs.saturating_add(1);
         self.our_side.on_lost(seen.gathered, silence);
         if seen.may_be_cut_off {
