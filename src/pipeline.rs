@@ -15,6 +15,7 @@ use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
 use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
 use crate::name::Name;
+use crate::observe::gate_reports::Gates;
 use crate::observe::view::{RemarkKind, Remarks, Scope};
 use crate::replicated_state::ReplicatedState;
 use crate::rules::Rules;
@@ -58,6 +59,7 @@ pub struct Pipeline {
     pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
+    pub(crate) gates: Gates,
     impact_updates: Updates,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
@@ -136,6 +138,7 @@ impl Pipeline {
             judgements: Arc::default(),
             asks_only_leaders: false,
             planned_grace: None,
+            gates: Gates::default(),
             impact_updates: Updates::default(),
             learned: false,
             standby: false,
@@ -369,6 +372,7 @@ impl Pipeline {
         let mut context = check::Context::new(view, rules, known, &self.history, inventories);
         context.asks_only_leaders = self.asks_only_leaders;
         context.names_assets = self.keeper.options.names;
+        context.gates = Some(&self.gates);
         work(&context);
     }
 

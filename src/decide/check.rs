@@ -27,6 +27,7 @@ mod meta_106;
 mod meta_107;
 mod meta_108;
 mod meta_109;
+mod meta_110;
 mod returning;
 mod server_002;
 mod server_008;
@@ -42,6 +43,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Name, PeerId};
+use crate::observe::gate_reports::Gates;
 use crate::observe::inventory::Inventories;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
@@ -105,7 +107,7 @@ macro_rules! checks {
 checks! {
     meta_001, meta_002, meta_006, meta_101,
     meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
-    meta_107, meta_108, meta_109, server_002, server_008, server_017, server_019,
+    meta_107, meta_108, meta_109, meta_110, server_002, server_008, server_017, server_019,
 }
 
 /// The released [`Check::run`] of every check.
@@ -271,6 +273,8 @@ pub struct Context<'a> {
     pub(crate) asks_only_leaders: bool,
     /// Whether findings may name accounts, streams and consumers.
     pub(crate) names_assets: bool,
+    /// What `ok-to-stop --any` has told a watcher.
+    pub(crate) gates: Option<&'a Gates>,
     chosen: Vec<(&'static Check, Judge)>,
 }
 
@@ -294,6 +298,7 @@ impl<'a> Context<'a> {
             inventories,
             asks_only_leaders: false,
             names_assets: false,
+            gates: None,
             chosen,
         }
     }

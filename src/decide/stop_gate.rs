@@ -1,6 +1,7 @@
 //! Whether servers may stop: the meta group and each asset of three or more replicas must keep a quorum in
 //! sync without them, and a stream in memory with two replicas a whole copy.
 
+mod any;
 mod assets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,8 @@ const REPLICATED: usize = 3;
 pub(crate) struct Stop {
     /// The names of the servers that would stop together.
     pub(crate) servers: Vec<String>,
+    /// Instead of `servers`: one server would stop, and it may be any member.
+    pub(crate) any: bool,
     /// The key of their meta group. Without one, a name means every server that has it.
     pub(crate) group: Option<String>,
     /// Whether assets of one or two replicas block, too.
@@ -63,6 +66,9 @@ pub(crate) struct Ruling {
     pub(crate) ignored: Vec<AssetQuorum>,
     /// Whether servers are too old to show voters that hold no replica.
     pub(crate) voters_unchecked: bool,
+    /// If any one server would stop: those that must not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) may_not_stop: Vec<String>,
 }
 
 /// What would be left of a Raft group.
@@ -101,6 +107,16 @@ impl Ruling {
     }
 }
 
+/// Whether a member that has not answered may only be far away: no leader shows that it is gone.
+pub(crate) fn may_miss_a_distant_member(view: &ClusterView) -> bool {
+    let may_run = |peer: &PeerView| {
+        peer.member
+            && peer.answer == Answer::None
+            && peer.row.as_ref().is_none_or(|row| !row.offline && keeps_up(row.active_ns, 0))
+    };
+    view.groups.iter().any(|group| group.silent_leader.is_some() || group.peers.iter().any(may_run))
+}
+
 impl Stop {
     fn peers(&self) -> BTreeSet<PeerId> {
         self.servers.iter().map(|name| PeerId::of_server(name)).collect()
@@ -110,6 +126,13 @@ impl Stop {
     pub(crate) fn groups<'a>(&self, view: &'a ClusterView) -> Result<Vec<&'a GroupView>, String> {
         let is_meant = |group: &&GroupView| self.group.as_ref().is_none_or(|key| key == group.key.as_str());
         let meant = || view.groups.iter().filter(is_meant);
+        let nobody = || match &self.group {
+            Some(key) => format!("no meta group {} answers", printable(key)),
+            None => "no meta group answers".to_owned(),
+        };
+        if self.any {
+            return Some(meant().collect::<Vec<_>>()).filter(|all| !all.is_empty()).ok_or_else(nobody);
+        }
         let mut keys = BTreeSet::new();
         for text in &self.servers {
             let (name, id) = (Name::new(text), PeerId::of_server(text));
@@ -126,10 +149,10 @@ impl Stop {
             if own.is_empty() {
                 let peers: BTreeSet<_> =
                     meant().flat_map(|group| &group.peers).map(PeerView::label).collect();
-                return Err(match &self.group {
-                    Some(key) if peers.is_empty() => format!("no meta group {} answers", printable(key)),
-                    _ if peers.is_empty() => "no meta group answers".to_owned(),
-                    _ => format!("no server named {name} is known; the peers are {}", join_some(peers)),
+                return Err(if peers.is_empty() {
+                    nobody()
+                } else {
+                    format!("no server named {name} is known; the peers are {}", join_some(peers))
                 });
             }
             keys.extend(own.into_iter().map(|group| &group.key));
@@ -142,13 +165,26 @@ impl Stop {
         &self,
         group: &GroupView,
         [earlier, later]: &[Census; 2],
+        alerts: &[OpenAlert],
         now: Stamp,
         ruling: &mut Ruling,
     ) {
-        let case = Case { group, earlier, later, stopping: self.peers() };
-        ruling.unknown.extend(case.blind_spots(self.strict, now));
-        ruling.meta.push(case.meta());
-        assets::judge(self, &case, ruling);
+        let judge = |stopping, ruling: &mut Ruling| {
+            let case = Case { group, earlier, later, stopping };
+            ruling.alerts.extend(forbidding(alerts, group, &case.stopping).into_iter().cloned());
+            ruling.unknown.extend(case.blind_spots(self.strict, now));
+            ruling.meta.push(case.meta());
+            assets::judge(self, &case, ruling);
+        };
+        let mut members = group.peers.iter().filter(|peer| peer.member).peekable();
+        if !self.any || members.peek().is_none() {
+            return judge(self.peers(), ruling);
+        }
+        for peer in members {
+            let mut own = Ruling::default();
+            judge([peer.id].into(), &mut own);
+            ruling.add_alternative(peer.label(), own);
+        }
     }
 }
 
@@ -172,8 +208,7 @@ impl Evidence {
             let gathered = self.groups.get(key);
             match gathered.and_then(|(censuses, after)| Some((censuses, after, after.group(key)?))) {
                 Some((censuses, after, group)) => {
-                    ruling.alerts.extend(forbidding(alerts, group, &stop.peers()).into_iter().cloned());
-                    stop.judge(group, censuses, after.epoch.opened, &mut ruling);
+                    stop.judge(group, censuses, alerts, after.epoch.opened, &mut ruling);
                 }
                 None => ruling.unknown.push(format!("the meta group {key} no longer answers")),
             }

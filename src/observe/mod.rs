@@ -2,6 +2,7 @@
 
 pub(crate) mod census;
 pub mod epoch;
+pub(crate) mod gate_reports;
 pub(crate) mod inventory;
 pub(crate) mod replication;
 pub mod view;

@@ -30,6 +30,7 @@ use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::shell::http::HttpOptions;
+use crate::shell::nats::gate_reports::GateReports;
 use crate::shell::nats::inventory::InventoryTasks;
 use crate::shell::nats::poller::Poller;
 use crate::shell::peer_channel::PeerChannel;
@@ -145,6 +146,7 @@ pub(crate) async fn watch(
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups: FollowUpTask::new(client.clone()).recorded_in(answers),
+        gate_reports: GateReports::subscribe(&client, &prefix).await,
         annex_files,
         inventory,
         requests: Requests::new(clock).with_rounds(&rounds),
@@ -264,6 +266,7 @@ struct Driver {
     annex_files: AnnexFiles,
     follow_ups: FollowUpTask,
     inventory: InventoryTasks,
+    gate_reports: GateReports,
     requests: Requests,
     rounds: Rounds,
     /// The connections that the micro service is offered on.
@@ -328,6 +331,7 @@ impl Driver {
                 Some(saved) = self.annex_files.saved() => Next::Input(saved),
                 request = self.requests.next() => Next::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => Next::Wake(Wake::CheckWanted),
+                Some(report) = self.gate_reports.next() => Next::Input(Input::GateReported(report)),
             };
             self.offer();
             input = match next {

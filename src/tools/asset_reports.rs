@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::impact::{AffectedAsset, AssetImpact, AssetReports, CatchUp, Harm, Selection};
 use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
-use crate::name::{Name, printable, thousands};
+use crate::name::{Name, join_some, printable, thousands};
 use crate::stamp::human_duration;
 use crate::view::{ClusterView, PeerView};
 
@@ -128,12 +128,20 @@ pub(crate) struct StopReport<'a> {
 
 impl<'a> StopReport<'a> {
     pub(crate) fn new(stop: &'a Stop, ruling: &'a Ruling) -> Self {
-        let (verdict, servers) = (ruling.safety(), printable(&stop.servers.join(", ")).into_owned());
+        let verdict = ruling.safety();
+        let servers = match (stop.any, verdict) {
+            (false, _) => printable(&stop.servers.join(", ")).into_owned(),
+            (true, Safety::Unsafe) if !ruling.may_not_stop.is_empty() => {
+                format!("any of {}", join_some(ruling.may_not_stop.clone()))
+            }
+            (true, _) => "any one server".to_owned(),
+        };
         let (code, summary) = match verdict {
             Safety::Safe => {
                 let losing =
                     count(ruling.interrupted.iter().chain(&ruling.ignored).filter(|it| it.loses_messages));
-                let loss = losing.map(|streams| format!(", but {streams} in memory will lose messages"));
+                let will = if stop.any { "can" } else { "will" };
+                let loss = losing.map(|streams| format!(", but {streams} in memory {will} lose messages"));
                 (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
             }
             Safety::Unsafe => {
@@ -168,8 +176,9 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let Ruling { meta, alerts, blocking, interrupted, changing, unknown, ignored, voters_unchecked } =
-            self.ruling;
+        let Ruling {
+            meta, alerts, blocking, interrupted, changing, unknown, ignored, voters_unchecked, ..
+        } = self.ruling;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));

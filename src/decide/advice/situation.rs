@@ -44,6 +44,10 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::AssetsBroken => for_broken_assets(),
         Situation::MessagesLost => for_lost_messages(),
         Situation::AllWereDown => for_blackout(),
+        Situation::StopsBlocked => vec![
+            run("list what blocks, and mend it", "metawatch ok-to-stop --any"),
+            say("if a restart is the cure, restart only the faulty server, by hand"),
+        ],
         _ if is_diagnosed => by_cause(),
         Situation::CrashLoop => for_crash_loop(),
         Situation::LameDuck => vec![

@@ -45,6 +45,8 @@ pub(crate) enum Situation {
     MemoryFilling,
     /// Group: all its servers were down at once, and are back.
     AllWereDown,
+    /// Group: for a long time, not every server may stop.
+    StopsBlocked,
 }
 
 impl Situation {
@@ -52,9 +54,11 @@ impl Situation {
     pub(crate) fn kind(self) -> CauseKind {
         match self {
             Self::Plain(kind) => kind,
-            Self::ListDisputed | Self::LeaderDisputed | Self::AssetsBroken | Self::MessagesLost => {
-                CauseKind::Unknown
-            }
+            Self::ListDisputed
+            | Self::LeaderDisputed
+            | Self::AssetsBroken
+            | Self::MessagesLost
+            | Self::StopsBlocked => CauseKind::Unknown,
             Self::LameDuck => CauseKind::Stopping,
             Self::OutOfSight => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,

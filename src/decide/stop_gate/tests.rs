@@ -32,7 +32,7 @@ fn ask_while(mut world: World, stop: &Stop, meanwhile: impl Fn(&mut World, usize
     let missing = unexplained(&censuses, &targets);
     world.explain(&mut censuses[1], missing);
     let (after, mut ruling) = (look(&mut world, &mut history), Ruling::default());
-    stop.judge(&after.groups[0], &censuses, world.now, &mut ruling);
+    stop.judge(&after.groups[0], &censuses, &[], world.now, &mut ruling);
     ruling
 }
 
@@ -66,6 +66,32 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
         let ruling = ask(&world, &stop(&[2]));
         assert_eq!((ruling.safety(), &*ruling.blocking[0].quorum.because[0]), (Unsafe, why), "{pointer}");
     }
+}
+
+#[test]
+fn any_one_server_may_stop_exactly_if_each_may() {
+    type Fault = fn(&mut World);
+    let faults: [(Fault, &[&str]); 4] = [
+        (|_| {}, &[]),
+        (|world| world.change(3, "ORDERS", "/state/last_seq", 240), &["s1", "s2"]),
+        (|world| world.dead.extend([2]), &["s1", "s3"]),
+        (|world| world.dead.extend([4, 5]), &["s1", "s2", "s3"]),
+    ];
+    for (fault, refused) in faults {
+        let mut world = orders();
+        fault(&mut world);
+        let mut ruling = ask(&world, &Stop { any: true, ..Stop::default() });
+        let each = (1..=5).filter(|server| ask(&world, &stop(&[*server])).safety() != Safe);
+        ruling.may_not_stop.sort();
+        assert_eq!(each.map(|server| format!("s{server}")).collect::<Vec<_>>(), refused);
+        assert_eq!(ruling.may_not_stop, refused);
+        assert_eq!(ruling.safety(), if refused.is_empty() { Safe } else { Unsafe });
+        assert!(ruling.meta.len() == 1 && ruling.blocking.len() <= 1, "{ruling:#?}");
+    }
+    let muted = World { mute: [3].into(), ..orders() };
+    assert_eq!(ask(&muted, &Stop { any: true, ..Stop::default() }).safety(), Unknown);
+    let elsewhere = Stop { any: true, group: Some("edge".into()), ..Stop::default() };
+    assert_eq!(ask(&orders(), &elsewhere).unknown, ["no meta group edge answers"]);
 }
 
 #[test]

@@ -175,6 +175,7 @@ mod tests {
             "META_107",
             "META_108",
             "META_109",
+            "META_110",
             "SERVER_019",
         ];
         check_chosen("--checks META_004,default", Some(&usual));

@@ -21,6 +21,7 @@ Examples:
   metawatch ok-to-stop s2 --keep-messages --wait 10m && systemctl restart nats
   metawatch ok-to-stop s2 --ignore LAB --ignore APP/SCRATCH
   metawatch ok-to-stop s4 s5 --strict --format json
+  metawatch ok-to-stop --any
 
 Exit codes:
   0  the meta group, and every stream and durable consumer of three or more
@@ -35,8 +36,11 @@ be told that their own server may stop.";
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
     /// Names of the servers that would stop together
-    #[arg(value_name = "SERVER", required = true)]
+    #[arg(value_name = "SERVER", required_unless_present = "any")]
     names: Vec<String>,
+    /// Ask whether one server may stop, whichever it is. Watchers warn if this is refused for 10 minutes
+    #[arg(long, conflicts_with = "names")]
+    any: bool,
     /// Also refuse if they hold a stream or durable consumer of one or two replicas
     #[arg(long)]
     strict: bool,
@@ -66,8 +70,8 @@ fn wait(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let StopArgs { names, strict, keep_messages, ignore, wait, group, prefix, format } = args;
-    let stop = Stop { servers: names, group, strict, keep_messages, ignore };
+    let StopArgs { names, any, strict, keep_messages, ignore, wait, group, prefix, format } = args;
+    let stop = Stop { servers: names, any, group, strict, keep_messages, ignore };
     let mut said = String::new();
     let progress = |ruling: &Ruling| {
         let line = StopReport::new(&stop, ruling).progress();

@@ -270,7 +270,7 @@ impl Hearer {
     }
 
     fn take(&self, message: &Message) {
-        // A command asks for the inventory.
+        // A command asks for the inventory, or reports on the gate.
         if message.subject.contains(".watcher.inventory") {
             return;
         }

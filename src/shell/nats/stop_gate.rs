@@ -7,24 +7,27 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
 use crate::base::rules::Rules;
-use crate::decide::stop_gate::{Evidence, Ruling, Safety, Stop, unexplained};
+use crate::decide::stop_gate::{Evidence, Ruling, Safety, Stop, may_miss_a_distant_member, unexplained};
 use crate::observe::census::{Census, Detail, Target};
+use crate::observe::epoch::Plan;
 use crate::observe::replication;
 use crate::observe::view::{self, ClusterView, History};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::critical_alerts;
-use crate::shell::nats::census;
 use crate::shell::nats::collect::CollectorOptions;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, Roamer, connect};
 use crate::shell::nats::poller::{Polled, Poller};
+use crate::shell::nats::{census, gate_reports};
 
 /// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
 /// leader hears every running server in it.
 const APART: Duration = Duration::from_millis(1_100);
 /// The least time between the two, in which a distant follower gets what the last server has listed.
 const GAP_MIN: Duration = Duration::from_millis(300);
+/// How long to wait for a member that may be far away. A first epoch gives it only 300 ms.
+const DISTANT: Duration = Duration::from_millis(1_500);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -106,7 +109,11 @@ impl Gate {
         let link = self.connection().await?.0.clone();
         let evidence = self.evidence(view, history, std::slice::from_ref(stop));
         let (evidence, alerts) = tokio::join!(evidence, critical_alerts(&link, prefix));
-        Ok(evidence?.judge(stop, &alerts.unwrap_or_default()))
+        let ruling = evidence?.judge(stop, &alerts.unwrap_or_default());
+        if stop.any {
+            gate_reports::send(&link.client, prefix, &ruling.report()).await;
+        }
+        Ok(ruling)
     }
 
     async fn evidence(
@@ -127,9 +134,18 @@ impl Gate {
     }
 
     async fn view(&mut self, history: &mut History) -> Result<ClusterView, Failure> {
+        let view = self.epoch(history, Duration::ZERO).await?;
+        if may_miss_a_distant_member(&view) { self.epoch(history, DISTANT).await } else { Ok(view) }
+    }
+
+    /// Runs an epoch that waits at least this long for the servers that missed the last one.
+    async fn epoch(&mut self, history: &mut History, least: Duration) -> Result<ClusterView, Failure> {
         let poller = self.poller().await?;
-        let Polled { gathered, trouble } =
-            poller.next_at_best_server(|number, now, timeout| history.plan(number, now, timeout)).await;
+        let plan = |number, now, timeout| {
+            let plan = history.plan(number, now, timeout);
+            Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
+        };
+        let Polled { gathered, trouble } = poller.next_at_best_server(plan).await;
         match trouble {
             Some(trouble) => Err(poller.failure(trouble)),
             None => Ok(view::merge(&gathered, history, &Rules::default())),

@@ -9,6 +9,7 @@ pub use crate::base::log::{Level, Line};
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::observe::epoch::{EpochData, Plan};
+use crate::observe::gate_reports::GateReport;
 use crate::observe::inventory::{Inventories, Survey, Surveyed};
 use crate::pipeline::FollowUp;
 use crate::publish::event::{AlertEvent, Heartbeat};
@@ -21,6 +22,7 @@ use crate::watcher::election::{Annex, PeerMessage};
 pub(crate) enum Input {
     Wake(Wake),
     AssetsRefreshed(Surveyed),
+    GateReported(GateReport),
     /// The file of an annex was written, or the reason why not.
     AnnexSaved(Annex, Result<(), String>),
 }

@@ -296,6 +296,15 @@ async fn a_distant_follower_of_a_busy_stream_is_in_sync() {
         Site { app: Application(cluster.client("app").await.unwrap()), urls: cluster.urls(), cluster };
     let servers = site.stream("TICKS", json!({"num_replicas": 3, "storage": "memory"}), 1).await;
     let [leader, near, far] = &servers[..] else { panic!("three replicas") };
+    // The worst case: nothing can be said before the meta leader has answered.
+    eventually(async || {
+        let leader = site.cluster.leader().await.unwrap();
+        if leader.as_ref().is_some_and(|leader| leader != far) {
+            site.cluster.step_down().await.unwrap();
+        }
+        (leader.as_ref() == Some(far), json!(leader))
+    })
+    .await;
     site.urls = site.cluster.url(leader);
     site.app = Application(connect(&site.urls, "app").await);
     site.cluster.routes(far, Mode::Slow);

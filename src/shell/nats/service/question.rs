@@ -32,7 +32,10 @@ impl Question {
     pub(super) fn ok_to_stop(body: &[u8]) -> Result<Self, Refusal> {
         let example = r#"{"servers":["s2"]}"#;
         let stop: Stop = read(body, example)?;
-        if stop.servers.is_empty() || stop.ignore.iter().any(String::is_empty) {
+        if stop.any && !stop.servers.is_empty() {
+            return Err(malformed("`any` takes no servers", example));
+        }
+        if (stop.servers.is_empty() && !stop.any) || stop.ignore.iter().any(String::is_empty) {
             return Err(malformed("a name is missing", example));
         }
         Ok(Self::OkToStop(stop))
@@ -114,6 +117,7 @@ mod tests {
             ("s2", "no JSON object"),
             (r#"[["s2"]]"#, "no JSON object"),
             ("{}", "a name is missing"),
+            (r#"{"servers":["s2"],"any":true}"#, "takes no servers"),
             (r#"{"servers":"s2"}"#, "expected a sequence"),
             (r#"{"servers":["s2"],"ignore":[""]}"#, "a name is missing"),
             (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),

@@ -1,4 +1,5 @@
 mod broken;
+mod gate;
 
 use std::time::Duration;
 

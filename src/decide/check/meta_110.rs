@@ -1,0 +1,53 @@
+//! META_110: `ok-to-stop --any` is asked again and again, and keeps refusing, so drains and rollouts wait. This
+//! check is in no published catalogue; the code is our own.
+
+use std::time::Duration;
+
+use super::level::fault;
+use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
+use crate::decide::asset_words::{counted, some_names};
+use crate::observe::gate_reports::{Gate, GateReport};
+use crate::observe::view::GroupView;
+
+const CLOSED_MAX: Duration = Duration::from_secs(600);
+
+pub(super) const CHECK: Check = Check {
+    code: "META_110",
+    title: "NATS Stops Blocked",
+    category: "Health",
+    severity: Severity::Warning,
+    event: "stops_blocked",
+    usual: true,
+    about: Subject::Condition,
+    well: "any one server of {} may stop",
+    run: super::findings_only,
+};
+
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    // Without a finding, the alert of a gate that was switched off ends as one that is no longer seen.
+    let gate = context.gates.and_then(|gates| gates.of(&group.key, context.now));
+    let Some(Gate { report, since, reported }) = gate else { return };
+    let finding = Judgement::new(check, group, None, Verdict::Clear);
+    let is_open = context.is_open(&finding);
+    if report.open {
+        findings.extend(is_open.then_some(finding));
+    } else if is_open || reported.since(*since) >= CLOSED_MAX {
+        findings.push(describe(finding, report, context.names_assets).since(Some(*since)));
+    }
+}
+
+fn describe(finding: Judgement, report: &GateReport, names: bool) -> Judgement {
+    let named = if names { &report.assets[..] } else { &[] };
+    let assets = match named.first() {
+        Some((first, _)) => some_names(first, report.asset_count),
+        None => counted(report.asset_count, "asset"),
+    };
+    let words = match report.reasons.first() {
+        Some(reason) => format!("stops are blocked: {reason}"),
+        None => format!("stops are blocked by {assets}"),
+    };
+    let lasts = "`metawatch ok-to-stop --any` has refused for 10 minutes or more".to_owned();
+    let of_assets = named.iter().map(|(name, why)| format!("{name}: {why}"));
+    let because = [lasts].into_iter().chain(report.reasons.iter().cloned()).chain(of_assets);
+    fault(finding, Situation::StopsBlocked, words, because.collect())
+}

@@ -1,0 +1,77 @@
+//! What `ok-to-stop --any` tells the watchers of each answer. As a probe it remembers nothing, so they keep the
+//! time for which the gate has been closed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::name::{Name, printable, shortened};
+use crate::base::stamp::Stamp;
+
+/// After this long without a report, nobody is waiting at the gate any more.
+const REPORT_LASTS: Duration = Duration::from_secs(120);
+/// How many reasons of each kind a report has, and their length in bytes.
+const REASONS_MAX: usize = 5;
+const REASON_BYTES: usize = 200;
+/// For how many meta groups reports are kept.
+const GROUPS_MAX: usize = 64;
+
+/// One answer, in brief.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct GateReport {
+    /// The keys of the meta groups that were judged.
+    pub(crate) groups: Vec<Name>,
+    pub(crate) open: bool,
+    /// What blocks, other than streams and consumers.
+    pub(crate) reasons: Vec<String>,
+    /// How many streams and consumers block, and the first of them, each with its reason.
+    pub(crate) asset_count: u64,
+    pub(crate) assets: Vec<(String, String)>,
+}
+
+impl GateReport {
+    pub(crate) fn bounded(mut self) -> Self {
+        self.groups.truncate(GROUPS_MAX);
+        self.reasons.truncate(REASONS_MAX);
+        self.assets.truncate(REASONS_MAX);
+        for text in self.reasons.iter_mut().chain(self.assets.iter_mut().flat_map(|(name, why)| [name, why]))
+        {
+            *text = shortened(&printable(text), REASON_BYTES);
+        }
+        self
+    }
+}
+
+/// The last report about a meta group.
+#[derive(Clone, Debug)]
+pub(crate) struct Gate {
+    pub(crate) report: GateReport,
+    /// Since when all reports have agreed on whether it is open.
+    pub(crate) since: Stamp,
+    pub(crate) reported: Stamp,
+}
+
+/// The gates by group key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gates(BTreeMap<Name, Gate>);
+
+impl Gates {
+    pub(crate) fn take(&mut self, report: GateReport, now: Stamp) {
+        let report = report.bounded();
+        self.0.retain(|_, gate| now.since(gate.reported) < REPORT_LASTS);
+        for group in &report.groups {
+            let known = self.0.get(group);
+            if known.is_some() || self.0.len() < GROUPS_MAX {
+                let since =
+                    known.filter(|gate| gate.report.open == report.open).map_or(now, |gate| gate.since);
+                self.0.insert(group.clone(), Gate { report: report.clone(), since, reported: now });
+            }
+        }
+    }
+
+    /// Returns the gate of a group, if somebody still asks it.
+    pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&Gate> {
+        self.0.get(group).filter(|gate| now.since(gate.reported) < REPORT_LASTS)
+    }
+}

@@ -1,0 +1,52 @@
+//! Carries the reports of `ok-to-stop --any` to all watchers.
+
+use std::time::Duration;
+
+use async_nats::{Client, Subscriber};
+use futures_util::StreamExt;
+use tokio::time::timeout;
+
+use crate::observe::gate_reports::GateReport;
+
+/// The largest report, in bytes. A longer message is none.
+const BYTES_MAX: usize = 32 << 10;
+/// How long the answer of the command waits for its report to leave.
+const FLUSH_MAX: Duration = Duration::from_millis(250);
+
+/// It needs no further permission, and watchers of 0.2.0 skip it as a part of the inventory's exchange.
+fn subject(prefix: &str) -> String {
+    format!("{prefix}.watcher.inventory-gate")
+}
+
+/// Sends a report if it can. The answer of the command does not depend on that.
+pub(super) async fn send(client: &Client, prefix: &str, report: &GateReport) {
+    let Ok(payload) = serde_json::to_vec(report) else { return };
+    let sending = async {
+        client.publish(subject(prefix), payload.into()).await.ok()?;
+        client.flush().await.ok()
+    };
+    if !matches!(timeout(FLUSH_MAX, sending).await, Ok(Some(()))) {
+        tracing::debug!("the watchers were not told the answer");
+    }
+}
+
+/// A watcher's subscription to the reports.
+pub(crate) struct GateReports(Option<Subscriber>);
+
+impl GateReports {
+    pub(crate) async fn subscribe(client: &Client, prefix: &str) -> Self {
+        Self(client.subscribe(subject(prefix)).await.ok())
+    }
+
+    /// Returns the next report; `None` if no more can come. Dropping the future loses nothing.
+    pub(crate) async fn next(&mut self) -> Option<GateReport> {
+        loop {
+            let payload = self.0.as_mut()?.next().await?.payload;
+            let read = (payload.len() <= BYTES_MAX).then(|| serde_json::from_slice(&payload).ok());
+            match read.flatten() {
+                Some(report) => return Some(report),
+                None => tokio::task::yield_now().await,
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The warning about a gate that stays closed.
+
+use super::*;
+use crate::decide::stop_gate::{Ruling, Stop};
+use crate::observe::census::{Census, Target};
+use crate::observe::gate_reports::GateReport;
+use crate::observe::view::{self, History};
+
+fn orders() -> World {
+    World::new(3, &[("ORDERS", &[1, 2, 3])])
+}
+
+/// Returns what `ok-to-stop --any` reports if s3 has reached this sequence of 1,000.
+fn report(sequence: u64) -> GateReport {
+    let (mut world, mut history, mut ruling) = (orders(), History::default(), Ruling::default());
+    world.store(3, "ORDERS", [1, sequence, sequence]);
+    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let view = view::merge(&gathered, &mut history, &Rules::default());
+    let censuses = [(); 2].map(|()| world.census(Census::new(world.now), &Target::all_of(&view.groups[0])));
+    Stop { any: true, ..Stop::default() }.judge(&view.groups[0], &censuses, &[], world.now, &mut ruling);
+    ruling.report()
+}
+
+/// Reports every 30 s for so many minutes, and returns the events.
+fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
+    let report = report(sequence);
+    let mut once = |_| {
+        watcher.pipeline.gates.take(report.clone(), watcher.world.now);
+        watcher.run(30)
+    };
+    (0..minutes * 2).flat_map(&mut once).collect()
+}
+
+#[test]
+fn ten_minutes_of_refusals_are_one_warning_that_names_the_stream_and_ends_with_an_ok() {
+    let mut watcher = Watcher::new(orders());
+    assert!(probe(&mut watcher, 240, 10).is_empty());
+    let events = probe(&mut watcher, 240, 1);
+    let [event] = &events[..] else { panic!("{events:#?}") };
+    assert_eq!((&event["check"], &event["severity"]), (&json!("META_110"), &json!("warning")));
+    assert_eq!(event["summary"], "c: stops are blocked by APP/ORDERS.");
+    assert_eq!(event["cause"]["because"][1], "APP/ORDERS: s3 is at sequence 240 of 1000");
+    assert_eq!(probe(&mut watcher, 1_000, 1)[0]["reason"], "recovered");
+}
+
+#[test]
+fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
+    let mut watcher = Watcher::new(orders());
+    let mut events = probe(&mut watcher, 240, 6);
+    watcher.pipeline.gates.take(report(1_000), watcher.world.now);
+    events.extend(probe(&mut watcher, 240, 6));
+    events.extend(watcher.run(120));
+    events.extend(probe(&mut watcher, 240, 5));
+    assert_eq!(events, [] as [Value; 0]);
+}
+
+#[test]
+fn a_gate_that_is_switched_off_has_not_recovered_and_hidden_names_stay_hidden() {
+    let mut watcher = Watcher::new(orders());
+    watcher.pipeline.keeper().options.names = false;
+    let firing = probe(&mut watcher, 240, 11);
+    assert!(firing.len() == 1 && !firing[0].to_string().contains("ORDERS"), "{firing:#?}");
+    let ended = watcher.run(730);
+    assert!(ended.len() == 1 && ended[0]["state"] == "resolved", "{ended:#?}");
+    assert_ne!(ended[0]["reason"], "recovered");
+}
