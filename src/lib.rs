@@ -194,13 +194,17 @@ mod compat;
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use compat::ledger;
 
-// The simulations drive private types. They share some files with tests that use the library by its name.
-#[cfg(test)]
+// The simulations and fuzz targets drive private types. They share some files with tests that use the library by
+// its name.
+#[cfg(any(test, fuzzing))]
 extern crate self as metawatch;
+#[path = "../tests/fuzz/parsers/mod.rs"]
+#[cfg(all(feature = "cli", any(test, fuzzing)))]
+pub mod fuzz;
 #[path = "../tests/simulation/mod.rs"]
 #[cfg(test)]
 mod simulation;
 #[path = "../tests/support/mod.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
-#[cfg(test)]
+#[cfg(any(test, fuzzing))]
 mod support;

@@ -1,6 +1,5 @@
 //! Recordings, captures and bare replies, from files and from stdin.
 
-mod fuzzed;
 #[cfg(unix)]
 mod limits;
 mod operators;

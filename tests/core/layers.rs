@@ -45,7 +45,8 @@ fn expanded(tree: &str) -> Vec<(Module, String)> {
 
 impl Sources {
     fn read() -> Self {
-        let ignored = Regex::new(r"(?m)^\s*//.*|^#\[cfg\(test\)\]\n.*(;$|\{\n(?s:.*?)\n\}$)").unwrap();
+        let ignored =
+            Regex::new(r"(?m)^\s*//.*|^#\[cfg\(.*\btest\b.*\)\]\n.*(;$|\{\n(?s:.*?)\n\}$)").unwrap();
         let child = Regex::new(r"(?m)^(?:pub\S* )?mod (\w+);").unwrap();
         let import = Regex::new(r"(?m)^ *(pub\S* )?use ([\w\s:{},*]+);").unwrap();
         let inline = Regex::new(r"(?-u)\w+(::\w+)+").unwrap();

@@ -13,18 +13,24 @@ use metawatch::view::HistoryTimes;
 use metawatch::wire::health::{decode_healthz, decode_raftz};
 use metawatch::wire::{self, Changes, Reject, Templates, decode_jsz};
 
-use super::Target;
 use super::samples::{self, SECOND};
+use super::{Target, assets};
 use crate::support::pipeline;
 
-pub(crate) const TARGETS: &[Target] = &[
+/// All targets.
+pub const TARGETS: &[Target] = &[
     Target { name: "jsz", samples: samples::jsz, run: jsz },
-    Target { name: "statsz", samples: samples::statsz, run: |_, input| is_read(wire::decode_statsz(input)) },
-    Target { name: "advisories", samples: samples::advisories, run: advisory },
-    Target { name: "answers", samples: samples::answers, run: answer },
+    Target {
+        name: "replies",
+        samples: || [samples::statsz(), samples::advisories(), samples::answers()].concat(),
+        run: |_, input| is_read(wire::decode_statsz(input)) | advisory(input) | answer(input),
+    },
+    Target { name: "inventory", samples: assets::replies, run: assets::reply },
+    Target { name: "contexts", samples: samples::contexts, run: context },
     Target { name: "recordings", samples: samples::recordings, run: file },
     Target { name: "files", samples: samples::operator_files, run: file },
     Target { name: "states", samples: samples::states, run: state },
+    Target { name: "annexes", samples: assets::documents, run: assets::document },
     Target { name: "peers", samples: samples::peer_messages, run: peer_messages },
     Target { name: "events", samples: samples::events, run: event },
     Target { name: "words", samples: || WORDS.map(Into::into).into(), run: word },
@@ -46,7 +52,7 @@ const FLAGS: [&str; 3] = [
 ];
 
 #[track_caller]
-fn check_message(text: &str) {
+pub(super) fn check_message(text: &str) {
     assert!(text.len() <= 2_000 && !text.contains(char::is_control), "{text:?}");
 }
 
@@ -79,15 +85,27 @@ fn jsz(sample: &[u8], input: &[u8]) -> bool {
     is_read(decoded)
 }
 
-fn advisory(_: &[u8], input: &[u8]) -> bool {
+fn advisory(input: &[u8]) -> bool {
     let subjects =
         [wire::ELECTIONS, "$JS.EVENT.ADVISORY.SERVER.REMOVED", "$JS.EVENT.ADVISORY.SERVER.OUT_OF_STORAGE"];
     let read = subjects.map(|subject| wire::decode_advisory(subject, input).is_some_and(is_read));
     wire::decode_event("$SYS.SERVER.N1.SHUTDOWN", input).is_some_and(is_read) || read.contains(&true)
 }
 
-fn answer(_: &[u8], input: &[u8]) -> bool {
+fn answer(input: &[u8]) -> bool {
     is_read(decode_healthz(input)) | is_read(decode_raftz(input))
+}
+
+/// A context gives a configuration or one line that says why not, and that line never has a variable's secret.
+fn context(_: &[u8], input: &[u8]) -> bool {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, input).expect("a file");
+    let flags = ConnectFlags { context: Some(file.path().display().to_string()), ..ConnectFlags::default() };
+    let secret = file.path().file_name().expect("a name").to_string_lossy().chars().rev().collect::<String>();
+    let config = ConnectConfig::resolve(&flags, &Env::new([("HOME", "/nowhere"), ("SECRET", &secret)]));
+    let refusal = config.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    assert!(!refusal.contains(char::is_control) && !refusal.contains(&secret), "{refusal:?}");
+    config.is_ok()
 }
 
 /// A file goes all the way to a report, with a few short complaints.

@@ -31,11 +31,11 @@ pub(super) static LINES: LazyLock<Samples> = LazyLock::new(|| {
     text.lines().map(Into::into).collect()
 });
 
-fn read(below: &str) -> Vec<u8> {
+pub(super) fn read(below: &str) -> Vec<u8> {
     std::fs::read(path(below)).expect("a sample")
 }
 
-fn json(value: &impl serde::Serialize) -> Vec<u8> {
+pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("JSON")
 }
 
@@ -74,6 +74,18 @@ pub(super) fn answers() -> Samples {
 
 pub(super) fn recordings() -> Samples {
     LINES.chunks(6).map(|lines| lines.join(&b'\n')).collect()
+}
+
+/// Returns context files of the nats CLI, one for each kind of login.
+pub(super) fn contexts() -> Samples {
+    let texts = [
+        r#"{"description":"prod","url":"nats://a.test:4222,tls://b.test","user":"sys","password":"env://SECRET","tls_first":true,"inbox_prefix":"_M","socks_proxy":""}"#,
+        r#"{"url":"wss://u:p%2C@a.test/nats","token":"data:;base64,dG9rZW4=","nsc":"","jetstream_domain":null}"#,
+        r#"{"url":"a.test","creds":"~/sys.creds","ca":"$HOME/ca.pem","cert":"${HOME}/c.pem","key":"file://k.pem"}"#,
+        r#"{"url":"[::1]:4222","user_jwt":"data:,a.b%2Ec","user_seed":"env://SECRET","nkey":""}"#,
+    ];
+    let utf16 = format!("\u{feff}{}", texts[0]).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    texts.map(Into::into).into_iter().chain([utf16]).collect()
 }
 
 pub(super) fn operator_files() -> Samples {

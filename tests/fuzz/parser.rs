@@ -1,0 +1,40 @@
+//! Gives libFuzzer's inputs to the target that `FUZZ_TARGET` names, after it has put samples into `FUZZ_CORPUS`.
+
+#![no_main]
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::{env, fs, process};
+
+use metawatch::fuzz::{TARGETS, Target};
+
+/// Neighbouring samples are much alike, so about this many are taken, evenly.
+const SAMPLES_MAX: usize = 200;
+
+static CHOSEN: LazyLock<(&Target, Vec<Vec<u8>>)> = LazyLock::new(|| {
+    let name = env::var("FUZZ_TARGET").unwrap_or_default();
+    let Some(target) = TARGETS.iter().find(|target| target.name == name) else {
+        println!("{}", TARGETS.iter().map(|target| target.name).collect::<Vec<_>>().join(" "));
+        process::exit(if name.is_empty() { 0 } else { 2 });
+    };
+    let all = (target.samples)();
+    let step = all.len().div_ceil(SAMPLES_MAX);
+    // The last ones may be the only ones of their kind.
+    let is_taken = |index: usize| index.is_multiple_of(step) || index + 16 >= all.len();
+    (target, (0..all.len()).filter(|index| is_taken(*index)).map(|index| all[index].clone()).collect())
+});
+
+fn write_samples() {
+    let samples = &CHOSEN.1;
+    let Some(corpus) = env::var_os("FUZZ_CORPUS").map(PathBuf::from) else { return };
+    for (number, sample) in samples.iter().enumerate() {
+        fs::write(corpus.join(format!("sample-{number}")), sample).expect("a folder for the corpus");
+    }
+}
+
+libfuzzer_sys::fuzz_target!(init: write_samples(), |input: &[u8]| {
+    let (target, samples) = &*CHOSEN;
+    // The sample nearest in length is most likely the one that the input comes from.
+    let sample = samples.iter().min_by_key(|sample| sample.len().abs_diff(input.len())).expect("a sample");
+    (target.run)(sample, input);
+});
