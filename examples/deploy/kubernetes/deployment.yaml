@@ -89,17 +89,3 @@ spec:
   selector: { app.kubernetes.io/name: metawatch }
   ports:
     - { name: metawatch, port: 7778, targetPort: metawatch }
----
-# For the Prometheus operator. Delete this if you do not have it.
-apiVersion: monitoring.coreos.com/v1
-kind: ServiceMonitor
-metadata:
-  name: metawatch
-  labels: { app.kubernetes.io/name: metawatch }
-spec:
-  selector:
-    matchLabels: { app.kubernetes.io/name: metawatch }
-  endpoints:
-    - port: metawatch
-      path: /metrics
-      interval: 15s

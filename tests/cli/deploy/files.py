@@ -89,7 +89,7 @@ def main(deploy):
         return skip("compose and Kubernetes", "python3 has no yaml (pip install kubernetes-validate brings it)")
     compose(deploy / "compose", yaml.safe_load((deploy / "compose/compose.yaml").read_text()))
     folder = deploy / "kubernetes"
-    documents = [d for name in ("deployment", "forward") for d in yaml.safe_load_all((folder / f"{name}.yaml").read_text())]
+    documents = [d for name in ("deployment", "service-monitor", "forward", "guard-gate") for d in yaml.safe_load_all((folder / f"{name}.yaml").read_text())]
     values = yaml.safe_load((folder / "nats-values.yaml").read_text())
     assert list(values["config"]) == ["addMetawatch"], "the values set nothing of the topology"
     documents.append(sidecar(values))

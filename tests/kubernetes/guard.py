@@ -1,0 +1,185 @@
+"""The guard on Kubernetes: what it promises, and rollouts and drains beside a faulty server with and without it."""
+
+import argparse
+import asyncio
+import itertools
+import json
+import os
+import pathlib
+import shutil
+import statistics
+import sys
+import tempfile
+import time
+import traceback
+
+import nats
+from cluster import SERVERS, Site
+from kubelet import Kubelet
+from plane import Plane, until
+
+FAULTS = ("cut off", "lagging", "crashing")
+# A fault begins this long before the rollout or the drain, and ends this long after their start.
+LEAD, LASTS = 15, 45
+# An election takes up to 9 s. A stream that takes no write for longer has no quorum in sync.
+GAP_MAX = 10
+
+
+async def stays(what, condition, seconds=15):
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        assert condition(), what
+        await asyncio.sleep(0.25)
+
+
+async def refuses_evictions(site):
+    return not await site.may_evict("nats-2")
+
+
+async def install_break_and_remove(site):
+    """No server restarts or leaves the service, and the off switch works."""
+    uids = site.uids()
+    await site.install_guard()
+    await until("an allowed eviction", lambda: site.may_evict("nats-2"))
+    (site.folder / "password").write_text("wrong")
+    await until("a refused eviction", lambda: refuses_evictions(site))
+    slices = await site.kubectl("get", "endpointslices", "--selector=kubernetes.io/service-name=nats", "--output=json")
+    endpoints = (it for part in json.loads(slices)["items"] for it in part["endpoints"])
+    assert {it["targetRef"]["name"]: it["conditions"]["ready"] for it in endpoints} == dict.fromkeys(SERVERS, True)
+    await site.kubectl("scale", "deployment", "metawatch-gate", "--replicas", "0")
+    await until("an eviction without the gate", lambda: site.may_evict("nats-2"))
+    await site.remove_guard()
+    await stays("the servers run on", lambda: site.uids() == uids and site.all_ready())
+    assert await site.may_evict("nats-2")
+
+
+async def drain_a_server_with_the_gate(site):
+    """The drain ends although the server goes first and finds no other node, as with a local volume."""
+    await site.install_guard()
+    node = site.pods()["nats-2"]["spec"]["nodeName"]
+    await site.kubectl("cordon", f"--selector=site={site.name},kubernetes.io/hostname!={node}")
+    await site.kubectl("delete", "pod", *site.pods("metawatch-gate"))
+    await until("an open gate", site.gate_is_open)
+    await site.kubectl("drain", node, "--delete-emptydir-data", "--pod-selector=app.kubernetes.io/component=nats")
+    await until("a closed gate", lambda: not site.gate_is_open())
+    await site.kubectl("drain", node, "--delete-emptydir-data", "--timeout=60s")
+    assert not await site.may_evict("nats-0")
+
+
+async def cure_by_hand(site):
+    """A rollout waits for a faulty server, whose pod may be deleted by hand and returns with the new template."""
+    await site.install_guard()
+    uids = site.uids()
+    site.break_server("nats-0", "crashing")
+    await until("a refused eviction", lambda: refuses_evictions(site))
+    await site.begin_rollout()
+    await stays("the rollout waits", lambda: all(site.uids().get(it) == uids[it] for it in SERVERS[1:]))
+    assert "disruption budget is used up" in await site.kubectl("get", "events")
+    await site.kubectl("delete", "pod", "nats-0", "--ignore-not-found")
+    site.mend()
+    await until("the rollout", lambda: site.all_ready() and set(uids.values()).isdisjoint(site.uids().values()), 600)
+
+
+async def warn_after_ten_minutes(site):
+    """The watchers of deployment.yaml, applied without the Prometheus operator, name what keeps the gate closed."""
+    await site.kubectl("apply", "--filename", "-", text=await site.example("deployment.yaml"))
+    await site.install_guard()
+    client = await nats.connect(site.urls[2], user="metawatch", password="metawatch", inbox_prefix="_METAWATCH")
+    alerts = await client.subscribe("metawatch.alert.META_110.>")
+    site.break_server("nats-0", "crashing")
+    began = time.monotonic()
+    event = json.loads((await alerts.next_msg(timeout=700)).data)
+    site.note(event["summary"])
+    assert time.monotonic() - began >= 600 and event["severity"] == "warning" and "nats-0" in event["summary"], event
+    site.mend()
+    assert json.loads((await alerts.next_msg(timeout=120)).data)["reason"] == "recovered"
+    await client.close()
+
+
+async def trial(site, action, guarded, fault, victim):
+    """Returns how long it took, the longest time without an ack, and the number of lost messages."""
+    if guarded:
+        await site.install_guard()
+    if fault:
+        # The application stays clear of the faulty server, so that only a lost quorum stops it.
+        await site.reconnect_without(victim)
+        site.break_server(victim, fault)
+        await asyncio.sleep(LEAD)
+        asyncio.get_running_loop().call_later(LASTS, site.mend)
+    began = time.monotonic()
+    await getattr(site, action)()
+    await until("three ready servers", site.all_ready)
+    took = time.monotonic() - began
+    await asyncio.sleep(began + (LASTS + 10 if fault else 0) - time.monotonic())
+    gap, lost = await site.judge(began)
+    site.note(f"{took:.0f} s, {gap:.1f} s without an ack, {lost} lost")
+    return took, gap, lost
+
+
+def report(results):
+    """Prints the figures, and returns whether the guard has kept every quorum and message."""
+    print("\n| action | server | guard | runs | quorums lost | longest without an ack | messages lost | median time |")
+    print("|---|---|---|---|---|---|---|---|")
+    for (action, faulty, guarded), runs in sorted(results.items()):
+        times, gaps, lost = zip(*runs, strict=True)
+        print(
+            f"| {action} | {'faulty' if faulty else 'healthy'} | {'yes' if guarded else 'no'} | {len(runs)} "
+            f"| {sum(gap > GAP_MAX for gap in gaps)} | {max(gaps):.1f} s | {sum(lost)} | {statistics.median(times):.0f} s |"
+        )
+    return all(gap <= GAP_MAX and not lost for key, runs in results.items() if key[2] for _, gap, lost in runs)
+
+
+async def everything(kubelet, options):
+    room, results = asyncio.Semaphore(options.at_once), {}
+
+    async def attempt(name, work, *arguments):
+        if options.only not in name:
+            return True
+        try:
+            async with room, Site(kubelet, name) as site:
+                result = await work(site, *arguments)
+        except Exception:  # noqa: BLE001 (the other clusters go on)
+            print(f"{name} FAILED\n{traceback.format_exc()}", flush=True)
+            return False
+        print(name, *(f"{figure:.1f}" for figure in result) if result else ["ok"], flush=True)
+        if result:
+            results.setdefault((arguments[0], bool(arguments[2]), arguments[1]), []).append(result)
+        return True
+
+    promises = (warn_after_ten_minutes, install_break_and_remove, drain_a_server_with_the_gate, cure_by_hand)
+    attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
+    faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)
+    for (number, fault), action, guarded in itertools.product(enumerate(faults), ("rollout", "drain"), (True, False)):
+        name = f"{action}-{number}-{fault or 'healthy'}-{'guarded' if guarded else 'plain'}".replace(" ", "-")
+        attempts.append(attempt(name, trial, action, guarded, fault, SERVERS[number % 2]))
+    return all(await asyncio.gather(*attempts)) & report(results)
+
+
+async def main(options, folder):
+    plane = Plane(folder)
+    await plane.start()
+    try:
+        policy = await plane.run(os.environ["METAWATCH"], "example", "guard-policy.yaml")
+        await plane.run("kubectl", "apply", "--filename", "-", text=policy)
+        kubelet = Kubelet(plane)
+        async with asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(kubelet.watch())
+            passed = await everything(kubelet, options)
+            watching.cancel()
+        return passed
+    finally:
+        await plane.stop()
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3, help="faulty clusters for each action, with and without guard")
+    parser.add_argument("--at-once", type=int, default=8, help="how many clusters run side by side")
+    parser.add_argument("--only", default="", help="run only what has this in its name")
+    parser.add_argument("--keep", action="store_true", help="keep the logs even if all passes")
+    chosen, work = parser.parse_args(), pathlib.Path(tempfile.mkdtemp(prefix="metawatch-guard-"))
+    print(f"logs: {work}", flush=True)
+    if not asyncio.run(main(chosen, work)):
+        sys.exit("the guard has failed")
+    if not chosen.keep:
+        shutil.rmtree(work)

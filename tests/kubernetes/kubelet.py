@@ -1,0 +1,133 @@
+"""The one stand-in: it runs real processes for scheduled pods, and reports the probes that their specs name."""
+
+import asyncio
+import json
+import os
+import signal
+import time
+
+import aiohttp
+from plane import spawn
+
+
+def is_ready(pod):
+    conditions = pod["status"].get("conditions", [])
+    serves = any(it["type"] == "Ready" and it["status"] == "True" for it in conditions)
+    return serves and "deletionTimestamp" not in pod["metadata"]
+
+
+class Kubelet:
+    def __init__(self, plane):
+        self.plane, self.sites, self.pods, self.running = plane, {}, {}, {}
+
+    async def watch(self):
+        async with aiohttp.ClientSession() as self.http, asyncio.TaskGroup() as tasks:
+            async with self.plane.http.get("/api/v1/pods?watch=1&resourceVersion=0&timeoutSeconds=86400") as changes:
+                async for line in changes.content:
+                    change = json.loads(line)
+                    assert change["type"] != "ERROR", change
+                    pod, uid = change["object"], change["object"]["metadata"]["uid"]
+                    self.pods[uid] = pod
+                    if uid not in self.running and pod["spec"].get("nodeName"):
+                        self.running[uid] = Pod(self, pod)
+                        tasks.create_task(self.running[uid].live())
+                    if uid in self.running and "deletionTimestamp" in pod["metadata"]:
+                        self.running[uid].deleted.set()
+                    if change["type"] == "DELETED":
+                        del self.pods[uid]
+            raise AssertionError("the watch of the pods has ended")
+
+
+class Pod:
+    """Runs the first container of a pod."""
+
+    def __init__(self, kubelet, pod):
+        self.kubelet, self.spec, self.container = kubelet, pod["spec"], pod["spec"]["containers"][0]
+        namespace, self.name, self.uid = (pod["metadata"][it] for it in ("namespace", "name", "uid"))
+        self.site, self.path = kubelet.sites[namespace], f"/api/v1/namespaces/{namespace}/pods/{self.name}"
+        self.is_server, self.log = self.container["name"] == "nats", self.site.folder / f"{self.name}.log"
+        self.deleted, self.process = asyncio.Event(), None
+
+    async def live(self):
+        container = asyncio.create_task(self.keep_running())
+        await self.deleted.wait()
+        container.cancel()
+        if self.process and self.process.returncode is None:
+            # The chart's preStop hook starts lame duck mode, in which the SIGTERM after it has no effect.
+            self.process.send_signal(signal.SIGUSR2 if self.is_server else signal.SIGTERM)
+            try:
+                await asyncio.wait_for(self.process.wait(), self.spec["terminationGracePeriodSeconds"])
+            except TimeoutError:
+                self.process.kill()
+                await self.process.wait()
+        await self.kubelet.plane.api("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
+
+    async def keep_running(self):
+        while True:
+            await self.report(False)
+            if self.name not in self.site.crashing:
+                server = self.is_server and self.site.server_command(self.name)
+                words = server or [os.environ["METAWATCH"], *self.container["args"]]
+                self.process = await spawn(words, self.log, self.variables())
+                self.site.processes[self.name] = self.process
+                probing = asyncio.create_task(self.probe())
+                try:
+                    await self.process.wait()
+                finally:
+                    probing.cancel()
+                await self.report(False)
+            await asyncio.sleep(2)
+
+    def variables(self):
+        """Puts addresses in place of the service's name, and folders in place of the volumes."""
+        own = {it["name"]: it["value"] for it in self.container.get("env", []) if "value" in it}
+        for name, value in own.items():
+            value = value.replace("nats://nats:4222", ",".join(self.site.urls))
+            own[name] = value.replace("/etc/metawatch", str(self.site.folder))
+        unshared = {"METAWATCH_STATE": "none", "METAWATCH_LISTEN": "127.0.0.1:0"}
+        return {name: unshared.get(name, value) for name, value in own.items()}
+
+    async def probe(self):
+        began, startup = time.monotonic(), self.container.get("startupProbe")
+        readiness = self.container["readinessProbe"]
+        if not self.is_server and "exec" not in readiness:
+            return await self.report(True)
+        if startup:
+            await asyncio.sleep(startup["initialDelaySeconds"])
+            while not await self.passes(startup):
+                await asyncio.sleep(startup["periodSeconds"])
+        await asyncio.sleep(began + readiness.get("initialDelaySeconds", 0) - time.monotonic())
+        ready, failures = False, 0
+        while True:
+            began = time.monotonic()
+            failures = 0 if await self.passes(readiness) else failures + 1
+            if (not ready and failures == 0) or (ready and failures >= readiness["failureThreshold"]):
+                ready = not ready
+                await self.report(ready)
+            await asyncio.sleep(began + readiness["periodSeconds"] - time.monotonic())
+
+    async def passes(self, probe):
+        try:
+            async with asyncio.timeout(probe["timeoutSeconds"]):
+                if "httpGet" in probe:
+                    url = f"http://{self.site.host(self.name)}:8222{probe['httpGet']['path']}"
+                    async with self.kubelet.http.get(url) as answer:
+                        return answer.status == 200
+                words = [os.environ["METAWATCH"], *probe["exec"]["command"][1:]]
+                process = await spawn(words, self.log, self.variables())
+                try:
+                    return await process.wait() == 0
+                finally:
+                    if process.returncode is None:
+                        process.kill()
+        except (TimeoutError, aiohttp.ClientError):
+            return False
+
+    async def report(self, ready):
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        condition = {"type": "Ready", "status": str(ready), "lastTransitionTime": now}
+        # The API refuses loopback addresses in a service. This one is for documentation, and nothing connects to it.
+        address = f"192.0.2.{int(self.name[-1]) + 1 if self.is_server else 99}"
+        status = {"phase": "Running", "conditions": [condition], "podIP": address}
+        self.site.note(f"{self.name} on {self.spec['nodeName']} is {'ready' if ready else 'not ready'}")
+        await self.kubelet.plane.api("PATCH", f"{self.path}/status", {"metadata": {"uid": self.uid}, "status": status})
