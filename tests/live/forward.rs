@@ -260,16 +260,12 @@ async fn a_test_takes_the_way_of_a_real_alert_and_tells_which_receiver_does_not_
     assert_eq!(test["type"], "io.metawatch.forward.v1.test", "{test:#}");
 }
 
-#[tokio::test]
-async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_waited_for() {
-    let cluster = alone(Layout::cluster(1)).await;
-    let folder = tempfile::tempdir().unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
-    let own = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
-    let ca = folder.path().join("ca.pem");
-    std::fs::write(&ca, own.pem()).unwrap();
+/// Starts an https receiver. Returns it with its address and its self-signed certificate.
+pub(super) async fn https() -> (Mock, std::net::SocketAddr, String) {
     use async_nats::rustls::ServerConfig;
     use async_nats::rustls::pki_types::PrivateKeyDer;
+    let key = rcgen::KeyPair::generate().unwrap();
+    let own = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
     let private = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     let config = ServerConfig::builder().with_no_client_auth();
     let config = config.with_single_cert(vec![own.der().clone()], private).unwrap();
@@ -284,6 +280,16 @@ async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_wai
             }
         }
     });
+    (mock, address, own.pem())
+}
+
+#[tokio::test]
+async fn a_receiver_is_trusted_only_with_its_authority_and_a_slow_one_is_not_waited_for() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (mock, address, certificate) = https().await;
+    let ca = folder.path().join("ca.pem");
+    std::fs::write(&ca, certificate).unwrap();
     // The operating system accepts connections to this port, but no program answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let (hook, silent) = (format!("https://{address}/"), format!("http://{}/", silent.local_addr().unwrap()));

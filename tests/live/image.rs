@@ -1,55 +1,39 @@
-//! The shipped container image: built from a static binary, and run.
+//! The files of a release: the unpacked program and the image's program page for a real crash over https.
 
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
+use super::forward::https;
 use super::three;
 use crate::cluster::LONG;
-use crate::support::{say, skipped};
-
-const TARGET: &str = "x86_64-unknown-linux-musl";
+use crate::support::skipped;
 
 /// The largest allowed size of the complete image, in bytes.
 const IMAGE_MAX: u64 = 12_000_000;
+const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
-/// Whether the image can be built here. If not, says why.
-fn can_be_built() -> bool {
-    let skip = |why: &str| {
-        skipped(&format!("the image, because {why}"));
-        false
-    };
-    let library = Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]).output();
-    let library = library.map(|output| PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()));
-    if !library.is_ok_and(|folder| folder.is_dir()) {
-        return skip("the toolchain has no target x86_64-unknown-linux-musl");
+/// Returns the folder of a release: `profile` itself if it is a path, else one built with this profile.
+fn release(profile: &str) -> PathBuf {
+    if profile.contains('/') {
+        return fs::canonicalize(profile).unwrap();
     }
-    for program in ["buildah", "musl-gcc"] {
-        if Command::new(program).arg("--version").output().is_err() {
-            return skip(&format!("there is no {program}"));
-        }
-    }
-    true
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let built = Command::new(root.join(".ci/release")).arg(profile).status().unwrap();
+    assert!(built.success(), "{built}");
+    root.join("target/publish")
 }
 
-/// Returns the static binary: `profile` itself if it is a path, else one built with this profile.
-fn program(profile: &str) -> PathBuf {
-    if profile.contains('/') {
-        return PathBuf::from(profile);
-    }
-    let target = Path::new(env!("CARGO_BIN_EXE_metawatch")).ancestors().nth(2).unwrap();
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--locked", "--bin", "metawatch", "--profile", profile, "--target", TARGET]);
-    cargo.arg("--target-dir").arg(target).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let built = cargo.stderr(Stdio::inherit()).status().unwrap();
-    assert!(built.success(), "{built}");
-    let folder = if profile == "dev" { "debug" } else { profile };
-    target.join(TARGET).join(folder).join("metawatch")
+#[track_caller]
+fn done(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 /// A store for images in this folder.
@@ -64,78 +48,135 @@ impl Store<'_> {
         buildah
     }
 
-    fn output<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Output {
-        self.command().args(arguments).output().unwrap()
-    }
-
     #[track_caller]
     fn done<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> String {
-        let output = self.output(arguments);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        done(self.command().args(arguments))
     }
 }
 
 #[tokio::test]
-async fn the_image_is_small_and_watches_as_nobody_in_particular() {
+async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
     let Ok(profile) = std::env::var("METAWATCH_TEST_IMAGE") else {
-        skipped(
-            "the image, because METAWATCH_TEST_IMAGE names no profile to build it with (dist), and no program",
-        );
-        return;
+        return skipped("the image, because METAWATCH_TEST_IMAGE names no profile (dist) and no release");
     };
-    if !can_be_built() {
-        return;
-    }
-    let program = program(&profile);
-    let home = tempfile::tempdir().unwrap();
-    let (store, context) = (Store(home.path()), home.path().join("context"));
-    fs::create_dir(&context).unwrap();
-    fs::copy(&program, context.join("metawatch")).unwrap();
-    let context = context.to_str().unwrap();
-    store.done(["build", "--file", "examples/deploy/Containerfile", "--tag", "metawatch", context]);
-    let inspected: Value =
-        serde_json::from_str(&store.done(["inspect", "--type", "image", "metawatch"])).unwrap();
-    assert_eq!(inspected["OCIv1"]["config"]["User"], "65532:65532");
-    let archive = home.path().join("image.tar");
-    store.done(["push", "metawatch", &format!("oci-archive:{}", archive.display())]);
-    let (whole, packed) = (fs::metadata(&program).unwrap().len(), fs::metadata(&archive).unwrap().len());
-    say(&format!("the program has {whole} bytes, and the packed image {packed}"));
-    assert!(profile == "dev" || whole < IMAGE_MAX, "{whole}");
+    let (release, home) = (release(&profile), tempfile::tempdir().unwrap());
+    let name =
+        format!("metawatch-{}-{}-unknown-linux-musl", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
+    let summed = done(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&release));
+    assert_eq!(summed.lines().count() + 1, fs::read_dir(&release).unwrap().count());
+    done(Command::new("tar").arg("xf").arg(release.join(format!("{name}.tar.gz"))).current_dir(&home));
+    let files = home.path().join(&name);
+    check_papers(&files, &release.join(format!("{name}.cdx.json")));
 
-    let cluster = three().await;
-    let container = store.done(["from", "metawatch"]);
-    let run = |words: &[&str]| {
-        let mut command = store.command();
-        command.args(["run", &container, "--", "/metawatch"]).args(words);
-        command.args(["--no-context", "--server", &cluster.urls(), "--user", "admin", "--password", "admin"]);
+    let own = home.path().join("own.pem");
+    let unpacked = || {
+        let mut command = Command::new(files.join("metawatch"));
+        command.env_clear().env("SSL_CERT_FILE", &own).env("METAWATCH_STATE", "none").current_dir(&home);
         command
     };
-    let output = run(&["check"]).output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let mut watcher = run(&["run"]).stderr(Stdio::null()).spawn().unwrap();
+    pages(unpacked, |certificate| fs::write(&own, certificate).unwrap()).await;
+
+    let (store, image) = (Store(home.path()), home.path().join("image.tar"));
+    fs::copy(release.join(format!("{name}.image.tar.gz")), image.with_extension("tar.gz")).unwrap();
+    done(Command::new("gunzip").arg(image.with_extension("tar.gz")));
+    let size = fs::metadata(&image).unwrap().len();
+    assert!(profile == "dev" || size < IMAGE_MAX, "{size}");
+    let container = store.done(["from", "--quiet", &format!("docker-archive:{}", image.display())]);
+    let bundle = PathBuf::from(store.done(["mount", &container])).join(CERTIFICATES);
+    let public = fs::read_to_string(&bundle).unwrap();
+    assert!(public.matches("BEGIN CERTIFICATE").count() > 100);
+    let contained = || {
+        let mut command = store.command();
+        command.args(["run", &container, "--", "/metawatch"]);
+        command
+    };
+    let status = pages(contained, |certificate| fs::write(&bundle, public + certificate).unwrap()).await;
+    let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
+    assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
+}
+
+/// The archive has its manual and completions, and a licence for each crate of the SBOM.
+fn check_papers(files: &Path, sbom: &Path) {
+    let shared =
+        ["man/man1/metawatch.1", "bash-completion/completions/metawatch", "zsh/site-functions/_metawatch"];
+    for file in shared {
+        assert!(fs::read_to_string(files.join("share").join(file)).unwrap().contains("stop"), "{file}");
+    }
+    let licences = fs::read_to_string(files.join("THIRD-PARTY-LICENSES.txt")).unwrap();
+    let text = fs::read_to_string(sbom).unwrap();
+    let sbom: Value = serde_json::from_str(&text).unwrap();
+    let named = |it: &Value| format!("{} {}", it["name"].as_str().unwrap(), it["version"].as_str().unwrap());
+    let crates: Vec<String> = sbom["components"].as_array().unwrap().iter().map(named).collect();
+    let unlicensed: Vec<_> =
+        crates.iter().filter(|name| !licences.contains(&format!("  {name}\n"))).collect();
+    assert!(
+        crates.iter().any(|name| name.starts_with("async-nats")) && unlicensed.is_empty(),
+        "{unlicensed:?}"
+    );
+    assert!(!text.contains(env!("CARGO_MANIFEST_DIR")) && !text.contains("proptest"));
+}
+
+/// Runs a watcher and a forwarder of a program, and kills a server. The receiver is refused until `trust` has got
+/// its certificate. Returns the `/proc` status of the watcher.
+async fn pages(program: impl Fn() -> Command, trust: impl FnOnce(&str)) -> String {
+    let (mut cluster, (receiver, address, certificate)) = (three().await, https().await);
+    let (urls, hook) = (cluster.urls(), format!("https://{address}/"));
+    let run = |words: &[&str]| {
+        let mut command = program();
+        command.args(words).args([
+            "--no-context",
+            "--server",
+            &urls,
+            "--user",
+            "admin",
+            "--password",
+            "admin",
+        ]);
+        command
+    };
+    let output = async |words: &[&str]| tokio::process::Command::from(run(words)).output().await.unwrap();
+    let start = |words: &[&str]| Running(run(words).stderr(Stdio::null()).spawn().unwrap());
+    done(&mut run(&["check"]));
+    let Output { status, stderr, .. } = output(&["forward", "--test", "--webhook", &hook]).await;
+    assert!(!status.success() && String::from_utf8_lossy(&stderr).contains("certificate"), "{stderr:?}");
+    trust(&certificate);
+
+    let (mut watcher, _forwarder) = (start(&["run"]), start(&["forward", "--webhook", &hook]));
     let sees = async {
-        loop {
-            let listen = run(&["listen", "--heartbeats", "--for", "3s"]).output().unwrap();
-            if String::from_utf8_lossy(&listen.stdout).contains("3 of 3 meta peers online") {
-                return;
-            }
+        let listen = ["listen", "--heartbeats", "--for", "3s"];
+        while !String::from_utf8_lossy(&output(&listen).await.stdout).contains("3 of 3 meta peers online") {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    let seen = timeout(LONG, sees).await;
-    // Each process started the next one. The last one is metawatch itself.
-    let mut inner = watcher.id();
-    while let Some(child) = children(inner).first() {
-        inner = *child;
+    timeout(LONG, sees).await.expect("a heartbeat");
+    cluster.kill(&cluster.follower("").await.unwrap()).unwrap();
+    assert_eq!(receiver.sent(1).await[0].1["check"], "META_001");
+    let status = fs::read_to_string(format!("/proc/{}/status", watcher.innermost())).unwrap();
+    assert_eq!(watcher.stop(), Some(0), "it ends in an orderly way");
+    status
+}
+
+/// A process that ends when this value is dropped.
+struct Running(Child);
+
+impl Running {
+    /// Each process started the next one. The last one is metawatch itself.
+    fn innermost(&self) -> u32 {
+        std::iter::successors(Some(self.0.id()), |parent| children(*parent).first().copied()).last().unwrap()
     }
-    let status = fs::read_to_string(format!("/proc/{inner}/status")).unwrap_or_default();
-    Command::new("kill").arg(inner.to_string()).status().unwrap();
-    let ended = watcher.wait().unwrap();
-    assert!(seen.is_ok(), "no heartbeat");
-    let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
-    assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
-    assert_eq!(ended.code(), Some(0), "it ends in an orderly way");
+
+    fn stop(&mut self) -> Option<i32> {
+        if self.0.try_wait().unwrap().is_none() {
+            Command::new("kill").arg(self.innermost().to_string()).status().unwrap();
+        }
+        self.0.wait().unwrap().code()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop();
+    }
 }
 
 /// Returns the processes that any thread of this process has started.

@@ -1,5 +1,5 @@
-# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Build the image first, from the
-# Containerfile. `metawatch example NAME` prints it, and every file that is mounted below. Then, in this folder:
+# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Load the image of a release first.
+# `metawatch example NAME` prints every file that is mounted below. Then, in this folder:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
 # Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then kill a
 # server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
@@ -8,7 +8,7 @@
 name: metawatch
 
 x-metawatch: &metawatch
-  image: metawatch
+  image: metawatch:0.3.0
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
