@@ -29,7 +29,7 @@ class Site:
         self.folder.mkdir()
         (self.folder / "password").write_text("metawatch")
         self.urls = [f"nats://{self.host(server)}:4222" for server in SERVERS]
-        self.processes, self.proxies, self.writers, self.client = {}, [], [], None
+        self.processes, self.proxies, self.writers = {}, [], []
         self.crashing, self.cut_off, self.slow = set(), set(), set()
         self.acks = {stream: {} for stream in STREAMS}
 
@@ -107,7 +107,9 @@ class Site:
         else:
             await self.kubectl("apply", "--filename", pathlib.Path(__file__).with_name("nats.yaml"))
         await until("three ready servers", self.all_ready)
-        await self.reconnect_without(None)
+        self.client = await self.connect(self.urls)
+        # A server without clients would leave lame duck mode at once.
+        self.idle = [await self.connect([url]) for url in self.urls]
         for stream, storage in STREAMS.items():
             config = {"name": stream, "storage": storage, "num_replicas": 3}
             await until(stream, functools.partial(self.ask, f"$JS.API.STREAM.CREATE.{stream}", json.dumps(config)))
@@ -118,7 +120,8 @@ class Site:
         self.crashing |= {*SERVERS, *self.processes}
         for writer in self.writers:
             writer.cancel()
-        await self.client.close()
+        for client in (self.client, *self.idle):
+            await client.close()
         for process in self.processes.values():
             if process.returncode is None:
                 process.kill()
@@ -127,20 +130,33 @@ class Site:
         for proxy in self.proxies:
             proxy.close()
 
-    async def reconnect_without(self, server):
-        urls = [url for name, url in zip(SERVERS, self.urls, strict=True) if name != server]
-        old, self.client = self.client, await nats.connect(
-            urls, user="app", password="app", max_reconnect_attempts=-1, reconnect_time_wait=0.2,
+    async def connect(self, urls):
+        return await nats.connect(
+            urls, user="app", password="app", max_reconnect_attempts=-1, reconnect_time_wait=0.5,
             error_cb=self.note_error,
         )
-        if old:
-            await old.drain()
+
+    async def reconnect_without(self, server):
+        urls = [url for name, url in zip(SERVERS, self.urls, strict=True) if name != server]
+        self.idle.append(self.client)
+        self.client = await self.connect(urls)
 
     async def ask(self, subject, payload):
         """Returns the reply, unless it is late or an error."""
         with contextlib.suppress(nats.errors.Error):
             reply = json.loads((await self.client.request(subject, payload.encode(), timeout=1)).data)
             return None if "error" in reply else reply
+
+    async def follows(self, server):
+        """Returns whether a server leads no stream, and otherwise has it step down."""
+        for stream in STREAMS:
+            info = await self.ask(f"$JS.API.STREAM.INFO.{stream}", "")
+            leader = info and info["cluster"].get("leader")
+            if leader == server:
+                await self.ask(f"$JS.API.STREAM.LEADER.STEPDOWN.{stream}", "")
+            if leader in (None, server):
+                return False
+        return True
 
     async def write(self, stream):
         while True:

@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import shutil
 import statistics
 import sys
@@ -103,6 +104,9 @@ async def trial(site, action, guarded, fault, victim):
     if fault:
         # The application stays clear of the faulty server, so that only a lost quorum stops it.
         await site.reconnect_without(victim)
+        if fault == "lagging":
+            # A leader behind a slow route does not lag. It holds up the writes, whether a server stops or not.
+            await until("a follower", lambda: site.follows(victim))
         site.break_server(victim, fault)
         await asyncio.sleep(LEAD)
         asyncio.get_running_loop().call_later(LASTS, site.mend)
@@ -133,7 +137,7 @@ async def everything(kubelet, options):
     room, results = asyncio.Semaphore(options.at_once), {}
 
     async def attempt(name, work, *arguments):
-        if options.only not in name:
+        if not re.search(options.only, name):
             return True
         try:
             async with room, Site(kubelet, name) as site:
@@ -175,7 +179,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="faulty clusters for each action, with and without guard")
     parser.add_argument("--at-once", type=int, default=8, help="how many clusters run side by side")
-    parser.add_argument("--only", default="", help="run only what has this in its name")
+    parser.add_argument("--only", default="", help="run only what has a name that matches this")
     parser.add_argument("--keep", action="store_true", help="keep the logs even if all passes")
     chosen, work = parser.parse_args(), pathlib.Path(tempfile.mkdtemp(prefix="metawatch-guard-"))
     print(f"logs: {work}", flush=True)

@@ -50,8 +50,10 @@ class Pod:
 
     async def live(self):
         container = asyncio.create_task(self.keep_running())
-        await self.deleted.wait()
-        container.cancel()
+        try:
+            await self.deleted.wait()
+        finally:
+            container.cancel()
         if self.process and self.process.returncode is None:
             # The chart's preStop hook starts lame duck mode, in which the SIGTERM after it has no effect.
             self.process.send_signal(signal.SIGUSR2 if self.is_server else signal.SIGTERM)

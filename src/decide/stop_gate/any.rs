@@ -13,6 +13,7 @@ impl Ruling {
             list.extend(more.into_iter().filter(|entry| known.insert(key(entry))));
         }
         self.may_not_stop.extend((other.safety() == Safety::Unsafe).then_some(server));
+        self.may_not_stop.sort();
         let Self {
             meta, alerts, blocking, interrupted, changing, unknown, ignored, voters_unchecked, ..
         } = other;

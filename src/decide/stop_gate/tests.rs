@@ -80,9 +80,8 @@ fn any_one_server_may_stop_exactly_if_each_may() {
     for (fault, refused) in faults {
         let mut world = orders();
         fault(&mut world);
-        let mut ruling = ask(&world, &Stop { any: true, ..Stop::default() });
+        let ruling = ask(&world, &Stop { any: true, ..Stop::default() });
         let each = (1..=5).filter(|server| ask(&world, &stop(&[*server])).safety() != Safe);
-        ruling.may_not_stop.sort();
         assert_eq!(each.map(|server| format!("s{server}")).collect::<Vec<_>>(), refused);
         assert_eq!(ruling.may_not_stop, refused);
         assert_eq!(ruling.safety(), if refused.is_empty() { Safe } else { Unsafe });
