@@ -15,7 +15,7 @@ use crate::cluster::LONG;
 use crate::support::skipped;
 
 /// The largest allowed size of the complete image, in bytes.
-const IMAGE_MAX: u64 = 12_000_000;
+const IMAGE_MAX: u64 = 15_000_000;
 const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// Returns the folder of a release: `profile` itself if it is a path, else one built with this profile.

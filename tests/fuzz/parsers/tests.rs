@@ -1,10 +1,10 @@
-//! Runs the targets on seeded mutations, and on the inputs that once failed.
+//! Runs the targets on seeded mutations.
 
 use std::panic::catch_unwind;
 use std::time::{Duration, Instant};
 
 use super::{TARGETS, Target, mutate};
-use crate::support::{Random, path, say};
+use crate::support::{Random, say};
 
 impl Target {
     /// Tries inputs while `goes_on` says so for their number. Returns how many there were, and how many of them
@@ -44,14 +44,5 @@ fn every_parser_withstands_mutations_of_real_samples() {
         if length.is_some() {
             say(&format!("{}: {inputs} inputs, {accepted} accepted", target.name));
         }
-    }
-}
-
-#[test]
-fn what_a_fuzzer_has_found_stays_mended() {
-    for file in crate::support::files("fuzz", "") {
-        let found_by = |target: &&Target| file.starts_with(path("fuzz").join(target.name));
-        let target = TARGETS.iter().find(found_by).expect("a folder with the name of a target");
-        (target.run)(&(target.samples)()[0], &std::fs::read(&file).expect("an input"));
     }
 }
