@@ -1,7 +1,7 @@
 //! A census: every replica of a stream or a durable consumer that the answering members of one meta group
 //! report. It holds what the servers say; [`super::replication`] judges it.
 
-#[cfg_attr(fuzzing, allow(dead_code, reason = "the tests use the rest"))]
+#[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
 mod reply;

@@ -151,7 +151,7 @@ pub(crate) async fn watch(
         inventory,
         requests: Requests::new(clock).with_rounds(&rounds),
         rounds,
-        clients: Vec::new(),
+        clients: vec![client.clone()],
         services: Vec::new(),
         daemon,
         clock,
@@ -167,9 +167,8 @@ pub(crate) async fn watch(
         service_manager,
     };
     if shared {
-        driver.peers.receive_heartbeats(client.clone());
+        driver.peers.receive_heartbeats(client);
     }
-    driver.clients.push(client);
     let driven = driver.drive(shutdown).await;
     stop(driver, task).await;
     driven
