@@ -55,7 +55,11 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
         let (mut cluster, _) = loaded(version, percent).await?;
         let idle = load(&mut cluster).await?;
         let mut samples: [[Samples; 4]; 2] = Default::default();
+        let mut any: [Samples; 2] = Default::default();
         for turn in 0..TURNS {
+            let (used, took) = cost(&mut cluster, programs[1], "ok-to-stop --any", idle).await?;
+            any[0].push(used);
+            any[1].push(took);
             for (program, [_, inventory, gate, time]) in programs.iter().zip(&mut samples) {
                 inventory.push(cost(&mut cluster, program, "impact", idle).await?.0);
                 let words = format!("ok-to-stop {}", SERVERS[turn % 3]);
@@ -79,6 +83,8 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
                 gate * 1e3
             ))?;
         }
+        let [gate, time] = any.map(|samples| samples.median());
+        say(&format!("| {version} | with `--any` | | | | {:.0} ms | {time:.2} s |", gate * 1e3))?;
     }
     Ok(())
 }
