@@ -190,14 +190,16 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;
     let listen = free();
-    let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
+    // The watcher keeps its own server: after a move, it cannot know that no stop was announced.
+    let watching = Watching { listen: Some(listen), servers: cluster.url("s1"), ..Watching::default() };
+    let mut watch = cluster.watch(watching).await.unwrap();
     watch.expect_status(Status::Ok).await;
     browser.helper.tell(json!(["open", format!("http://{listen}/")])).await;
     browser
         .wait("document.title.startsWith('OK') && document.querySelectorAll('tbody tr').length === 3")
         .await;
     browser.picture("healthy").await;
-    let follower = cluster.follower("").await.unwrap();
+    let follower = cluster.follower("s1").await.unwrap();
     // What the user has opened stays open from epoch to epoch.
     browser.helper.tell(json!(["tell", "document.querySelector('details summary').click()"])).await;
     cluster.kill(&follower).unwrap();

@@ -35,7 +35,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("nsc ", "the test of the recipe runs it where there is an nsc"),
     ("--allow-", "belongs to the command before it"),
     ("export CC_", "builds for another processor"),
-    ("buildah ", "the test of the image builds it where there is a buildah"),
+    ("sha256sum ", "needs a release; the test of the image does the same"),
+    ("tar ", "needs a release; the test of the image does the same"),
     ("docker ", "needs a daemon; the test of the image runs the same program"),
     ("METAWATCH_PASSWORD=secret docker ", "needs images of others"),
     ("kubectl ", "needs a cluster"),
@@ -137,8 +138,9 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
     let mut ran = 0;
     for file in files {
         for command in commands(&file) {
-            // What follows the pipe changes the host.
-            let command = command.split(" | sudo ").next().unwrap_or_default();
+            // What follows these pipes changes the host, or a cluster.
+            let pipe = [" | sudo ", " | kubectl ", " | helm "].iter().find_map(|pipe| command.find(pipe));
+            let command = &command[..pipe.unwrap_or(command.len())];
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {
                 continue;
             }
