@@ -15,6 +15,7 @@ use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{Samples, progress, say};
+use crate::support::Random;
 use crate::tools;
 
 /// The default of `--inventory`, in seconds.
@@ -22,7 +23,7 @@ const EVERY: f64 = 300.0;
 /// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
 const SLICE: Duration = Duration::from_secs(2);
 /// How often each of two programs runs a command.
-const TURNS: usize = 9;
+const TURNS: u32 = 30;
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 
 pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
@@ -45,46 +46,35 @@ pub(crate) async fn run(versions: &[&str], percent: usize) -> io::Result<()> {
 
 /// Measures another build and this one on the same servers, in alternating turns.
 pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> io::Result<()> {
-    say(
-        "| server | program | epochs of three sidecars | one inventory | both, of a core | a server's CPU for `ok-to-stop` | its time |",
-    )?;
-    say("|---|---|---|---|---|---|---|")?;
+    say("| server | program | what | a server's CPU | time |\n|---|---|---|---|---|")?;
     let programs = [other, &tools::metawatch()?];
     for version in versions {
         progress(&format!("inventory: {version} …"));
         let (mut cluster, _) = loaded(version, percent).await?;
         let idle = load(&mut cluster).await?;
-        let mut samples: [[Samples; 4]; 2] = Default::default();
-        let mut any: [Samples; 2] = Default::default();
-        for turn in 0..TURNS {
-            let (used, took) = cost(&mut cluster, programs[1], "ok-to-stop --any", idle).await?;
-            any[0].push(used);
-            any[1].push(took);
-            for (program, [_, inventory, gate, time]) in programs.iter().zip(&mut samples) {
-                inventory.push(cost(&mut cluster, program, "impact", idle).await?.0);
-                let words = format!("ok-to-stop {}", SERVERS[turn % 3]);
-                let (used, took) = cost(&mut cluster, program, &words, idle).await?;
-                gate.push(used);
-                time.push(took);
+        let gate = "ok-to-stop s2";
+        let commands = [(0, "impact"), (1, "impact"), (0, gate), (1, gate), (1, "ok-to-stop --any")];
+        let mut commands = commands.map(|(index, words)| (index, words, Duration::ZERO, Samples::default()));
+        let mut random = Random::new(1);
+        for _ in 0..TURNS {
+            // In a fixed order, the servers' garbage collections keep falling on the same command.
+            random.shuffle(&mut commands);
+            for (index, words, sum, times) in &mut commands {
+                let (used, took) = cost(&mut cluster, programs[*index], words, idle).await?;
+                *sum += used;
+                times.push(took);
             }
         }
+        commands.sort_by_key(|(index, words, ..)| (*words, *index));
+        for (index, words, sum, times) in commands {
+            let (program, used) = (programs[index].display(), (sum / TURNS).as_millis());
+            say(&format!("| {version} | {program} | `{words}` | {used} ms | {:.2} s |", times.median()))?;
+        }
         for index in [0, 1, 1, 0] {
-            let watched = watched_by(&mut cluster, programs[index], index).await?;
-            samples[index][0].push(Duration::from_secs_f64((watched - idle).max(0.0)));
+            let share = (watched_by(&mut cluster, programs[index], index).await? - idle) * 100.0;
+            let program = programs[index].display();
+            say(&format!("| {version} | {program} | epochs of three sidecars | {share:.2} % | |"))?;
         }
-        for (program, samples) in programs.iter().zip(samples) {
-            let [epochs, inventory, gate, time] = samples.map(|samples| samples.median());
-            say(&format!(
-                "| {version} | {} | {:.2} % | {:.0} ms | {:.2} % | {:.0} ms | {time:.2} s |",
-                program.display(),
-                epochs * 100.0,
-                inventory * 1e3,
-                (epochs + inventory / EVERY) * 100.0,
-                gate * 1e3
-            ))?;
-        }
-        let [gate, time] = any.map(|samples| samples.median());
-        say(&format!("| {version} | with `--any` | | | | {:.0} ms | {time:.2} s |", gate * 1e3))?;
     }
     Ok(())
 }
