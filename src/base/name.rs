@@ -231,6 +231,11 @@ fn is_hidden(character: char) -> bool {
 /// At most this many names are listed in one sentence.
 const FEW: usize = 4;
 
+/// Returns the error of a parser as a short line. It may quote any part of the input.
+pub(crate) fn parser_error(error: impl fmt::Display) -> String {
+    printable(&shortened(&error.to_string(), 200)).into_owned()
+}
+
 /// Joins names for a sentence. The first four are listed: `s1, s2, s3, s4 and 3 more`.
 pub fn join_some(names: impl IntoIterator<Item = String>) -> String {
     let mut names = names.into_iter();

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Asset, AssetKey, Census, Config, Health, Replica, Reporter, Row, Target};
-use crate::name::{Name, PeerId, printable, shortened};
+use crate::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::stamp::parse_wall_ns;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
@@ -168,7 +168,7 @@ impl<D: DeserializeOwned> Envelope<D> {
         let mut limited = json.take(BYTES_MAX);
         serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
             0 => format!("its reply has more than {} MiB", BYTES_MAX >> 20),
-            _ => format!("its reply cannot be read ({})", printable(&shortened(&error.to_string(), 200))),
+            _ => format!("its reply cannot be read ({})", parser_error(error)),
         })
     }
 

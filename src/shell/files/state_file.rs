@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::forward::SavedForward;
-use crate::name::{base62, printable};
+use crate::name::{base62, parser_error, printable};
 use crate::replicated_state::ReplicatedState;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
 use crate::shell::config::{ConnectConfig, Env, reason};
@@ -412,7 +412,7 @@ fn decode<T: Persistent>(bytes: &[u8]) -> Result<T, Unreadable> {
     if header.sha256 != sum(body) {
         return Err("is damaged (its checksum does not match)".to_owned().into());
     }
-    serde_json::from_slice(body).map_err(|error| format!("cannot be parsed ({error})").into())
+    serde_json::from_slice(body).map_err(|error| format!("cannot be parsed ({})", parser_error(error)).into())
 }
 
 /// Renames the file to a free name.

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{RecordedEpoch, RecordedEvent, VERSION, bounded};
+use crate::base::name::parser_error;
 
 /// A value in a file.
 #[derive(Debug)]
@@ -189,12 +190,11 @@ fn words_before_value(text: &[u8], is_log: bool) -> Option<usize> {
 fn explained(error: &serde_json::Error, line: u64) -> String {
     let text = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
-    // The text quotes a string of the wrong type whole.
-    match text.strip_suffix(&place).map(|what| what.chars().take(200).collect::<String>()) {
+    match text.strip_suffix(&place).map(parser_error) {
         Some(what) if error.is_eof() => what,
         Some(what) if error.line() > 1 => format!("{what}, in line {}", line + error.line() as u64 - 1),
         Some(what) => format!("{what}, at column {}", error.column()),
-        None => text,
+        None => parser_error(text),
     }
 }
 

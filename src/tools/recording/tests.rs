@@ -39,6 +39,11 @@ fn what_is_wrong_is_told_with_its_place_in_the_file() {
     for (text, wanted) in [
         (&b"\n{\n\"replies\": 7\n}"[..], "line 2: invalid type: integer `7`, expected a sequence, in line 3"),
         (b"{\"replies\"", "line 1: EOF while parsing an object"),
+        (
+            br#"{"replies":[],"ended":"a\r"}"#,
+            "line 1: unknown variant `a\\u{d}`, expected one of `all_heard`, `quiet`, `deadline`, `full`, \
+             `no_responders`, `denied`, `disconnected`, at column 27",
+        ),
         (b"{server:{}}", "line 1: key must be a string, at column 2"),
         (b"{\"server\":{\"name\":\"\xe4\"}}", "line 1: it is not UTF-8: save the file as UTF-8"),
     ] {

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::{Annex, Daemon, GOODBYE_MAX, Line, Output, Phase};
+use crate::base::name::parser_error;
 use crate::base::stamp::Stamp;
 use crate::watcher::election::ANNEX_BYTES_MAX;
 
@@ -64,7 +65,8 @@ impl Daemon {
         let content = self.coordinator.annexes().take_unread(annex)?;
         let read = serde_json::from_str(content.get());
         if let Err(error) = &read {
-            self.lines.push(Line::warn(format!("cannot read the saved or shared {}: {error}", annex.name())));
+            let (name, why) = (annex.name(), parser_error(error));
+            self.lines.push(Line::warn(format!("cannot read the saved or shared {name}: {why}")));
         }
         read.ok()
     }
