@@ -9,7 +9,6 @@ mod saved;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::blackouts::Blackouts;
@@ -58,8 +57,6 @@ pub struct History {
     /// Servers and groups are boxed, because a map has room for more entries than it holds.
     servers: BTreeMap<ServerKey, Box<ServerHistory>>,
     groups: BTreeMap<Name, Box<GroupHistory>>,
-    /// The members of all groups, ordered for the next plan; unset after a group has changed.
-    member_order: OnceLock<Vec<plan::MemberPlace>>,
     /// The key of the group that each peer belongs to, by domain.
     group_of: BTreeMap<Name, BTreeMap<PeerId, Name>>,
     last_informative: Option<Stamp>,
@@ -249,7 +246,6 @@ impl History {
         let strangers = !group.has_list && !expected.is_empty() && group.members.is_disjoint(expected);
         if strangers {
             group.members.clone_from(expected);
-            self.member_order.take();
             (group.has_list, group.knows_all) = (true, true);
         }
         unseen || strangers
@@ -268,7 +264,6 @@ impl History {
 
     /// Takes a group out in order to change it; [`Self::put`] puts it back.
     pub(super) fn take(&mut self, key: &Name) -> Box<GroupHistory> {
-        self.member_order.take();
         let mut group = self.groups.remove(key).unwrap_or_default();
         self.deliver_recalled(key, &mut group);
         group
@@ -278,7 +273,6 @@ impl History {
         if group.peers.is_empty() && group.last_heard.is_none() {
             return;
         }
-        self.member_order.take();
         let group_of = self.group_of.entry(group.domain.clone()).or_default();
         group_of.extend(group.members.iter().map(|peer| (*peer, key.clone())));
         for peer in group.peers.keys() {
@@ -289,7 +283,6 @@ impl History {
 
     /// Forgets a peer of a group, unless it now belongs to another group.
     pub(super) fn forget_peer(&mut self, key: &ServerKey, group: &Name) {
-        self.member_order.take();
         if self.group_of(key) == Some(group) {
             if let Some(group_of) = self.group_of.get_mut(&key.domain) {
                 group_of.remove(&key.peer);
@@ -383,7 +376,6 @@ impl History {
                 .extend(by_age.iter().take(self.groups.len() - GROUPS_MAX).map(|(_, key)| (*key).clone()));
         }
         if !forgotten.is_empty() {
-            self.member_order.take();
             self.groups.retain(|key, _| !forgotten.contains(key));
             self.group_of.retain(|_, group_of| {
                 group_of.retain(|_, group| !forgotten.contains(group));

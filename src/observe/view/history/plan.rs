@@ -96,31 +96,22 @@ impl History {
         }
     }
 
-    /// Returns the members of all groups that can answer, ordered by the key of their server.
-    fn members(&self) -> impl Iterator<Item = Member<'_>> {
-        let groups: Vec<&GroupHistory> = self.groups().map(|(_, group)| group).collect();
-        self.member_order.get_or_init(|| self.order_members()).iter().map(move |place| {
-            let group = groups[place.group];
-            Member { peer: place.peer, domain: &group.domain, group, listed: place.listed }
-        })
-    }
-
-    /// Works out the order of [`Self::members`]. No server can answer under a damaged id.
-    fn order_members(&self) -> Vec<MemberPlace> {
-        let domains: Vec<&Name> = self.groups.values().map(|group| &group.domain).collect();
-        let count = self.groups.values().map(|group| group.members.len()).sum();
-        let mut order = Vec::with_capacity(count);
-        for (place, (key, group)) in self.groups.iter().enumerate() {
+    /// Returns the members of all groups, ordered by the key of their server. No server can answer under a
+    /// damaged id.
+    fn members(&self) -> Vec<Member<'_>> {
+        let mut members = Vec::with_capacity(self.servers.len());
+        for (key, group) in self.groups() {
             let group_of = self.groups_in(&group.domain);
             let is_in = |peer: &PeerId| group_of.and_then(|group_of| group_of.get(peer)) == Some(key);
-            order.extend(group.members.iter().filter(|peer| peer.is_valid()).map(|peer| MemberPlace {
+            members.extend(group.members.iter().filter(|peer| peer.is_valid()).map(|peer| Member {
                 peer: *peer,
-                group: place,
+                domain: &group.domain,
+                group,
                 listed: group.has_list && is_in(peer),
             }));
         }
-        order.sort_by_key(|member| (domains[member.group], member.peer));
-        order
+        members.sort_by_key(Member::key);
+        members
     }
 
     /// Returns every server that should answer. The epoch waits for the members that a leader lists, and for
@@ -130,7 +121,7 @@ impl History {
         let somebody_is = self.servers().any(|(_, server)| constant(server));
         let mut expected = Vec::with_capacity(self.servers.len());
         let mut delays = Vec::with_capacity(self.servers.len());
-        let mut members = self.members().peekable();
+        let mut members = self.members().into_iter().peekable();
         let mut others = Vec::new();
         for (key, server) in self.servers().filter(|(_, server)| is_expected(server, now)) {
             let (own, mut listed) = ((&key.domain, key.peer), false);
@@ -164,16 +155,6 @@ type Delays = Vec<(usize, Duration)>;
 /// Whether a server is expected even if it belongs to no group.
 fn is_expected(server: &ServerHistory, now: Stamp) -> bool {
     now.since(server.last_heard) <= OUTSIDER_EXPECTED && !server.stopped
-}
-
-/// Where a member belongs.
-#[derive(Clone, Debug)]
-pub(super) struct MemberPlace {
-    peer: PeerId,
-    /// The place of its group among all groups.
-    group: usize,
-    /// Whether a leader lists it.
-    listed: bool,
 }
 
 /// A member of a group.
