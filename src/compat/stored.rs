@@ -8,17 +8,7 @@ use serde_json::Value;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
 use crate::publish::history::IncidentLog;
-
-/// Whether `new` has every value of `old`. It may have more fields.
-fn holds(new: &Value, old: &Value) -> bool {
-    match (new, old) {
-        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
-        }
-        _ => new == old,
-    }
-}
+use crate::support::holds;
 
 /// Reads a file as `T`, checks that nothing is missing when it is written again, and returns that JSON.
 #[track_caller]

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::cli::run;
 use crate::core::scenarios::Played;
-use crate::support::{files, path, say};
+use crate::support::{files, lower_priority, path, say};
 use answers::{Answer, ReportedEvent};
 
 pub(crate) use answers::Observation;
@@ -37,11 +37,15 @@ impl Case {
     }
 }
 
-/// All cases, each played once.
-pub(crate) static CASES: LazyLock<Vec<Case>> = LazyLock::new(all);
+/// Returns all cases, each played once for all tests. Whoever goes through them gets a low priority.
+pub(crate) fn all() -> &'static [Case] {
+    static ALL: LazyLock<Vec<Case>> = LazyLock::new(play_all);
+    lower_priority();
+    &ALL
+}
 
-/// Returns all cases: the recordings with the answers of the table, and the scenarios with their own answers.
-fn all() -> Vec<Case> {
+/// Returns the recordings with the answers of the table, and the scenarios with their own answers.
+fn play_all() -> Vec<Case> {
     let table = std::fs::read_to_string(path("cases/answers.txt")).expect("the table of answers");
     let only = std::env::var("CASE").unwrap_or_default();
     let table = answers::table(&table).into_iter().filter(|(file, _)| file.contains(&only));
@@ -104,7 +108,7 @@ fn every_case_gets_the_answer_of_an_expert() {
     let show = std::env::var_os("CASE").is_some();
     let nothing = Observation::default();
     let mut wrong = Vec::new();
-    for case in CASES.iter() {
+    for case in all() {
         let observation = if show || case.answer.looks() { case.observation() } else { &nothing };
         if show {
             let reported = case
@@ -122,5 +126,5 @@ fn every_case_gets_the_answer_of_an_expert() {
             wrong.push(format!("{}\n    {}", case.name, failed.join("\n    ")));
         }
     }
-    assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), CASES.len(), wrong.join("\n"));
+    assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), all().len(), wrong.join("\n"));
 }

@@ -8,12 +8,13 @@ mod health;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use metawatch::report::{CheckReport, Status};
 use serde_json::Value;
 
-use crate::cli::cases::CASES;
+use crate::cli::cases;
 use crate::core::recordings::{Line, lines};
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
@@ -62,8 +63,9 @@ fn one_epoch(replies: Vec<Vec<u8>>) -> Vec<Line> {
     vec![Line { replies, statsz: None, events: Vec::new(), late: Vec::new(), opened_ns, elapsed }]
 }
 
-fn of_cases() -> Vec<Input> {
-    let input = |case: &crate::cli::cases::Case| {
+fn of_cases() -> &'static [Input] {
+    static INPUTS: OnceLock<Vec<Input>> = OnceLock::new();
+    let input = |case: &cases::Case| {
         let first: Value = serde_json::from_str(case.input.lines().next()?).ok()?;
         let lines = if first["replies"].is_array() {
             lines(case.input.as_bytes())
@@ -74,7 +76,8 @@ fn of_cases() -> Vec<Input> {
         let interval = Duration::from_nanos(u64::try_from(spacing).unwrap_or(0)).max(Duration::from_secs(1));
         (lines.len() <= EPOCHS_MAX).then(|| Input::new(case.name.clone(), lines, interval))
     };
-    CASES.iter().filter_map(input).filter(Input::critical).collect()
+    let all = cases::all();
+    INPUTS.get_or_init(|| all.iter().filter_map(input).filter(Input::critical).collect())
 }
 
 fn of_captures() -> Vec<Input> {
@@ -180,7 +183,7 @@ fn what_is_swapped_or_doubled_changes_no_verdict() {
             for at in 0..damaged.len() {
                 Damage::without_loss(at, &damaged, &mut random).apply(&mut damaged);
             }
-            let after = survives(&input, &damaged, "rows and replies were swapped, and replies doubled");
+            let after = survives(input, &damaged, "rows and replies were swapped, and replies doubled");
             assert_eq!(
                 (before.status, verdicts(&before)),
                 (after.status, verdicts(&after)),

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::{Said, finish, metawatch};
 use crate::core::recordings::read;
-use crate::support::{path, pipeline};
+use crate::support::{holds, path, pipeline};
 
 pub(crate) const RELEASES: [&str; 3] = ["ae79cf5", "56180db", "7cbc2ad"];
 
@@ -156,8 +156,8 @@ fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
     let (_, stored) = open::<ReplicatedState>("releases/7cbc2ad/run.state");
     all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
     for schema in [released, super::run(&["schema"], "").out] {
-        let schema = jsonschema::draft202012::new(&serde_json::from_str(&schema).unwrap()).unwrap();
-        all.iter().for_each(|message| schema.validate(&message["event"]).unwrap());
+        let schema = crate::core::contract::Schema::new(&schema);
+        all.iter().for_each(|message| assert_eq!(schema.violation(&message["event"]), None));
     }
 }
 
@@ -189,17 +189,6 @@ fn open<T: Persistent>(file: &str) -> (T, Value) {
 
 fn a_minute_after(wall_ns: &Value) -> Stamp {
     Stamp::new(0, wall_ns.as_i64().unwrap()).plus(Duration::from_secs(60))
-}
-
-/// Whether `new` has every value of `old`. It may have more fields.
-fn holds(new: &Value, old: &Value) -> bool {
-    match (new, old) {
-        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
-        }
-        _ => new == old,
-    }
 }
 
 #[test]

@@ -8,20 +8,36 @@ use std::sync::LazyLock;
 
 use metawatch::check::Severity;
 use metawatch::event::{AlertEvent, Outgoing};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{files, golden, path, updating};
 
-static SCHEMA: LazyLock<jsonschema::Validator> = LazyLock::new(|| {
-    let schema = serde_json::to_value(AlertEvent::schema()).expect("a schema");
-    jsonschema::draft202012::new(&schema).expect("a valid schema")
-});
+/// A JSON schema, of the draft 2020-12.
+pub(crate) struct Schema(boon::Schemas, boon::SchemaIndex);
+
+impl Schema {
+    pub(crate) fn new(text: &str) -> Self {
+        let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+        compiler.set_default_draft(boon::Draft::V2020_12);
+        compiler
+            .add_resource("urn:metawatch:event", serde_json::from_str(text).expect("JSON"))
+            .expect("a schema");
+        let index = compiler.compile("urn:metawatch:event", &mut schemas).expect("a valid schema");
+        Self(schemas, index)
+    }
+
+    /// Returns how a value goes against the schema.
+    pub(crate) fn violation(&self, value: &Value) -> Option<String> {
+        self.0.validate(value, self.1).err().map(|error| format!("{error:#}"))
+    }
+}
+
+static SCHEMA: LazyLock<Schema> =
+    LazyLock::new(|| Schema::new(&serde_json::to_string(&AlertEvent::schema()).expect("a schema")));
 
 /// The readers of this release refuse an event with a word that its schema lacks.
-static RELEASED: LazyLock<jsonschema::Validator> = LazyLock::new(|| {
-    let schema = serde_json::from_str(include_str!("../data/releases/56180db/schema.json")).expect("JSON");
-    jsonschema::draft202012::new(&schema).expect("a valid schema")
-});
+static RELEASED: LazyLock<Schema> =
+    LazyLock::new(|| Schema::new(include_str!("../data/releases/56180db/schema.json")));
 
 /// Checks what all events of a run must fulfil together.
 #[track_caller]
@@ -41,9 +57,7 @@ pub(crate) fn check_event(outgoing: &Outgoing) {
     let event = &outgoing.event;
     let json = serde_json::to_string(&outgoing.document()).expect("an event");
     let value: Value = serde_json::from_str(&json).expect("JSON");
-    let wrong = SCHEMA.iter_errors(&value).chain(RELEASED.iter_errors(&value));
-    let wrong: Vec<String> = wrong.map(|error| error.to_string()).collect();
-    assert!(wrong.is_empty(), "against the schema: {wrong:?} in {json}");
+    assert_eq!(SCHEMA.violation(&value).or_else(|| RELEASED.violation(&value)), None, "{json}");
     assert!(json.len() < 4_096, "{} bytes: {json}", json.len());
     assert!(event.summary.chars().count() <= 120, "{}", event.summary);
     assert_eq!(event.id, format!("{}.{}", event.incident, event.seq));
@@ -101,6 +115,16 @@ fn the_schema_of_the_event_is_the_committed_one() {
     golden(&path("schema/alert-event.v1.json"), &(schema + "\n"));
 }
 
+#[test]
+fn the_schemas_refuse_what_a_released_reader_refuses() {
+    let kept = include_str!("../data/events/v1/meta_001-firing-observed.json");
+    for (field, wrong) in [("/cause/kind", json!("new")), ("/seq", json!(-1)), ("/group", Value::Null)] {
+        let mut event: Value = serde_json::from_str(kept).expect("JSON");
+        *event.pointer_mut(field).expect("a field") = wrong;
+        assert!(SCHEMA.violation(&event).is_some() && RELEASED.violation(&event).is_some(), "{field}");
+    }
+}
+
 /// Events of the first version must stay readable, and must not change when they are written again.
 #[test]
 fn events_of_the_first_version_stay_readable() {
@@ -111,7 +135,7 @@ fn events_of_the_first_version_stay_readable() {
         let before: Value = serde_json::from_str(&text).expect("JSON");
         let after = serde_json::to_value(&event).expect("an event");
         assert_eq!(before, after, "{}", file.display());
-        assert!(SCHEMA.is_valid(&before), "{}", file.display());
+        assert_eq!(SCHEMA.violation(&before), None, "{}", file.display());
     }
 }
 

@@ -116,6 +116,7 @@ fn real_replies() -> Vec<Value> {
 
 #[test]
 fn mutated_replies_of_real_servers_break_nothing() {
+    crate::support::lower_priority();
     let seed = 7;
     let mut random = Random::new(seed);
     let real = real_replies();
@@ -146,6 +147,7 @@ fn mutated_replies_of_real_servers_break_nothing() {
 
 #[test]
 fn arbitrary_bytes_break_nothing() {
+    crate::support::lower_priority();
     let mut random = Random::new(11);
     let real = real_replies();
     for number in 1..=1_000_u64 {
@@ -242,11 +244,13 @@ fn check_does_not_grow(epochs: u64, flood: impl Fn(&mut Random) -> Vec<String>) 
 
 #[test]
 fn a_flood_of_invented_servers_does_not_stay() {
+    crate::support::lower_priority();
     check_does_not_grow(5, |random| invented(3_000, random));
 }
 
 #[test]
 fn a_leader_that_invents_peers_does_not_fill_the_memory() {
+    crate::support::lower_priority();
     check_does_not_grow(20, |random| {
         let follower = |index| {
             let name = format!("f{index}x{:x}", random.next());
@@ -261,6 +265,7 @@ fn a_leader_that_invents_peers_does_not_fill_the_memory() {
 
 #[test]
 fn a_crash_is_told_in_the_middle_of_a_flood() {
+    crate::support::lower_priority();
     let mut random = Random::new(5);
     let mut pipeline = pipeline(Duration::from_secs(1));
     let mut script = crate::core::scenarios::Script::default();

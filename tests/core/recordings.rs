@@ -6,15 +6,39 @@ mod variants;
 
 use std::fmt::Write as _;
 use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use metawatch::alert::{Reason, State};
 use metawatch::stamp::parse_wall_ns;
 
-use crate::support::{about, files, golden, path};
-use play::Played;
-pub(crate) use play::{Line, lines, play, read};
+use crate::support::{about, files, golden, lower_priority, path};
+pub(crate) use play::{Line, lines, read};
+use play::{Played, play_lines};
 
 const SECOND: i64 = 1_000_000_000;
+
+/// A recording, and what it leads to at an interval of 1 s.
+pub(crate) struct Recording {
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) lines: Vec<Line>,
+    pub(crate) played: Vec<Played>,
+}
+
+/// Returns all recordings, each played once for all tests. Whoever goes through them gets a low priority.
+pub(crate) fn all() -> &'static [Recording] {
+    static ALL: LazyLock<Vec<Recording>> = LazyLock::new(|| {
+        let play = |file: &Path| {
+            let text = String::from_utf8(read(file)).expect("UTF-8");
+            let lines = lines(text.as_bytes());
+            Recording { name: name_of(file), played: play_lines(&lines, Duration::from_secs(1)), text, lines }
+        };
+        files("recordings", ".ndjson.gz").iter().map(|file| play(file)).collect()
+    });
+    lower_priority();
+    &ALL
+}
 
 /// A real outage.
 struct Outage {
@@ -224,16 +248,13 @@ fn check_said_to_be_back(recording: &str, played: &[Played], outages: &[Outage])
 
 #[test]
 fn what_is_told_of_each_recording_is_right_and_soon_enough() {
-    for file in files("recordings", ".ndjson.gz") {
-        let recording = name_of(&file);
-        let text = read(&file);
-        let played = play(&text, |_| {});
-        let outages = outages(&recording, &played[0].day);
-        check_told(&recording, &played);
-        check_nobody_accused(&recording, &played, &outages);
-        check_no_end_without_a_leader(&recording, &played);
-        check_soon_enough(&recording, &played, &outages);
-        check_said_to_be_back(&recording, &played, &outages);
+    for Recording { name, played, .. } in all() {
+        let outages = outages(name, &played[0].day);
+        check_told(name, played);
+        check_nobody_accused(name, played, &outages);
+        check_no_end_without_a_leader(name, played);
+        check_soon_enough(name, played, &outages);
+        check_said_to_be_back(name, played, &outages);
         crate::core::contract::check_events(played.iter().flat_map(|epoch| &epoch.events));
     }
 }

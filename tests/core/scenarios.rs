@@ -2,24 +2,38 @@
 //!
 //! `tests/data/scenarios/README.md` explains the language.
 
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
 use metawatch::stamp::Stamp;
 
 use crate::simulation::model::Answers;
 pub(crate) use crate::simulation::player::{BEGIN_NS, Played, Script, in_words, played};
 use crate::simulation::player::{play, settings};
-use crate::support::{files, golden, pipeline_with};
+use crate::support::{files, golden, lower_priority, pipeline_with};
+
+/// Returns all scenarios, each played once for all tests. Whoever goes through them gets a low priority.
+pub(crate) fn all() -> &'static [(PathBuf, Played)] {
+    static ALL: LazyLock<Vec<(PathBuf, Played)>> = LazyLock::new(|| {
+        let play = |file: PathBuf| {
+            let played = played(&file, &std::fs::read_to_string(&file).expect("a script"));
+            (file, played)
+        };
+        files("scenarios", ".scenario").into_iter().map(play).collect()
+    });
+    lower_priority();
+    &ALL
+}
 
 #[test]
 fn every_scenario_tells_what_its_script_says() {
     let mut diagnoses = 0;
-    for file in files("scenarios", ".scenario") {
-        let text = std::fs::read_to_string(&file).expect("a script");
-        let Played { written, events, besides, .. } = played(&file, &text);
-        golden(&file, &written);
-        crate::core::contract::check_events(&events);
+    for (file, Played { written, events, besides, .. }) in all() {
+        golden(file, written);
+        crate::core::contract::check_events(events);
         besides.iter().for_each(crate::core::contract::check_event);
         diagnoses += besides.len();
-        crate::core::contract::check_kept(events.iter().chain(&besides));
+        crate::core::contract::check_kept(events.iter().chain(besides));
     }
     assert!(diagnoses > 0, "nobody was ever asked");
 }

@@ -371,6 +371,7 @@ fn nothing_from_the_cluster_becomes_markup_in_the_page() {
 
 #[test]
 fn ten_thousand_servers_make_no_large_page() {
+    crate::support::lower_priority();
     let mut groups = Vec::new();
     for number in 0..2_000 {
         let names: Vec<String> =
@@ -406,6 +407,7 @@ fn ten_thousand_servers_make_no_large_page() {
 
 #[test]
 fn what_is_kept_of_the_past_stays_small() {
+    crate::support::lower_priority();
     let mut looking = Looking::new(Limits::PAGE);
     let well = healthy();
     let mut broken = well.clone();

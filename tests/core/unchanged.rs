@@ -1,6 +1,7 @@
 //! What has not changed since the last epoch is not parsed again. The result must always equal that of parsing
 //! everything.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use metawatch::alert::AlertRules;
@@ -13,9 +14,9 @@ use metawatch::stamp::Stamp;
 use metawatch::view::healthy_group;
 use serde_json::{Value, json};
 
-use crate::core::recordings::{Line, lines, read};
+use crate::core::recordings::{self, Line, Recording};
 use crate::simulation::model::{Answers, Group, World, announcement, server};
-use crate::support::{Random, files, pipeline_with};
+use crate::support::{Random, pipeline_with};
 
 /// Two watchers of one system. One remembers earlier replies, the other parses everything again.
 struct Both {
@@ -69,7 +70,7 @@ impl Both {
         self.unchanged += remembering.respondents.iter().filter(|heard| heard.unchanged).count();
         let step = self.fresh.step(&fresh);
         let again = self.remembering.step_after(&remembering, self.last.take());
-        check_same(&place, &format!("{step:#?}"), &format!("{again:#?}"));
+        check_same(&place, &step, &again);
         self.last = Some(again);
     }
 
@@ -95,17 +96,18 @@ fn gather(
     epoch.close_with_replies(closed, ended)
 }
 
-/// Returns an epoch as text, without what it knows of the epoch before.
-fn shown(gathered: &EpochData) -> String {
+/// Returns an epoch without what it knows of the epoch before.
+fn shown(gathered: &EpochData) -> EpochData {
     let mut gathered = gathered.clone();
     gathered.respondents.iter_mut().for_each(|respondent| respondent.unchanged = false);
     gathered.new_loads = false;
-    format!("{gathered:#?}")
+    gathered
 }
 
 #[track_caller]
-fn check_same(place: &str, fresh: &str, remembering: &str) {
-    if fresh != remembering {
+fn check_same<T: Debug>(place: &str, fresh: &T, remembering: &T) {
+    if format!("{fresh:?}") != format!("{remembering:?}") {
+        let (fresh, remembering) = (&format!("{fresh:#?}"), &format!("{remembering:#?}"));
         let differs = fresh.lines().zip(remembering.lines()).position(|(one, other)| one != other);
         let line = differs.unwrap_or(0);
         let around = |text: &str| -> Vec<String> {
@@ -134,14 +136,13 @@ fn play(both: &mut Both, what: &str, line: &Line) {
 #[test]
 fn recordings_lead_to_the_same_with_and_without_a_memory() {
     let mut unchanged = 0;
-    for file in files("recordings", ".ndjson.gz") {
-        let what = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    for Recording { name, lines, .. } in recordings::all() {
         // Once unchanged, and once without asking for routes, so that quiet times are really quiet.
         for asks in [true, false] {
             let mut both = Both::new(Duration::from_secs(1));
-            for line in &lines(&read(&file)) {
+            for line in lines {
                 let line = Line { statsz: line.statsz.clone().filter(|_| asks), ..line.clone() };
-                play(&mut both, &what, &line);
+                play(&mut both, name, &line);
             }
             unchanged += both.unchanged;
         }
@@ -331,6 +332,7 @@ fn check_history(seed: u64) -> usize {
 /// `SEEDS=2000` tests more histories.
 #[test]
 fn random_histories_lead_to_the_same_with_and_without_a_memory() {
+    crate::support::lower_priority();
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;
@@ -371,7 +373,7 @@ fn check_healthy_groups(place: &str, gathered: &EpochData, step: &Step, rules: &
         let mut merged = step.view.groups.iter().find(|one| one.domain == group.domain).unwrap().clone();
         // Groups that want the same key get theirs only in the whole view.
         merged.key = group.key.clone();
-        check_same(place, &format!("{merged:#?}"), &format!("{group:#?}"));
+        check_same(place, &merged, group);
     }
     groups.len()
 }
@@ -399,7 +401,7 @@ fn a_system_that_is_healthy_in_all_parts_gets_the_report_of_its_whole_view() {
             check_healthy_groups(&format!("seed {seed}"), &gathered, &step, &pipeline.settings().rules) > 20
         );
         let whole = CheckReport::of_problems(&step, 1, pipeline.alert_table());
-        check_same(&format!("seed {seed}"), &format!("{whole:#?}"), &format!("{of_parts:#?}"));
+        check_same(&format!("seed {seed}"), &whole, &of_parts);
         healthy += 1;
     }
     assert!((4..16).contains(&healthy), "{healthy} of 20 systems were healthy");

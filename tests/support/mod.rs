@@ -7,20 +7,23 @@ use metawatch::alert::AlertRules;
 use metawatch::event::{AlertEvent, Monitor, PREFIX};
 use metawatch::pipeline::{Pipeline, Settings};
 use metawatch::rules::Rules;
+use serde_json::Value;
 
 /// Returns the path of a file below `tests/data/`.
 pub(crate) fn path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(below)
 }
 
-/// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
-///
-/// A test that goes through a whole directory computes for long, and must not starve those that run in real
-/// time. So this also gives its thread the lowest priority. Only Linux has one for each thread.
-#[track_caller]
-pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
+/// For a test that computes for seconds, and must not starve those that run in real time. Only Linux has a
+/// priority for each thread.
+pub(crate) fn lower_priority() {
     #[cfg(all(target_os = "linux", feature = "shell"))]
     rustix::process::setpriority_process(None, 19).ok();
+}
+
+/// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
+#[track_caller]
+pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut directories = vec![path(below)];
     while let Some(directory) = directories.pop() {
@@ -68,6 +71,17 @@ pub(crate) fn golden(file: &Path, actual: &str) {
             at(&expected),
             at(actual)
         );
+    }
+}
+
+/// Whether `new` has every value of `old`. It may have more fields.
+pub(crate) fn holds(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(_), Value::Object(old)) => old.iter().all(|(name, old)| holds(&new[name], old)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| holds(new, old))
+        }
+        _ => new == old,
     }
 }
 

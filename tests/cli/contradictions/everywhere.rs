@@ -6,8 +6,9 @@ use metawatch::event::{AlertEvent, Outgoing};
 use serde_json::{Value, json};
 
 use super::{Truth, contradictions, contradictions_of_report, truth_at, truths};
-use crate::cli::cases::{CASES, Case, Observation};
-use crate::support::{files, in_full};
+use crate::cli::cases::{self, Case, Observation};
+use crate::core::{recordings, scenarios};
+use crate::support::in_full;
 
 /// One input and the events that result from it.
 struct Input {
@@ -29,28 +30,24 @@ const SHOWN_MAX: usize = 3;
 const REPORTED_BYTES_MAX: usize = 300_000;
 
 /// The rules hold for the summary and for the description.
-fn both_forms(outgoing: Outgoing) -> [AlertEvent; 2] {
-    [in_full(outgoing.document()), outgoing.event]
+fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
+    [in_full(outgoing.document()), outgoing.event.clone()]
 }
 
 fn scenarios() -> Vec<Input> {
-    let played = |file: &std::path::PathBuf| {
-        let text = std::fs::read_to_string(file).expect("a script");
-        let played = crate::core::scenarios::played(file, &text);
-        let events = played.events.into_iter().chain(played.besides).flat_map(both_forms);
-        Input { name: name(file), recording: played.recording, events: events.collect() }
-    };
-    files("scenarios", ".scenario").iter().map(played).collect()
+    let inputs = scenarios::all().iter().map(|(file, played)| {
+        let events = played.events.iter().chain(&played.besides).flat_map(both_forms);
+        Input { name: name(file), recording: played.recording.clone(), events: events.collect() }
+    });
+    inputs.collect()
 }
 
 fn recordings() -> Vec<Input> {
-    let played = |file: &std::path::PathBuf| {
-        let recording = String::from_utf8(crate::core::recordings::read(file)).expect("UTF-8");
-        let played = crate::core::recordings::play(recording.as_bytes(), |_| {});
-        let events = played.into_iter().flat_map(|epoch| epoch.events).flat_map(both_forms);
-        Input { name: name(file), events: events.collect(), recording }
-    };
-    files("recordings", ".ndjson.gz").iter().map(played).collect()
+    let inputs = recordings::all().iter().map(|recording| {
+        let events = recording.played.iter().flat_map(|epoch| &epoch.events).flat_map(both_forms);
+        Input { name: recording.name.clone(), recording: recording.text.clone(), events: events.collect() }
+    });
+    inputs.collect()
 }
 
 fn name(file: &std::path::Path) -> String {
@@ -147,8 +144,8 @@ fn no_recording_leads_to_words_that_contradict_each_other() {
 
 #[test]
 fn no_case_leads_to_words_that_contradict_each_other() {
-    let inputs: Vec<Input> = CASES.iter().map(Input::of_case).collect();
+    let inputs: Vec<Input> = cases::all().iter().map(Input::of_case).collect();
     let observation =
         |case: &'static Case| (case.input.len() <= REPORTED_BYTES_MAX).then(|| case.observation());
-    check(inputs.iter().zip(CASES.iter().map(observation)));
+    check(inputs.iter().zip(cases::all().iter().map(observation)));
 }

@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 
 use super::json_of;
 use crate::cli::{check, healthy, lines, run};
-use crate::core::scenarios::played;
-use crate::support::{files, pipeline_with};
+use crate::core::scenarios;
+use crate::support::pipeline_with;
 
 /// Returns what a watcher serves as `/status.json` and `/metrics`.
 fn served(step: &Step, alerts: &AlertTable) -> (SystemStatus, String) {
@@ -142,9 +142,8 @@ fn compare_commands(place: &str, recording: &str) {
 #[test]
 fn all_outputs_agree_in_every_scenario() {
     let mut with_held_alerts = 0;
-    for file in files("scenarios", ".scenario") {
+    for (file, played) in scenarios::all() {
         let (name, mut epochs) = (file.display(), Vec::new());
-        let played = played(&file, &std::fs::read_to_string(&file).unwrap());
         let checks = Some(CHECKS.iter().map(|check| check.code).collect());
         let rules = Rules { interval: Duration::from_secs(1), checks, ..Rules::default() };
         let (mut pipeline, mut clock) = (pipeline_with(rules, Default::default()), RecordingClock::default());

@@ -32,13 +32,13 @@ fn later_event() -> Value {
 #[test]
 fn an_event_with_unknown_words_is_read_and_valid() {
     let mut later = later_event();
-    assert!(SCHEMA.is_valid(&later));
+    assert_eq!(SCHEMA.violation(&later), None);
     let event: AlertEvent = serde_json::from_value(later.clone()).unwrap();
     assert_eq!((event.reason, event.measure), (Reason::Updated, None));
     assert_eq!((event.cause.unwrap().kind, event.diagnosis[0].kind), (CauseKind::Unknown, None));
     assert_eq!(event.summary, later["summary"]);
     later["state"] = json!("later");
-    assert!(!SCHEMA.is_valid(&later) && serde_json::from_value::<AlertEvent>(later).is_err());
+    assert!(SCHEMA.violation(&later).is_some() && serde_json::from_value::<AlertEvent>(later).is_err());
 }
 
 #[test]

@@ -78,13 +78,6 @@ fn line(epoch: &RecordedEpoch<'_>) -> Line {
     }
 }
 
-/// Plays a recording at an interval of 1 s, after `change` was applied to its epochs.
-pub(crate) fn play(text: &[u8], change: impl FnOnce(&mut Vec<Line>)) -> Vec<Played> {
-    let mut lines = lines(text);
-    change(&mut lines);
-    play_lines(&lines, Duration::from_secs(1))
-}
-
 /// Plays epochs with a nominal distance of `interval`.
 pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
     // Each fault of a recording is timed on its own. Crash loops, which hold alerts open, are among the cases.

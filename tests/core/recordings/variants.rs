@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use metawatch::event::Outgoing;
 
-use super::play::{Line, Played, lines, play_lines, read};
-use super::{SECOND, check_no_end_without_a_leader, check_nobody_accused, name_of, outages};
-use crate::support::{Random, files};
+use super::play::{Line, Played, play_lines};
+use super::{Recording, SECOND, all, check_no_end_without_a_leader, check_nobody_accused, outages};
+use crate::support::Random;
 
 const SEED: u64 = 20_261_122;
 
@@ -95,36 +95,29 @@ fn sampled(lines: &[Line], interval: Duration, offset: usize) -> Vec<Line> {
 #[test]
 fn the_order_and_the_number_of_replies_change_nothing() {
     let mut random = Random::new(SEED);
-    for file in files("recordings", ".ndjson.gz") {
-        let plain = lines(&read(&file));
-        let mut shuffled = plain.clone();
+    for Recording { name, lines, played, .. } in all() {
+        let mut shuffled = lines.clone();
         shuffle(&mut shuffled, &mut random);
-        let interval = Duration::from_secs(1);
-        check_same(&name_of(&file), &play_lines(&plain, interval), &play_lines(&shuffled, interval), None);
+        check_same(name, played, &play_lines(&shuffled, Duration::from_secs(1)), None);
     }
 }
 
 #[test]
 fn noise_on_the_inbox_changes_no_alert() {
     let mut random = Random::new(SEED);
-    for file in files("recordings", ".ndjson.gz") {
-        let plain = lines(&read(&file));
-        let mut noisy = plain.clone();
+    for Recording { name, lines, played, .. } in all() {
+        let mut noisy = lines.clone();
         add_noise(&mut noisy, &mut random);
-        let interval = Duration::from_secs(1);
-        let (plain, noisy) = (play_lines(&plain, interval), play_lines(&noisy, interval));
-        check_same(&name_of(&file), &plain, &noisy, Some("META_001"));
+        check_same(name, played, &play_lines(&noisy, Duration::from_secs(1)), Some("META_001"));
     }
 }
 
 #[test]
 fn lost_epochs_and_slow_watchers_accuse_nobody() {
-    for file in files("recordings", ".ndjson.gz") {
-        let recording = name_of(&file);
-        let all = lines(&read(&file));
-        let outages = outages(&recording, &super::play::day(&all));
+    for Recording { name: recording, lines, .. } in all() {
+        let outages = outages(recording, &super::play::day(lines));
         for nth in [2, 3, 7] {
-            let kept: Vec<Line> = all
+            let kept: Vec<Line> = lines
                 .iter()
                 .zip(1..)
                 .filter(|(_, number)| number % nth != 0)
@@ -139,7 +132,7 @@ fn lost_epochs_and_slow_watchers_accuse_nobody() {
             for offset in [0, 1, 3] {
                 let what = format!("{recording} every {seconds} s from epoch {offset}");
                 let interval = Duration::from_secs(seconds);
-                let played = play_lines(&sampled(&all, interval, offset), interval);
+                let played = play_lines(&sampled(lines, interval, offset), interval);
                 check_nobody_accused(&what, &played, &outages);
                 check_no_end_without_a_leader(&what, &played);
             }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use metawatch::alert::State;
-use metawatch::check::Severity;
+use metawatch::check::{CauseKind, Severity};
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::sidecar::Sidecar;
@@ -38,4 +38,29 @@ async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
         .await;
     assert_eq!(paged.event.since, planned.since);
     assert!(paged.event.summary.contains("), and "), "{}", paged.event.summary);
+}
+
+#[tokio::test]
+async fn an_overdue_stop_names_the_server_that_came_back_without_jetstream() {
+    let mut cluster = crate::live::three().await;
+    let url = cluster.url(&cluster.leader().await.unwrap().unwrap());
+    let stopped = cluster.follower("").await.unwrap();
+    let mut watch = cluster.observe(Watching { servers: url.clone(), ..Watching::default() }).await.unwrap();
+    let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
+    let _sidecar = Sidecar::start(&cluster, binary, "only", &url, &["--planned-grace", "15s"]).unwrap();
+    watch.expect_status(Status::Ok).await;
+
+    cluster.stop(&stopped).await.unwrap();
+    let planned = watch.expect_peer(&stopped, State::Firing).await.event;
+    assert_eq!(planned.severity, Severity::Warning, "{}", planned.summary);
+    cluster.set_jetstream(&stopped, false);
+    cluster.boot(&stopped).unwrap();
+    let paged = watch.expect("a page", |event| event.severity == Severity::Critical).await.event;
+    assert_eq!(paged.incident, planned.incident);
+    assert_eq!(paged.cause.map(|cause| cause.kind), Some(CauseKind::JetstreamDisabled), "{}", paged.summary);
+    assert!(
+        paged.summary.contains("JetStream disabled") && !paged.summary.contains("not back"),
+        "{}",
+        paged.summary
+    );
 }

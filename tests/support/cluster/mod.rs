@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use config::Ports;
 pub use config::{Layout, Node, User};
@@ -39,6 +40,9 @@ const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 /// The timeout of a first start, before it is tried again.
 const FIRST_BOOT: Duration = Duration::from_secs(30);
 
+/// Limits how many systems the tests run at once. More would starve each other on two cores.
+static RUNNING: Semaphore = Semaphore::const_new(if cfg!(test) { 12 } else { Semaphore::MAX_PERMITS });
+
 /// Returns the server version for the live tests that do not need a specific one: `$METAWATCH_TEST_VERSION`,
 /// else `None` for the server that is found.
 pub fn tested_version() -> Option<String> {
@@ -54,6 +58,7 @@ pub struct Cluster {
     processes: BTreeMap<String, Process>,
     reaper: Reaper,
     folder: TempDir,
+    _running: SemaphorePermit<'static>,
 }
 
 impl Cluster {
@@ -78,6 +83,7 @@ impl Cluster {
 
     /// Chooses ports and starts the proxies, but no server yet.
     pub async fn prepare(layout: Layout) -> io::Result<Self> {
+        let running = RUNNING.acquire().await.map_err(io::Error::other)?;
         let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
         let mut ports = Vec::new();
         for node in &layout.nodes {
@@ -92,7 +98,7 @@ impl Cluster {
             }
         }
         let reaper = Reaper::start(folder.path())?;
-        Ok(Self { layout, ports, proxies, processes: BTreeMap::new(), reaper, folder })
+        Ok(Self { layout, ports, proxies, processes: BTreeMap::new(), reaper, folder, _running: running })
     }
 
     /// Returns the names of all servers, running or not.
