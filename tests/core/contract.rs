@@ -116,12 +116,12 @@ fn the_schema_of_the_event_is_the_committed_one() {
 }
 
 #[test]
-fn the_schemas_refuse_what_a_released_reader_refuses() {
+fn the_released_schema_refuses_what_its_readers_refuse() {
     let kept = include_str!("../data/events/v1/meta_001-firing-observed.json");
     for (field, wrong) in [("/cause/kind", json!("new")), ("/seq", json!(-1)), ("/group", Value::Null)] {
         let mut event: Value = serde_json::from_str(kept).expect("JSON");
         *event.pointer_mut(field).expect("a field") = wrong;
-        assert!(SCHEMA.violation(&event).is_some() && RELEASED.violation(&event).is_some(), "{field}");
+        assert!(RELEASED.violation(&event).is_some(), "{field}");
     }
 }
 

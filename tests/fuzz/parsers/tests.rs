@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 use std::time::{Duration, Instant};
 
 use super::{TARGETS, Target, mutate};
-use crate::support::{Random, say, tries};
+use crate::support::{Random, say};
 
 impl Target {
     /// Tries inputs while `goes_on` says so for their number. Returns how many there were, and how many of them
@@ -31,7 +31,7 @@ impl Target {
 #[expect(clippy::disallowed_methods, reason = "a long run is limited by real time")]
 fn every_parser_withstands_mutations_of_real_samples() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let (count, seed) = (number("FUZZ_INPUTS").unwrap_or(tries(50, 200)), number("FUZZ_SEED").unwrap_or(1));
+    let (count, seed) = (number("FUZZ_INPUTS").unwrap_or(200), number("FUZZ_SEED").unwrap_or(1));
     let length = number("FUZZ_SECONDS").map(Duration::from_secs);
     let name = std::env::var("FUZZ_TARGET").unwrap_or_else(|_| "all".to_owned());
     let names: Vec<&str> = TARGETS.iter().map(|target| target.name).chain(["all"]).collect();
