@@ -21,7 +21,7 @@ use crate::view::{Answer, ClusterView, GroupView, Part, PeerView};
 const REPLICATED: usize = 3;
 
 /// What is asked. As JSON, it is a request on `<prefix>.ok-to-stop`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Stop {
     /// The names of the servers that would stop together.

@@ -14,14 +14,16 @@ const REPORT_LASTS: Duration = Duration::from_secs(120);
 /// How many reasons of each kind a report has, and their length in bytes.
 const REASONS_MAX: usize = 5;
 const REASON_BYTES: usize = 200;
-/// For how many meta groups reports are kept.
-const GROUPS_MAX: usize = 64;
+/// How many gates are kept.
+const GATES_MAX: usize = 64;
 
 /// One answer, in brief.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GateReport {
     /// The keys of the meta groups that were judged.
     pub(crate) groups: Vec<Name>,
+    /// A hash of what was asked. Callers with other flags get other answers.
+    pub(crate) question: Name,
     pub(crate) open: bool,
     /// What blocks, other than streams and consumers.
     pub(crate) reasons: Vec<String>,
@@ -32,7 +34,7 @@ pub(crate) struct GateReport {
 
 impl GateReport {
     pub(crate) fn bounded(mut self) -> Self {
-        self.groups.truncate(GROUPS_MAX);
+        self.groups.truncate(GATES_MAX);
         self.reasons.truncate(REASONS_MAX);
         self.assets.truncate(REASONS_MAX);
         for text in self.reasons.iter_mut().chain(self.assets.iter_mut().flat_map(|(name, why)| [name, why]))
@@ -43,7 +45,7 @@ impl GateReport {
     }
 }
 
-/// The last report about a meta group.
+/// The last answer to one question about a meta group.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     pub(crate) report: GateReport,
@@ -52,26 +54,29 @@ pub(crate) struct Gate {
     pub(crate) reported: Stamp,
 }
 
-/// The gates by group key.
+/// The gates by group key and question.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gates(BTreeMap<Name, Gate>);
+pub(crate) struct Gates(BTreeMap<(Name, Name), Gate>);
 
 impl Gates {
     pub(crate) fn take(&mut self, report: GateReport, now: Stamp) {
         let report = report.bounded();
         self.0.retain(|_, gate| now.since(gate.reported) < REPORT_LASTS);
         for group in &report.groups {
-            let known = self.0.get(group);
-            if known.is_some() || self.0.len() < GROUPS_MAX {
+            let key = (group.clone(), report.question.clone());
+            let known = self.0.get(&key);
+            if known.is_some() || self.0.len() < GATES_MAX {
                 let since =
                     known.filter(|gate| gate.report.open == report.open).map_or(now, |gate| gate.since);
-                self.0.insert(group.clone(), Gate { report: report.clone(), since, reported: now });
+                self.0.insert(key, Gate { report: report.clone(), since, reported: now });
             }
         }
     }
 
-    /// Returns the gate of a group, if somebody still asks it.
+    /// Returns a gate of a group that somebody still asks: the one that has been closed the longest, if any is.
     pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&Gate> {
-        self.0.get(group).filter(|gate| now.since(gate.reported) < REPORT_LASTS)
+        let own = self.0.iter().filter(|((key, _), _)| key == group).map(|(_, gate)| gate);
+        let asked = own.filter(|gate| now.since(gate.reported) < REPORT_LASTS);
+        asked.min_by_key(|gate| (gate.report.open, gate.since))
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{AssetQuorum, Ruling, Safety};
+use sha2::{Digest, Sha256};
+
+use super::{AssetQuorum, Ruling, Safety, Stop};
+use crate::base::name::{Name, base62};
 use crate::observe::gate_reports::GateReport;
 
 impl Ruling {
@@ -35,8 +38,9 @@ impl Ruling {
         self.voters_unchecked |= voters_unchecked;
     }
 
-    /// Returns what the watchers are told.
-    pub(crate) fn report(&self) -> GateReport {
+    /// Returns what the watchers are told of this answer to `stop`.
+    pub(crate) fn report(&self, stop: &Stop) -> GateReport {
+        let asked = Sha256::digest(serde_json::to_vec(stop).unwrap_or_default());
         let short = self.meta.iter().filter(|left| !left.holds());
         let meta = short.map(|left| match &left.because[..] {
             [] => "the meta group is too small to lose a peer".to_owned(),
@@ -53,6 +57,7 @@ impl Ruling {
             self.changing.iter().map(|it| (it.asset.to_string(), "its members are changing".to_owned()));
         GateReport {
             groups: self.meta.iter().map(|left| left.group.clone()).collect(),
+            question: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
             open: self.safety() == Safety::Safe,
             reasons: self.unknown.iter().cloned().chain(meta).chain(alerts).collect(),
             asset_count: (self.blocking.len() + self.changing.len()) as u64,

@@ -111,7 +111,7 @@ impl Gate {
         let (evidence, alerts) = tokio::join!(evidence, critical_alerts(&link, prefix));
         let ruling = evidence?.judge(stop, &alerts.unwrap_or_default());
         if stop.any {
-            gate_reports::send(&link.client, prefix, &ruling.report()).await;
+            gate_reports::send(&link.client, prefix, &ruling.report(stop)).await;
         }
         Ok(ruling)
     }

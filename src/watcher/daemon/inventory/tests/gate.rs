@@ -12,13 +12,17 @@ fn orders() -> World {
 
 /// Returns what `ok-to-stop --any` reports if s3 has reached this sequence of 1,000.
 fn report(sequence: u64) -> GateReport {
+    report_on(&Stop { any: true, ..Stop::default() }, sequence)
+}
+
+fn report_on(stop: &Stop, sequence: u64) -> GateReport {
     let (mut world, mut history, mut ruling) = (orders(), History::default(), Ruling::default());
     world.store(3, "ORDERS", [1, sequence, sequence]);
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
     let view = view::merge(&gathered, &mut history, &Rules::default());
     let censuses = [(); 2].map(|()| world.census(Census::new(world.now), &Target::all_of(&view.groups[0])));
-    Stop { any: true, ..Stop::default() }.judge(&view.groups[0], &censuses, &[], world.now, &mut ruling);
-    ruling.report()
+    stop.judge(&view.groups[0], &censuses, &[], world.now, &mut ruling);
+    ruling.report(stop)
 }
 
 /// Reports every 30 s for so many minutes, and returns the events.
@@ -52,6 +56,20 @@ fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
     events.extend(watcher.run(120));
     events.extend(probe(&mut watcher, 240, 5));
     assert_eq!(events, [] as [Value; 0]);
+}
+
+#[test]
+fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() {
+    let mut watcher = Watcher::new(orders());
+    let lenient = report_on(&Stop { any: true, ignore: vec!["APP".to_owned()], ..Stop::default() }, 240);
+    assert!(lenient.open);
+    let mut events = Vec::new();
+    for _ in 0..13 {
+        events.extend(probe(&mut watcher, 240, 1));
+        watcher.pipeline.gates.take(lenient.clone(), watcher.world.now);
+        events.extend(watcher.run(5));
+    }
+    assert!(events.len() == 1 && events[0]["state"] == "firing", "{events:#?}");
 }
 
 #[test]
