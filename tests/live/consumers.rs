@@ -47,7 +47,7 @@ fn python() -> Option<Command> {
 
 /// Returns the command for the pager, as it stands on the subscribers' page.
 fn pager() -> Option<Command> {
-    let page = include_str!("../../docs/consumers.md");
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
     let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
     assert!(code.lines().count() <= 25, "{code}");
     python_with(&["-c", code])
