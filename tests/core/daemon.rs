@@ -135,10 +135,8 @@ impl Alone {
     }
 
     fn wake(&mut self, wake: Wake) {
-        #[expect(clippy::disallowed_methods, reason = "how long it takes is what is tested")]
-        let begin = std::time::Instant::now();
-        let effects = self.daemon.handle(wake, stamp(self.now));
-        self.longest = self.longest.max(begin.elapsed());
+        let (effects, took) = crate::support::timed(|| self.daemon.handle(wake, stamp(self.now)));
+        self.longest = self.longest.max(took);
         self.wake_at = self.daemon.next_wake(stamp(self.now));
         for effect in effects {
             self.trace.extend(outline(&effect).map(|effect| format!("{} {effect}\n", self.now)));

@@ -1,10 +1,8 @@
 //! What people look at: the document behind the web page, and the lines of the terminal.
 
-#![allow(clippy::disallowed_methods, reason = "what a status costs is real time")]
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use metawatch::epoch::{Epoch, EpochInput};
 use metawatch::event::Monitor;
@@ -392,10 +390,10 @@ fn ten_thousand_servers_make_no_large_page() {
         }
     }
     looking.watch(&world, 2);
-    let began = Instant::now();
-    let status = looking.status();
-    let document = page::document(Some(&status));
-    let took = began.elapsed();
+    let ((document, status), took) = crate::support::timed(|| {
+        let status = looking.status();
+        (page::document(Some(&status)), status)
+    });
     assert!(document.len() < 256 << 10, "{} bytes in {took:?}", document.len());
     assert!(took < Duration::from_secs(2), "{took:?}");
     assert_eq!((status.counts.groups, status.counts.peers, status.groups.len()), (2_000, 10_000, 40));

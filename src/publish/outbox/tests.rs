@@ -261,27 +261,26 @@ fn a_burst_while_nobody_can_be_told_is_taken_at_once() {
     const LIMIT: usize = 10_000;
     let event = outgoing("", 1, Firing);
     let mut outbox = Outbox::new(LIMIT);
-    #[expect(clippy::disallowed_methods, reason = "how long it takes is what is tested")]
-    let begin = std::time::Instant::now();
-    // No event is replaced and no incident resolved: the hardest case. Then each gets two more events.
-    for round in 1..=3 {
-        for number in 0..LIMIT {
-            let mut event = event.clone();
-            event.event.incident = format!("incident-{number}");
-            event.event.seq = round;
-            event.event.id = format!("incident-{number}.{round}");
-            outbox.enqueue(event, None);
+    let ((), took) = crate::support::timed(|| {
+        // No event is replaced and no incident resolved: the hardest case. Then each gets two more events.
+        for round in 1..=3 {
+            for number in 0..LIMIT {
+                let mut event = event.clone();
+                event.event.incident = format!("incident-{number}");
+                event.event.seq = round;
+                event.event.id = format!("incident-{number}.{round}");
+                outbox.enqueue(event, None);
+            }
+            outbox.release(u64::MAX);
         }
-        outbox.release(u64::MAX);
-    }
-    assert_eq!((outbox.waiting(), outbox.dropped()), (LIMIT, 2 * LIMIT as u64));
-    assert!(outbox.iter().all(|event| event.event.seq == 3), "the newest state of each is there");
-    assert!(outbox.take_losses().len() <= LOSSES_MAX);
-    // Store them one by one.
-    while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
-        outbox.arrived(event.place, 1);
-    }
-    let took = begin.elapsed();
+        assert_eq!((outbox.waiting(), outbox.dropped()), (LIMIT, 2 * LIMIT as u64));
+        assert!(outbox.iter().all(|event| event.event.seq == 3), "the newest state of each is there");
+        assert!(outbox.take_losses().len() <= LOSSES_MAX);
+        // Store them one by one.
+        while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
+            outbox.arrived(event.place, 1);
+        }
+    });
     assert!(outbox.is_empty());
     assert!(took < Duration::from_secs(20), "{took:?}");
 }
