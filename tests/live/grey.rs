@@ -145,8 +145,13 @@ async fn an_election_that_waits_for_a_stopped_server_names_it() {
     cluster.stop("s2").await.unwrap();
     cluster.stop("s3").await.unwrap();
     cluster.wipe("s3").unwrap();
-    // A leader that has not given up would take the emptied server back.
-    watch.expect_heartbeat("no leader", |beat| beat.groups.iter().all(|group| group.leader.is_none())).await;
+    // A leader that has not given up would take the emptied server back. One that stops may still be handing over.
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        watch
+            .expect_heartbeat("no leader", |beat| beat.groups.iter().all(|group| group.leader.is_none()))
+            .await;
+    }
     cluster.boot("s3").unwrap();
     let names_it =
         |event: &AlertEvent| texts(event).iter().any(|text| text.contains("start s2 with the old store"));
