@@ -178,7 +178,7 @@ fn what_is_swapped_or_doubled_changes_no_verdict() {
     let mut random = Random::new(23);
     for input in of_cases() {
         let before = judged(&input.lines, input.interval);
-        for _ in 0..4 {
+        for _ in 0..crate::support::tries(1, 4) {
             let mut damaged = input.lines.clone();
             for at in 0..damaged.len() {
                 Damage::without_loss(at, &damaged, &mut random).apply(&mut damaged);

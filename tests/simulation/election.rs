@@ -69,7 +69,7 @@ fn when_the_active_watcher_and_all_standbys_are_lost_at_once_a_reserve_takes_ove
     for (seed, count, spread) in
         [(21, 4, 500), (22, 8, 500), (23, 30, 500), (24, 150, 1_000), (25, 300, 2_500)]
     {
-        for round in 0..2 {
+        for round in 0..crate::support::tries(1, 2) {
             let mut fleet = Fleet::new(seed + round, count, 500);
             fleet.pass(40_000);
             fleet.lose_electors();

@@ -62,7 +62,6 @@ pub(crate) fn updating() -> bool {
 }
 
 /// Returns how many random inputs a test tries: `few`, or `in_ci` with `CI=true`.
-#[allow(dead_code, reason = "the simulations choose their own seeds")]
 pub(crate) fn tries(few: u64, in_ci: u64) -> u64 {
     if std::env::var_os("CI").is_some_and(|value| value == "true") { in_ci } else { few }
 }
