@@ -22,8 +22,8 @@ const GATES_MAX: usize = 64;
 pub(crate) struct GateReport {
     /// The keys of the meta groups that were judged.
     pub(crate) groups: Vec<Name>,
-    /// A hash of what was asked. Callers with other flags get other answers.
-    pub(crate) question: Name,
+    /// Callers with other flags get other answers, so their reports are kept apart.
+    pub(crate) flags_hash: Name,
     pub(crate) open: bool,
     /// What blocks, other than streams and consumers.
     pub(crate) reasons: Vec<String>,
@@ -45,7 +45,7 @@ impl GateReport {
     }
 }
 
-/// The last answer to one question about a meta group.
+/// The last report about a meta group for one set of flags.
 #[derive(Clone, Debug)]
 pub(crate) struct Gate {
     pub(crate) report: GateReport,
@@ -54,7 +54,7 @@ pub(crate) struct Gate {
     pub(crate) reported: Stamp,
 }
 
-/// The gates by group key and question.
+/// The gates by group key and hash of the flags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gates(BTreeMap<(Name, Name), Gate>);
 
@@ -63,7 +63,7 @@ impl Gates {
         let report = report.bounded();
         self.0.retain(|_, gate| now.since(gate.reported) < REPORT_LASTS);
         for group in &report.groups {
-            let key = (group.clone(), report.question.clone());
+            let key = (group.clone(), report.flags_hash.clone());
             let known = self.0.get(&key);
             if known.is_some() || self.0.len() < GATES_MAX {
                 let since =

@@ -14,8 +14,8 @@ pub(crate) fn path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(below)
 }
 
-/// For a test that computes for seconds, and must not starve those that run in real time. Only Linux has a
-/// priority for each thread.
+/// Keeps a test that computes for seconds from starving those that run in real time. Only Linux has a priority
+/// for each thread.
 pub(crate) fn lower_priority() {
     #[cfg(all(target_os = "linux", feature = "shell"))]
     rustix::process::setpriority_process(None, 19).ok();

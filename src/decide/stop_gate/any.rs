@@ -57,7 +57,7 @@ impl Ruling {
             self.changing.iter().map(|it| (it.asset.to_string(), "its members are changing".to_owned()));
         GateReport {
             groups: self.meta.iter().map(|left| left.group.clone()).collect(),
-            question: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
+            flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
             open: self.safety() == Safety::Safe,
             reasons: self.unknown.iter().cloned().chain(meta).chain(alerts).collect(),
             asset_count: (self.blocking.len() + self.changing.len()) as u64,

@@ -81,7 +81,7 @@ pub(super) fn documents() -> Vec<Vec<u8>> {
     let survey = Survey::new(&step.view.groups[0], None);
     let census = world.census(survey.begin(world.now), &survey.targets);
     let surveyed = survey.finish(&census, &census);
-    let report = r#"{"groups":["default"],"question":"q","open":false,"reasons":["r"],"asset_count":1,"assets":[["A/B","why"]]}"#;
+    let report = r#"{"groups":["default"],"flags_hash":"q","open":false,"reasons":["r"],"asset_count":1,"assets":[["A/B","why"]]}"#;
     let own = [samples::json(&Inventories::from([(surveyed.group, surveyed.inventory)])), report.into()];
     let released = ["run.state.inventory", "run.state.incidents", "run.state.runs", "forward.state"];
     released.map(content).into_iter().chain(own).collect()
