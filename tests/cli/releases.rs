@@ -17,7 +17,7 @@ use super::{Said, finish, metawatch};
 use crate::core::recordings::read;
 use crate::support::{holds, path, pipeline};
 
-pub(crate) const RELEASES: [&str; 3] = ["ae79cf5", "56180db", "7cbc2ad"];
+pub(crate) const RELEASES: [&str; 4] = ["ae79cf5", "56180db", "7cbc2ad", "ceade69"];
 
 /// The names that other programs can depend on, one a line.
 #[derive(Default)]
