@@ -8,7 +8,7 @@
 name: metawatch
 
 x-metawatch: &metawatch
-  image: metawatch:0.3.0
+  image: metawatch:0.4.0
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
