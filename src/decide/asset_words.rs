@@ -1,6 +1,9 @@
 //! The words about streams and consumers that the impact, the checks and the gate share.
 
-use crate::name::{PeerId, shortened, thousands};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::name::{PeerId, join_some, printable, shortened, thousands};
 use crate::observe::replication::{Condition, ReplicaState};
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
@@ -26,12 +29,29 @@ pub(super) fn replica_in_words(server: &str, state: ReplicaState) -> String {
         ReplicaState::Offline => "is offline",
         ReplicaState::Missing => "has not created its replica",
         ReplicaState::NoRaftNode => "runs no Raft node for it",
+        ReplicaState::WriteFailed => "cannot write its replica",
+        ReplicaState::Stopped => "has stopped its Raft node for it, as after a failed write",
         ReplicaState::Behind => "is behind",
         ReplicaState::Holes => "lacks messages that another replica has",
         ReplicaState::Lagging => "does not keep up with the leader",
         ReplicaState::Leaderless => return "it has no leader".to_owned(),
     };
     format!("{server} {words}")
+}
+
+/// Adds the server's own error, if it gave one, to the words about its replica.
+pub(super) fn with_error(words: String, error: Option<&Arc<str>>) -> String {
+    words + &error.map(|error| format!(" ({})", printable(error))).unwrap_or_default()
+}
+
+/// Returns a sentence for each reason why these servers gave no health check.
+pub(crate) fn unchecked_in_words<'a>(servers: impl Iterator<Item = (String, &'a str)>) -> Vec<String> {
+    let mut by_reason = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (name, why) in servers {
+        by_reason.entry(why).or_default().insert(name);
+    }
+    let words = |(why, names)| format!("a write error on {} may go unseen: {why}", join_some(names));
+    by_reason.into_iter().map(words).collect()
 }
 
 /// Returns what is wrong with the members of an asset as a whole.
@@ -54,7 +74,10 @@ pub(super) fn condition_in_words(
     label: impl Fn(PeerId) -> String,
 ) -> Option<String> {
     let leader = condition.leaderless.then(|| replica_in_words("", ReplicaState::Leaderless));
-    let flaws = condition.flaws.iter().map(|(peer, state)| replica_in_words(&label(*peer), *state));
+    let flaws = condition
+        .flaws
+        .iter()
+        .map(|(peer, state)| with_error(replica_in_words(&label(*peer), *state), condition.errors.get(peer)));
     let mut parts: Vec<String> = flaws.collect();
     parts.sort();
     parts.extend(membership_in_words(members, condition.unassigned, condition.stale_voters));

@@ -3,6 +3,7 @@
 //! The condition of each asset comes from the inventory, and who is offline from META_001.
 //! The assets' own leaders call a dead replica current for 9 to 12 s.
 
+mod health_checks;
 mod keeper;
 mod updates;
 
@@ -14,10 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use super::asset_words::{assets_in_words, condition_in_words};
 pub(crate) use super::catch_up::CatchUp;
+pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
 
-use crate::alert::{Alert, AlertTable, Identity};
+use crate::alert::{Alert, AlertTable, Identity, State};
 use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId, printable, shortened};
 use crate::observe::census::{AccountNames, AssetKey};
@@ -144,8 +146,15 @@ fn online(group: &GroupView, findings: &[Finding], alerts: &AlertTable) -> BTree
     };
     let accused: BTreeSet<PeerId> =
         check::peers_of(findings).filter(is_accused).filter_map(|finding| finding.peer).collect();
+    // A peer that the meta leader no longer hears is offline, even if it answers us.
+    let is_confirmed = |finding: &&Finding| {
+        let fires = || alerts.get(&Identity::of(finding)).is_some_and(|alert| alert.state == State::Firing);
+        finding.verdict == Verdict::Fault || (finding.verdict == Verdict::Unknown && group.led && fires())
+    };
+    let confirmed: BTreeSet<PeerId> =
+        check::peers_of(findings).filter(is_confirmed).filter_map(|finding| finding.peer).collect();
     let serves = |peer: &&PeerView| match peer.answer {
-        Answer::Member | Answer::Unreadable => true,
+        Answer::Member | Answer::Unreadable => !confirmed.contains(&peer.id) || peer.contradicts_its_flag(),
         Answer::Disabled | Answer::Standalone => false,
         Answer::None => peer.has_other_sign_of_life() || !accused.contains(&peer.id),
     };
@@ -172,7 +181,7 @@ impl AssetReport {
             age_ms: millis(between(oldest, now.wall_ns())),
             ..AssetImpact::default()
         };
-        let answering = members().filter(|peer| peer.answer == Answer::Member);
+        let answering = members().filter(|peer| peer.answer == Answer::Member && online.contains(&peer.id));
         let catch_up =
             answering.filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory)?))).collect();
         let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
@@ -229,6 +238,12 @@ impl AssetReport {
         }
         assets.sort_unstable();
         assets
+    }
+
+    /// Returns the servers that are online and gave no health check, each with the reason.
+    pub(crate) fn health_unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
+        let unchecked = self.inventory.health_unchecked.iter();
+        unchecked.filter(|(peer, _)| self.online.contains(peer)).map(|(peer, why)| (*peer, why.as_str()))
     }
 
     /// Whether any selected asset is known, affected or not.

@@ -5,6 +5,7 @@
 
 mod backlog;
 mod losses;
+mod own_health;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use backlog::Backlog;
 use losses::Sequences;
 pub(crate) use losses::{Loss, LostStream};
+pub(crate) use own_health::{OwnHealth, Task};
 pub(crate) use survey::{Survey, Surveyed};
 
 use super::census::{AccountNames, AssetKey};
@@ -50,6 +52,9 @@ pub(crate) struct Inventory {
     /// Whether Raft groups may have voters that no list shows, because `RAFTZ` could not be had.
     #[serde(default)]
     pub(crate) voters_unchecked: bool,
+    /// The servers that listed streams but gave no health check, each with the reason.
+    #[serde(skip)]
+    pub(crate) health_unchecked: BTreeMap<PeerId, String>,
     #[serde(default)]
     sequences: Arc<Sequences>,
     /// The recent losses of messages, the oldest first.
@@ -72,10 +77,30 @@ impl Inventory {
         self.holders.get(&peer.id).filter(|holder| holder.run.as_ref() == Some(&peer.server_id))
     }
 
+    /// Whether this run of a peer has listed its assets in the last survey.
+    pub(crate) fn has_listed(&self, peer: PeerId, run: &Name) -> bool {
+        self.holders
+            .get(&peer)
+            .is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
+    }
+
     /// Returns for how long surveys have shown these assets to be unhealthy; `None` if they are healthy. The
     /// time since the last survey is no evidence.
     pub(crate) fn unhealthy_for(&self, placement: &Placement) -> Option<Duration> {
         Some(between(placement.since_ns?, self.taken_ns))
+    }
+
+    /// Whether assets are broken in a way that may still pass by itself, as an election does.
+    pub(crate) fn needs_confirming(&self) -> bool {
+        self.placements.iter().any(|it| it.may_pass() && self.unhealthy_for(it) < Some(BROKEN_AFTER))
+    }
+
+    /// Counts assets as healthy that only the last survey has found broken, unless that cannot pass by itself.
+    pub(crate) fn forget_new_faults(&mut self) {
+        let is_new = |it: &&mut Placement| it.may_pass() && it.since_ns == Some(self.taken_ns);
+        for placement in Arc::make_mut(&mut self.placements).iter_mut().filter(is_new) {
+            (placement.condition, placement.since_ns) = Default::default();
+        }
     }
 }
 
@@ -90,6 +115,9 @@ pub(crate) struct Holder {
     /// Whether it may have held other assets since.
     pub(crate) outdated: bool,
     pub(crate) backlog: Option<Arc<Backlog>>,
+    /// Whether one of those assets was broken. While the peer is offline, no list shows whether it still is.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) had_broken: bool,
 }
 
 /// The names of assets, by what they belong to.
@@ -117,6 +145,10 @@ impl Placement {
             Some(consumer) => (self.consumers.entry(account).or_default(), stream, consumer),
         };
         names.entry(owner).or_insert_with(|| Vec::with_capacity(1)).push(name);
+    }
+
+    fn may_pass(&self) -> bool {
+        self.condition.is_broken() && self.condition.errors.is_empty()
     }
 
     /// Returns the numbers of streams and consumers.

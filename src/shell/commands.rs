@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 mod example;
 mod explain;
 pub(crate) mod forward;
+mod health;
 mod history;
 mod impact;
 mod listen;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::decide::asset_words::assets_in_words;
+use crate::decide::asset_words::{assets_in_words, unchecked_in_words};
 use crate::decide::impact::{AffectedAsset, AssetImpact, AssetReports, CatchUp, Harm, Selection};
 use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop};
 use crate::name::{Name, join_some, printable, thousands};
@@ -19,6 +19,12 @@ The voters of the streams could not be checked: that needs RAFTZ (nats-server
 2.10.26 or later, and the permission). A stream from which a peer was removed,
 or that was scaled down, may need more votes than it shows.";
 
+/// A stream can refuse messages for reasons that no replica shows, so an empty list must not read as "all is well".
+const WHAT_IS_CHECKED: &str = "\
+Checked: leaders, replicas in sync, and the write errors that servers report.
+Not checked: storage limits of accounts and streams, consumers' lag, and write
+errors that a server hides (`metawatch explain META_107`).";
+
 /// Everything that is affected, in all meta groups.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ImpactList {
@@ -29,6 +35,9 @@ pub(crate) struct ImpactList {
     unavailable: Vec<Listed>,
     no_margin: Vec<Listed>,
     catch_up: Vec<CatchUp>,
+    /// What is usually checked and could not be this time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked: Vec<String>,
     #[serde(skip)]
     several_groups: bool,
 }
@@ -58,6 +67,8 @@ impl ImpactList {
             list.unavailable.extend(listed(Harm::Unavailable));
             list.no_margin.extend(listed(Harm::Degraded));
             list.catch_up.extend(report.catch_up.values().cloned());
+            let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
+            list.unchecked.extend(unchecked_in_words(report.health_unchecked().filter_map(label)));
             let peers = view.group(key).into_iter().flat_map(|group| &group.peers);
             list.offline.extend(peers.filter(|peer| !report.online.contains(&peer.id)).map(PeerView::label));
         }
@@ -81,9 +92,9 @@ impl ImpactList {
     }
 
     pub(crate) fn text(&self) -> String {
-        let nothing = if self.sums.complete { "is affected" } else { "is known to be affected" };
-        let mut lines =
-            vec![self.sums.words().unwrap_or_else(|| format!("no stream or durable consumer {nothing}"))];
+        let nothing =
+            || format!("no stream or durable consumer was found unavailable or degraded\n{WHAT_IS_CHECKED}");
+        let mut lines = vec![self.sums.words().unwrap_or_else(nothing)];
         if !self.offline.is_empty() {
             let age = human_duration(Duration::from_millis(self.sums.age_ms));
             lines.push(format!("offline: {}; the inventory is up to {age} old", self.offline.join(", ")));
@@ -96,6 +107,7 @@ impl ImpactList {
             );
         }
         lines.extend(self.sums.voters_unchecked.then(|| VOTERS_UNCHECKED.to_owned()));
+        lines.extend(self.unchecked.iter().cloned());
         lines.extend(self.catch_up.iter().map(CatchUp::words));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));

@@ -179,7 +179,9 @@ impl Schedule {
                 Output::SaveAnnex(annex, _) => {
                     self.input_later((self.hangs_until - self.now).max(10), Input::AnnexSaved(annex, Ok(())));
                 }
-                Output::RefreshAssets(_) | Output::ServeInventories(_) => panic!("the inventory is off"),
+                Output::RefreshAssets(_) | Output::CheckHealth(_) | Output::ServeInventories(_) => {
+                    panic!("the inventory is off")
+                }
             }
         }
         assert!(self.daemon.outbox().iter().count() <= 10_000);

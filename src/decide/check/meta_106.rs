@@ -3,6 +3,7 @@
 
 use super::level::fault;
 use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
+use crate::base::code::META_001;
 use crate::decide::catch_up::CatchUp;
 use crate::observe::view::{Answer, GroupView};
 
@@ -26,7 +27,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     for peer in &group.peers {
         let finding = Judgement::new(check, group, Some(peer.id), Verdict::Unknown);
         let is_gone = |other: &Judgement| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
-        let answers = peer.answer == Answer::Member;
+        let is_offline = |other: &Judgement| {
+            other.check == META_001 && other.peer == Some(peer.id) && other.verdict == Verdict::Fault
+        };
+        let answers = peer.answer == Answer::Member && !findings.iter().any(is_offline);
         let finding = match CatchUp::pending(peer, inventory).filter(|_| answers && peer.member) {
             _ if findings.iter().any(is_gone) => finding.with(Verdict::Gone),
             Some(catch_up) if catch_up.is_stalled() => {

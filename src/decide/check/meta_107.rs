@@ -1,19 +1,24 @@
-//! META_107: all peers are online, and still streams or consumers stay without a leader or a whole replica. This
+//! META_107: streams or consumers stay without a leader or a whole replica, and no offline peer explains that. This
 //! check is in no published catalogue; the code is our own.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
-use crate::base::name::{PeerId, shortened};
+use super::{Check, Context, Finding, Judgement, Severity, Situation, Subject, Verdict, peers_of};
+use crate::base::code::META_001;
+use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{assets_in_words, condition_in_words, some_names};
+use crate::observe::census::AssetKey;
 use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
-use crate::observe::replication::Harm;
+use crate::observe::replication::{Harm, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
 /// How many assets the evidence names.
 const NAMED_MAX: usize = 5;
+/// A write error does not pass. This only lets a server that loses its whole disk get one alert, from META_001.
+const WRITE_ERROR_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) const CHECK: Check = Check {
     code: "META_107",
@@ -28,61 +33,162 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
-    let members = || group.peers.iter().filter(|peer| peer.member);
-    let is_current = |inventory: &&Inventory| {
-        group.led && members().all(|peer| peer.answer == Answer::Member && inventory.measured(peer).is_some())
-    };
-    let Some(inventory) = context.inventories.get(&group.key).filter(is_current) else {
+    let Some(inventory) = context.inventories.get(&group.key) else {
         return findings.extend(without_data(check, group, None, context));
     };
-    let broken = || inventory.placements.iter().filter(|placement| placement.condition.is_broken());
-    let lasting: Vec<&Placement> =
-        broken().filter(|it| inventory.unhealthy_for(it) >= Some(BROKEN_AFTER)).collect();
+    let is_offline = |peer| {
+        let is_doubted = |it: &Judgement| it.verdict.is_bad() || context.is_open(it);
+        findings.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_doubted(it))
+    };
+    let case = Case::new(group, inventory, is_offline, context.names_assets);
+    let lasts = |it: &&Placement| {
+        let has_write_error = it.condition.flaws.values().any(|state| *state == ReplicaState::WriteFailed);
+        inventory.unhealthy_for(it) >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
+    };
+    let lasting: Vec<&Placement> = case.broken().filter(lasts).collect();
     if lasting.is_empty() {
-        let verdict = if broken().next().is_none() { Verdict::Clear } else { Verdict::Unknown };
+        let verdict = if case.is_mended() { Verdict::Clear } else { Verdict::Unknown };
         return findings.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
     }
     let since = lasting.iter().filter_map(|it| it.since_ns).min().map(|ns| Stamp::at_wall(ns, context.now));
-    let finding = Judgement::new(check, group, None, Verdict::Fault);
-    findings.push(describe(finding, &lasting, inventory, group, context).since(since));
+    findings.push(case.describe(&lasting).since(since));
 }
 
-fn describe(
-    mut finding: Judgement,
-    lasting: &[&Placement],
-    inventory: &Inventory,
+/// Returns the fault that the inventory of a command shows, which cannot wait to see how long it lasts. `findings`
+/// are those about the group.
+pub(crate) fn broken_assets(
     group: &GroupView,
-    context: &Context<'_>,
-) -> Judgement {
-    let online: BTreeSet<PeerId> =
-        group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id).collect();
-    let harm = |it: &Placement| it.condition.harm(&it.members, &online).unwrap_or(Harm::Degraded);
-    let first = lasting.iter().flat_map(|it| it.keys().take(NAMED_MAX).map(|key| (harm(it), key, *it)));
-    let mut first: Vec<_> = first.collect();
-    first.sort_by_key(|(harm, key, _)| (key.consumer.is_some(), *harm, key.clone()));
-    let totals = |wanted| {
-        let totals = lasting.iter().filter(|it| harm(it) == wanted).map(|it| it.totals());
-        totals.fold((0, 0), |(a, b), (streams, consumers)| (a + streams, b + consumers))
-    };
-    let (unavailable, degraded) = (totals(Harm::Unavailable), totals(Harm::Degraded));
-    let has_streams = unavailable.0 + degraded.0 > 0;
-    let parts = [(Harm::Unavailable, unavailable, "unavailable"), (Harm::Degraded, degraded, "degraded")];
-    let parts = parts.into_iter().filter_map(|(wanted, (streams, consumers), word)| {
-        let (count, consumers) = if has_streams { (streams, 0) } else { (consumers, consumers) };
-        let named =
-            first.iter().find(|(harm, ..)| *harm == wanted).filter(|_| context.names_assets && count > 0);
-        let name = named.map(|(_, key, _)| some_names(&key.label(&inventory.accounts), count));
-        Some(format!("{} {word}", name.or_else(|| assets_in_words(streams, consumers))?))
-    });
-    let words = format!("{} with all peers online", parts.collect::<Vec<_>>().join(", "));
-    let reasons =
-        first.iter().take(NAMED_MAX).filter_map(|(_, key, Placement { members, condition, .. })| {
-            let why = condition_in_words(condition, members.len(), |peer| group.label_of(peer))?;
-            let unnamed = if key.consumer.is_some() { "a consumer" } else { "a stream" };
-            let name = context.names_assets.then(|| shortened(&key.label(&inventory.accounts), 120));
-            Some(format!("{}: {why}", name.as_deref().unwrap_or(unnamed)))
+    findings: &[Finding],
+    inventory: &Inventory,
+) -> Option<Judgement> {
+    let is_offline = |peer| peers_of(findings).any(|it| it.peer == Some(peer) && it.verdict.is_bad());
+    let case = Case::new(group, inventory, is_offline, true);
+    let broken: Vec<&Placement> = case.broken().collect();
+    (!broken.is_empty()).then(|| case.describe(&broken))
+}
+
+/// One group with its inventory.
+struct Case<'a> {
+    group: &'a GroupView,
+    inventory: &'a Inventory,
+    /// The members that take part in the meta group, and that the inventory shows as they are now.
+    online: BTreeSet<PeerId>,
+    /// Whether those are all members, and they have a leader.
+    is_whole: bool,
+    /// The members that may serve their replicas, for all that is known.
+    serving: BTreeSet<PeerId>,
+    names: bool,
+}
+
+impl<'a> Case<'a> {
+    fn new(
+        group: &'a GroupView,
+        inventory: &'a Inventory,
+        is_offline: impl Fn(PeerId) -> bool,
+        names: bool,
+    ) -> Self {
+        let members = || group.peers.iter().filter(|peer| peer.member);
+        let serving: BTreeSet<PeerId> = members().map(|peer| peer.id).filter(|id| !is_offline(*id)).collect();
+        let listed =
+            members().filter(|peer| peer.answer == Answer::Member && inventory.measured(peer).is_some());
+        let online: BTreeSet<PeerId> = listed.map(|peer| peer.id).filter(|id| serving.contains(id)).collect();
+        Self {
+            group,
+            inventory,
+            is_whole: group.led && online.len() == members().count(),
+            online,
+            serving,
+            names,
+        }
+    }
+
+    /// Returns the assets that are broken. An offline peer can explain everything but a failed write on another one.
+    fn broken(&self) -> impl Iterator<Item = &'a Placement> {
+        self.inventory.placements.iter().filter(|it| {
+            let is_broken = it.condition.is_broken() || self.harm(it) == Harm::Unavailable;
+            (self.is_whole && is_broken) || self.cannot_write(it).next().is_some()
+        })
+    }
+
+    /// Whether nothing is broken, and no peer that is offline had something broken when it left.
+    fn is_mended(&self) -> bool {
+        let Inventory { holders, placements, .. } = self.inventory;
+        self.group.led
+            && !self.online.is_empty()
+            && placements.iter().all(|it| !it.condition.is_broken())
+            && holders.values().all(|holder| !holder.had_broken)
+    }
+
+    fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
+        let flaws = placement.condition.flaws.iter();
+        flaws
+            .filter(|(peer, state)| state.cannot_write() && self.online.contains(peer))
+            .map(|(peer, _)| *peer)
+    }
+
+    fn harm(&self, placement: &Placement) -> Harm {
+        placement.condition.harm(&placement.members, &self.serving).unwrap_or(Harm::Degraded)
+    }
+
+    fn describe(&self, broken: &[&Placement]) -> Judgement {
+        let first =
+            broken.iter().flat_map(|it| it.keys().take(NAMED_MAX).map(|key| (self.harm(it), key, *it)));
+        let mut first: Vec<_> = first.collect();
+        first.sort_by_key(|(harm, key, it)| {
+            (key.consumer.is_some(), *harm, self.cannot_write(it).next().is_none(), key.clone())
         });
-    // Consumers that come and go are no news.
-    finding.occurrence = Some(unavailable.0.rotate_left(32) ^ degraded.0);
-    fault(finding, Situation::AssetsBroken, words, reasons.collect())
+        let totals = |wanted| {
+            let totals = broken.iter().filter(|it| self.harm(it) == wanted).map(|it| it.totals());
+            totals.fold((0, 0), |(a, b), (streams, consumers)| (a + streams, b + consumers))
+        };
+        let (unavailable, degraded) = (totals(Harm::Unavailable), totals(Harm::Degraded));
+        let has_streams = unavailable.0 + degraded.0 > 0;
+        let parts = [(Harm::Unavailable, unavailable, "unavailable"), (Harm::Degraded, degraded, "degraded")];
+        let parts = parts.into_iter().filter_map(|(wanted, (streams, consumers), word)| {
+            let (count, consumers) = if has_streams { (streams, 0) } else { (consumers, consumers) };
+            let named = first.iter().find(|(harm, ..)| *harm == wanted).filter(|_| self.names && count > 0);
+            let name = named.map(|(_, key, _)| some_names(&key.label(&self.inventory.accounts), count));
+            Some(format!("{} {word}", name.or_else(|| assets_in_words(streams, consumers))?))
+        });
+        let assets = parts.collect::<Vec<_>>().join(", ");
+        let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
+        let (situation, words) = if due_to.is_empty() {
+            (Situation::AssetsBroken, format!("{assets} with all peers online"))
+        } else {
+            let error = first.iter().find_map(|(.., it)| it.condition.errors.values().next());
+            (
+                Situation::ReplicasCannotWrite,
+                format!("{assets}: {}", self.cause(&due_to, error.map(|it| &**it))),
+            )
+        };
+        let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
+        let mut finding =
+            fault(Judgement::new(&CHECK, self.group, None, Verdict::Fault), situation, words, because);
+        let is_outage = |it: &&Placement| {
+            it.totals().0 > 0 && self.harm(it) == Harm::Unavailable && self.cannot_write(it).next().is_some()
+        };
+        if broken.iter().any(is_outage) {
+            finding.severity = Severity::Critical;
+        }
+        // Consumers that come and go are no news.
+        finding.occurrence =
+            Some((due_to.len() as u64).rotate_left(56) ^ unavailable.0.rotate_left(28) ^ degraded.0);
+        Judgement { due_to: due_to.into_iter().collect(), ..finding }
+    }
+
+    /// Returns `s1 and s2 cannot write (no space left on device)`.
+    fn cause(&self, servers: &BTreeSet<PeerId>, error: Option<&str>) -> String {
+        let names: BTreeSet<String> = servers.iter().map(|peer| self.group.label_of(*peer)).collect();
+        match (join_some(names), error.and_then(|error| error.rsplit(": ").next())) {
+            (names, Some(error)) => format!("{names} cannot write ({error})"),
+            (names, None) => format!("Raft has stopped on {names}"),
+        }
+    }
+
+    fn reason(&self, key: &AssetKey, Placement { members, condition, .. }: &Placement) -> Option<String> {
+        let why = condition_in_words(condition, members.len(), |peer| self.group.label_of(peer))?;
+        let unnamed = if key.consumer.is_some() { "a consumer" } else { "a stream" };
+        let name = self.names.then(|| shortened(&key.label(&self.inventory.accounts), 120));
+        Some(format!("{}: {why}", name.as_deref().unwrap_or(unnamed)))
+    }
 }

@@ -1,14 +1,15 @@
 //! A watcher's inventories: what the epochs show to be outdated, and when to ask the servers again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{AssetReports, reports};
+use super::health_checks::HealthRounds;
+use super::{AssetReports, HealthAnswers, HealthRound, reports};
 use crate::alert::AlertTable;
 use crate::check::{self, Finding, Verdict};
-use crate::name::Name;
+use crate::name::{Name, PeerId};
 use crate::observe::census::Target;
-use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large};
+use crate::observe::inventory::{Inventories, Inventory, OwnHealth, Survey, Surveyed, Task, is_too_large};
 use crate::stamp::{Stamp, between};
 use crate::view::{Answer, ClusterView, GroupView};
 
@@ -21,6 +22,10 @@ const PAUSE_PER_REPLICA: Duration = Duration::from_millis(35);
 const CATCH_UP_FACTOR: u32 = 10;
 /// A new stream is looked at for its first messages this many times as seldom.
 const EMPTY_FACTOR: u32 = 3;
+/// Where only an inventory shows a write error, one is taken this often, or as for a new stream if that is less often.
+const FOR_WRITE_ERRORS: Duration = Duration::from_secs(40);
+/// A server in lame duck mode takes no new connection for 2 minutes by default, which is no fault of the watcher.
+const LAME_DUCK_MAX: Duration = Duration::from_secs(150);
 /// A watcher that takes over an inventory first lets the epochs judge the crash that may be the reason.
 const AFTER_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long the inventory of a group is kept that the epochs do not show.
@@ -52,6 +57,10 @@ pub(crate) struct InventoryKeeper {
     changed: bool,
     /// Whether a survey is under way.
     surveying: bool,
+    health_rounds: HealthRounds,
+    own_health: OwnHealth,
+    /// The peers, by group, that are offline although they answer.
+    cut_off: BTreeSet<(Name, PeerId)>,
 }
 
 /// The last survey of a group.
@@ -73,6 +82,11 @@ impl InventoryKeeper {
         &self.reports
     }
 
+    /// Returns `None` if there is no inventory, and thus no attempt to judge the watcher by.
+    pub(crate) fn own_health(&self) -> Option<&OwnHealth> {
+        self.options.every.map(|_| &self.own_health)
+    }
+
     pub(crate) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
@@ -82,6 +96,7 @@ impl InventoryKeeper {
         let Some(every) = self.options.every else { return };
         self.inventories = inventories;
         self.paces.clear();
+        self.own_health = OwnHealth::default();
         for Inventory { taken_ns, holders, .. } in self.inventories.values_mut() {
             // Nobody has watched what the peers that were online then have been given since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
@@ -98,14 +113,26 @@ impl InventoryKeeper {
             for finding in check::peers_of(check::of_group(findings, key)) {
                 let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
                 let Some(holder) = inventory.holders.get_mut(&peer.id) else { continue };
-                if finding.verdict == Verdict::Fault && peer.answer != Answer::Member {
-                    holder.run = None;
+                match (finding.verdict, peer.answer) {
+                    (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
+                    (Verdict::Fault, _) => holder.run = None,
+                    // What it listed while it was cut off is as outdated as the list of a peer that was silent.
+                    (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {
+                        holder.run = None;
+                        self.paces
+                            .values_mut()
+                            .for_each(|pace| pace.runs.retain(|run| *run != peer.server_id));
+                    }
+                    _ => {}
                 }
                 if !holder.outdated && Target::totals_of(peer).is_some_and(|totals| totals != holder.totals) {
                     (holder.outdated, self.changed) = (true, true);
                 }
             }
         }
+        let inventories = &self.inventories;
+        self.cut_off
+            .retain(|(key, peer)| inventories.get(key).is_some_and(|it| it.holders.contains_key(peer)));
         self.reports = reports(&self.inventories, view, findings, alerts, self.options.names);
     }
 
@@ -119,12 +146,33 @@ impl InventoryKeeper {
         let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
             let first = || Pace { ended: now, runs: Vec::new(), failures: 0 };
             let pace = self.paces.entry(group.key.clone()).or_insert_with(first);
-            (pace.ended.plus(pace.pause(group, self.inventories.get(&group.key)).min(every)), group)
+            let pause = pace.pause(group, self.inventories.get(&group.key), &self.health_rounds);
+            (pace.ended.plus(pause.min(every)), group)
         });
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
-        self.paces.get_mut(&group.key)?.runs = Target::all_of(group).into_iter().map(|it| it.run).collect();
+        let runs: Vec<Name> = Target::all_of(group).into_iter().map(|it| it.run).collect();
+        self.health_rounds.looked_at(&runs);
+        self.paces.get_mut(&group.key)?.runs = runs;
         self.surveying = true;
         Some(Survey::new(group, self.inventories.get(&group.key)))
+    }
+
+    /// Returns the next round of health checks if it is due. Its result goes to [`Self::health_checked`].
+    pub(crate) fn due_health_round(&mut self, view: &ClusterView, now: Stamp) -> Option<HealthRound> {
+        self.options.every.filter(|_| !is_too_large(view))?;
+        let round = self.health_rounds.due(view, now)?;
+        let mut announcements =
+            view.groups.iter().flat_map(|it| &it.peers).filter_map(|it| it.symptoms.announced);
+        let is_stopping = announcements.any(|(at, _)| now.since(at) < LAME_DUCK_MAX);
+        self.own_health.retain(|group| view.group(group).is_some() && !is_stopping);
+        Some(round)
+    }
+
+    pub(crate) fn health_checked(&mut self, answers: HealthAnswers, now: Stamp) {
+        let failure = answers.as_ref().err().cloned();
+        if let Some(group) = self.health_rounds.answered(answers, now) {
+            self.own_health.record(Task::Connect, &group, failure, now);
+        }
     }
 
     /// Takes the result of a survey. Returns how many in a row have lacked a reply.
@@ -134,6 +182,7 @@ impl InventoryKeeper {
         let Some(pace) = self.paces.get_mut(&group) else { return 0 };
         (pace.ended, pace.failures) =
             (now, if failures.is_empty() { 0 } else { pace.failures.saturating_add(1) });
+        self.own_health.record(Task::TakeInventory, &group, failures.into_iter().next(), now);
         self.inventories.insert(group, inventory);
         self.changed = true;
         pace.failures
@@ -142,7 +191,7 @@ impl InventoryKeeper {
 
 impl Pace {
     /// Returns how long after the last survey the next one is needed, if sooner than the regular one.
-    fn pause(&self, group: &GroupView, inventory: Option<&Inventory>) -> Duration {
+    fn pause(&self, group: &GroupView, inventory: Option<&Inventory>, health: &HealthRounds) -> Duration {
         let Some(inventory) = inventory else { return Duration::ZERO };
         let targets = Target::all_of(group);
         let holders: Option<Vec<_>> =
@@ -166,13 +215,16 @@ impl Pace {
             holders.iter().any(|holder| holder.outdated) || inventory.holders.keys().copied().any(is_removed);
         let faults = inventory.placements.iter().filter_map(|placement| inventory.unhealthy_for(placement));
         let is_calm = targets.iter().map(|target| &target.run).eq(&self.runs);
+        let seldom = slow * EMPTY_FACTOR;
+        let hides_errors = targets.iter().any(Target::hides_write_errors)
+            && inventory.placements.iter().any(|placement| placement.members.len() > 1);
         let pauses = [
+            health.has_news(&targets).then_some(PAUSE_MIN),
+            hides_errors.then_some(seldom.max(FOR_WRITE_ERRORS)),
             self.runs.is_empty().then_some(AFTER_TAKEOVER),
             stalls.chain(faults).min().map(|lasted| quick.max(lasted / CATCH_UP_FACTOR)),
             inventory.suspects_loss.then_some(quick),
-            inventory
-                .youngest_empty
-                .map(|age| (slow * EMPTY_FACTOR).max(PAUSE_MIN).max(age / CATCH_UP_FACTOR)),
+            inventory.youngest_empty.map(|age| seldom.max(PAUSE_MIN).max(age / CATCH_UP_FACTOR)),
             changed.then_some(if is_calm { slow.max(PAUSE_MIN) } else { quick }),
         ];
         pauses.into_iter().flatten().min().unwrap_or(Duration::MAX)

@@ -133,6 +133,8 @@ struct Draft<'a> {
     now_ns: i64,
     /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
+    /// The earlier condition of each asset that had a replica which could not write.
+    failed: BTreeMap<AssetKey, &'a Condition>,
     placements: BTreeMap<(BTreeSet<PeerId>, Condition, Option<i64>), Placement>,
     accounts: AccountNames,
     backlogs: BTreeMap<PeerId, Backlog>,
@@ -151,7 +153,10 @@ impl<'a> Draft<'a> {
             survey.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
+        let has_failed = |it: &&Placement| it.condition.flaws.values().any(|state| state.cannot_write());
+        let failed = survey.before.placements.iter().filter(has_failed);
         Self {
+            failed: failed.flat_map(|it| it.keys().map(move |key| (key, &it.condition))).collect(),
             survey,
             census,
             now_ns,
@@ -189,8 +194,30 @@ impl<'a> Draft<'a> {
         self.loss.add(LostStream { label: key.label(&self.accounts), sequences }, runs);
     }
 
+    /// A replica that could not write stays so until its server restarts, or a reply shows otherwise.
+    fn condition(&self, asset: &JudgedAsset<'_>) -> Condition {
+        let mut condition = Condition::of(asset);
+        let Some(earlier) = self.failed.get(asset.key) else { return condition };
+        let failed = earlier
+            .flaws
+            .iter()
+            .filter(|(peer, state)| state.cannot_write() && asset.replicas.contains_key(peer));
+        for (peer, state) in failed {
+            let has_restarted =
+                self.census.servers.get(peer).is_some_and(|it| !self.survey.has_stayed(*peer, &it.run));
+            if !has_restarted
+                && !self.census.has_checked(*peer, asset.key)
+                && !condition.errors.contains_key(peer)
+            {
+                condition.flaws.insert(*peer, *state);
+                condition.errors.extend(earlier.errors.get(peer).map(|error| (*peer, error.clone())));
+            }
+        }
+        condition
+    }
+
     fn add_listed(&mut self, asset: &JudgedAsset<'_>) {
-        self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), Condition::of(asset));
+        self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), self.condition(asset));
         if asset.change == Some(Change::Created) {
             return self.sequences.keep(asset.key, &self.survey.before.sequences);
         }
@@ -234,7 +261,11 @@ impl<'a> Draft<'a> {
     fn add_unlisted(&mut self, key: AssetKey, Placement { members, condition, .. }: &Placement) {
         let answering = members.iter().filter(|peer| self.census.servers.contains_key(peer));
         let flaws = answering.map(|peer| (*peer, ReplicaState::Missing)).collect();
-        self.place(key, members.clone(), Condition { flaws, leaderless: false, ..condition.clone() });
+        self.place(
+            key,
+            members.clone(),
+            Condition { flaws, errors: BTreeMap::new(), leaderless: false, ..condition.clone() },
+        );
     }
 
     fn finish(mut self, later: &Census) -> Inventory {
@@ -247,7 +278,12 @@ impl<'a> Draft<'a> {
             let backlog =
                 self.backlogs.remove(peer).map(|backlog| Arc::new(backlog.after(earlier.as_deref())));
             let totals = reporter.totals;
-            holders.insert(*peer, Holder { listed_ns: taken_ns, run, totals, outdated: false, backlog });
+            let had_broken =
+                self.placements.keys().any(|(members, it, _)| it.is_broken() && members.contains(peer));
+            holders.insert(
+                *peer,
+                Holder { listed_ns: taken_ns, run, totals, outdated: false, backlog, had_broken },
+            );
         }
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
@@ -264,6 +300,12 @@ impl<'a> Draft<'a> {
                 .collect(),
             accounts: Arc::new(self.accounts),
             voters_unchecked: self.voters_unchecked,
+            health_unchecked: self
+                .census
+                .faults
+                .unchecked()
+                .map(|(peer, why)| (peer, why.to_owned()))
+                .collect(),
             suspects_loss: self.sequences.are_in_doubt(),
             sequences: Arc::new(self.sequences),
             losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),

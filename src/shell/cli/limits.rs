@@ -176,6 +176,7 @@ mod tests {
             "META_108",
             "META_109",
             "META_110",
+            "META_111",
             "SERVER_019",
         ];
         check_chosen("--checks META_004,default", Some(&usual));

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
+use super::health::HealthChecks;
 use super::look::{AssetFlags, Depth, assets, observe_and_then};
 use super::place::Place;
 use super::settings::rules;
+use crate::decide::check::ASSETS_BROKEN;
+use crate::decide::open_alert::OpenAlert;
 use crate::observe::view::RemarkKind;
+use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::assets::Assets;
 use crate::present::report::style::folded;
@@ -15,7 +20,7 @@ use crate::present::report::{CheckReport, Report, Status, json, nagios, promethe
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::{NoAnswer, critical_alerts};
+use crate::shell::nats::ask_watcher::{NoAnswer, open_alerts};
 use crate::shell::nats::connect::Roamer;
 use crate::shell::terminal::report::{self, Out};
 
@@ -83,14 +88,18 @@ fn check_report(
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
     let (began, depth) = (clock.now(), Depth::Verdict(deadline));
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
-    let mut asked = Ok(Vec::new());
-    let ask = async |link: &Roamer| {
-        let alerts = critical_alerts(link, args.assets.prefix());
-        asked = timeout(left().unwrap_or(Duration::MAX), alerts).await.unwrap_or(Err(NoAnswer::TimedOut));
+    let groups = &flags.selection.groups;
+    let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
+    let (mut asked, mut health) = (Ok(Vec::new()), HealthChecks::default());
+    let ask = async |link: &Roamer, step: &Step| {
+        let alerts = timeout(left().unwrap_or(Duration::MAX), open_alerts(link, args.assets.prefix()));
+        let checks =
+            OptionFuture::from(is_about_assets.then(|| HealthChecks::ask(link, step, groups, left())));
+        let (alerts, checks) = tokio::join!(alerts, checks);
+        (asked, health) = (alerts.unwrap_or(Err(NoAnswer::TimedOut)), checks.unwrap_or_default());
     };
     let (mut observation, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
-    let groups = &flags.selection.groups;
     selection::select_groups(&mut observation.outcome, groups)?;
     if matches!(asked, Err(NoAnswer::TimedOut)) {
         let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
@@ -98,14 +107,23 @@ fn check_report(
     }
     let (mut alerts, view) = (asked.unwrap_or_default(), &observation.outcome.step.view);
     alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
-    let assessment = Assessment::new(&observation.outcome, &observation.alerts);
+    let is_ok = Assessment::new(&observation.outcome, &observation.alerts).status == Status::Ok
+        && !alerts.iter().any(OpenAlert::is_critical);
+    let may_be_broken = health.have_complaints() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
-    let is_wanted = assessment.status != Status::Ok || !alerts.is_empty() || format == CheckFormat::Text;
-    let assets = if is_wanted {
-        assets(&observation, &args.assets, connection.as_ref(), left())?
-    } else {
-        Assets::default()
-    };
+    let (assets, inventories) =
+        if !is_ok || (is_about_assets && (may_be_broken || format == CheckFormat::Text)) {
+            assets(&mut observation, &args.assets, connection.as_ref(), left)?
+        } else {
+            Default::default()
+        };
+    if is_ok {
+        health.note_unchecked(&mut observation.outcome);
+        health.warn_of_unlisted(&mut observation.outcome, |target| {
+            inventories.values().any(|it| it.has_listed(target.peer, &target.run))
+        });
+    }
+    let assessment = Assessment::new(&observation.outcome, &observation.alerts);
     let build = if only_problems { CheckReport::brief } else { CheckReport::whole };
     let assessment = assessment.with_assets(&assets);
     let report =

@@ -1,12 +1,19 @@
 //! The one look at a system that `check` and `view` take.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
-use crate::pipeline::Settings;
+use crate::decide::check::{ASSETS_BROKEN, broken_assets, of_group};
+use crate::decide::impact;
+use crate::observe::inventory::Inventories;
+use crate::observe::view::GroupView;
+use crate::pipeline::{Outcome, Settings, Step};
 use crate::present::assets::Assets;
 use crate::present::report::settled::SETTLED;
 use crate::publish::event::PREFIX;
@@ -18,8 +25,10 @@ use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
 use crate::shell::{offline, report};
 
-/// How long the streams and consumers may take. The verdict does not depend on them.
+/// How long the streams and consumers may take.
 const ASSETS_WITHIN: Duration = Duration::from_secs(4);
+/// How long it may take to see whether what is broken passes by itself.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AssetFlags {
@@ -44,26 +53,43 @@ impl AssetFlags {
     }
 }
 
-/// Asks what is affected and what still catches up, in the time that is `left`.
+/// Asks what is affected and what still catches up, in the time that is `left`. What is broken on running servers
+/// becomes a finding, so that no verdict is OK above a stream that is down.
 pub(super) fn assets(
-    seen: &Observed,
+    seen: &mut Observed,
     flags: &AssetFlags,
     connection: Option<&ConnectConfig>,
-    left: Option<Duration>,
-) -> Result<Assets, Failure> {
-    let limit = left.map_or(ASSETS_WITHIN, |left| left.min(ASSETS_WITHIN));
-    let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| !limit.is_zero()) else {
-        return Ok(Assets::default());
+    left: impl Fn() -> Option<Duration>,
+) -> Result<(Assets, Inventories), Failure> {
+    let within = |limit: Duration| left().map_or(limit, |left| left.min(limit));
+    let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| left() != Some(Duration::ZERO))
+    else {
+        return Ok(Default::default());
     };
-    block_on(async {
-        let reports =
-            tokio::time::timeout(limit, inventory::look(config, &prefix, &seen.outcome.step, &seen.alerts))
-                .await;
-        if reports.is_err() {
+    let Outcome { step: Step { view, findings, checks, .. }, judgements, .. } = &mut seen.outcome;
+    let is_chosen = checks.iter().any(|check| check.code == ASSETS_BROKEN.code);
+    let broken = |group: &GroupView, inventories: &Inventories| {
+        let inventory = inventories.get(&group.key).filter(|_| is_chosen)?;
+        broken_assets(group, of_group(findings, &group.key), inventory)
+    };
+    let inventories = block_on(async {
+        let Ok(mut taken) = timeout(within(ASSETS_WITHIN), inventory::take(config, &prefix, view)).await
+        else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
-        }
-        Ok(Assets::new(&reports.unwrap_or_default(), &seen.outcome.step.view))
-    })
+            return Ok(Inventories::new());
+        };
+        let groups: Vec<&GroupView> =
+            view.groups.iter().filter(|group| broken(group, &taken).is_some()).collect();
+        timeout(within(CONFIRMED_WITHIN), inventory::confirm(config, &groups, &mut taken)).await.ok();
+        Ok(taken)
+    })?;
+    let faults: Vec<_> = view.groups.iter().filter_map(|group| broken(group, &inventories)).collect();
+    for fault in faults {
+        findings.insert(findings.partition_point(|it| it.group <= fault.group), fault.finding.clone());
+        Arc::make_mut(judgements).insert(fault);
+    }
+    let reports = impact::reports(&inventories, view, findings, &seen.alerts, true);
+    Ok((Assets::new(&reports, view), inventories))
 }
 
 /// How long to look.
@@ -82,7 +108,7 @@ pub(super) fn observe(
     place: &Place<'_>,
     depth: Depth,
 ) -> Result<(Observed, Option<ConnectConfig>), Failure> {
-    observe_and_then(path, flags, place, depth, async |_| {})
+    observe_and_then(path, flags, place, depth, async |_, _| {})
 }
 
 /// Does the same as [`observe`], and `then` something on the connection of the look, if there is one.
@@ -91,7 +117,7 @@ pub(super) fn observe_and_then(
     flags: &RuleFlags,
     place: &Place<'_>,
     depth: Depth,
-    then: impl AsyncFnOnce(&Roamer),
+    then: impl AsyncFnOnce(&Roamer, &Step),
 ) -> Result<(Observed, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
@@ -111,7 +137,7 @@ pub(super) fn observe_and_then(
     let Looked { mut seen, pipeline, connection, .. } = block_on(async {
         let looked = one_shot::observe_within(&config, settings, how, deadline).await?;
         if let Some(link) = &looked.link {
-            then(link).await;
+            then(link, &looked.seen.outcome.step).await;
         }
         Ok(looked)
     })?;

@@ -37,7 +37,7 @@ pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
     let (mut seen, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
     selection::select_groups(&mut seen.outcome, &flags.selection.groups)?;
-    let assets = assets(&seen, &args.assets, connection.as_ref().filter(|_| !flags.once), None)?;
+    let (assets, _) = assets(&mut seen, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
     let assessment = Assessment::new(&seen.outcome, &seen.alerts);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {

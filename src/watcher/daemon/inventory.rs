@@ -2,6 +2,7 @@
 
 use super::{Annex, Daemon, EPOCHS_APART_MIN, Line, Output};
 use crate::base::stamp::Stamp;
+use crate::decide::impact::{HealthAnswers, HealthRound};
 use crate::observe::inventory::{Inventories, Survey, Surveyed};
 
 impl Daemon {
@@ -9,6 +10,7 @@ impl Daemon {
         if self.pipeline.keeper().options.every.is_some() {
             outputs.extend(self.exchange_inventories(now).map(Output::ServeInventories));
             outputs.extend(self.due_refresh(now).map(Output::RefreshAssets));
+            outputs.extend(self.due_health_round(now).map(Output::CheckHealth));
         }
     }
 
@@ -29,6 +31,20 @@ impl Daemon {
     fn due_refresh(&mut self, now: Stamp) -> Option<Survey> {
         self.current(now).filter(|_| self.is_active(now))?;
         self.pipeline.keeper().due(&self.last.as_ref()?.step.view, now)
+    }
+
+    fn due_health_round(&mut self, now: Stamp) -> Option<HealthRound> {
+        self.current(now).filter(|_| self.is_active(now))?;
+        self.pipeline.keeper().due_health_round(&self.last.as_ref()?.step.view, now)
+    }
+
+    pub(super) fn take_health(&mut self, answers: HealthAnswers, now: Stamp) {
+        for (run, answer) in answers.iter().flatten() {
+            let failure = answer.check.as_ref().err();
+            self.lines
+                .extend(failure.map(|why| Line::debug(format!("no health check of server {run}: {why}"))));
+        }
+        self.pipeline.keeper().health_checked(answers, now);
     }
 
     pub(super) fn take_refresh(&mut self, surveyed: Surveyed, now: Stamp) {

@@ -1,15 +1,17 @@
 mod broken;
 mod gate;
+mod writes;
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::alert::AlertRules;
-use crate::decide::impact::{AssetReport, Harm};
+use crate::decide::impact::{AssetReport, Harm, HealthAnswer};
 use crate::event::Monitor;
 use crate::name::PeerId;
 use crate::observe::census::fixture::World;
+use crate::observe::census::{HealthCheck, Target};
 use crate::pipeline::{Pipeline, Settings};
 use crate::rules::Rules;
 
@@ -20,6 +22,12 @@ struct Watcher {
     surveys: usize,
     /// A server that answers epochs, but no survey.
     refusing: Option<u8>,
+    /// What the health check of a server says about a `STREAM` or a `STREAM/consumer`.
+    errors: Vec<(u8, &'static str, &'static str)>,
+    /// How many health checks the rounds have asked for.
+    health_checks: usize,
+    /// Why the rounds get no connection.
+    connect_error: Option<&'static str>,
 }
 
 fn world() -> World {
@@ -43,7 +51,16 @@ impl Watcher {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
-        Self { world, pipeline: Pipeline::new(settings), surveys: 0, refusing: None }
+        let (surveys, refusing, errors, health_checks, connect_error) = Default::default();
+        Self {
+            world,
+            pipeline: Pipeline::new(settings),
+            surveys,
+            refusing,
+            errors,
+            health_checks,
+            connect_error,
+        }
     }
 
     /// Returns a watcher that saw s3 well, and its events since s3 died.
@@ -62,9 +79,20 @@ impl Watcher {
             let gathered = self.world.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
             let (step, now) = (self.pipeline.step(&gathered), self.world.now);
             events.extend(step.events.iter().map(|event| json!(event.document())));
+            if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
+                let answer = |it: &Target| {
+                    (it.run.clone(), HealthAnswer { check: self.health(it), took: Duration::ZERO })
+                };
+                let answers = round.targets.iter().map(answer).collect();
+                self.pipeline
+                    .keeper()
+                    .health_checked(self.connect_error.map_or(Ok(answers), |why| Err(why.into())), now);
+                self.health_checks += round.targets.len();
+            }
             if let Some(survey) = self.pipeline.keeper().due(&step.view, now) {
                 let world = World { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
                 let mut census = world.census(survey.begin(now), &survey.targets);
+                survey.targets.iter().for_each(|it| census.faults.add_check(it.peer, self.health(it)));
                 let vanished = survey.vanished(&census);
                 world.explain(&mut census, vanished);
                 self.pipeline.keeper().surveyed(survey.finish(&census, &census), now);
@@ -72,6 +100,24 @@ impl Watcher {
             }
         }
         events
+    }
+
+    fn health(&self, target: &Target) -> Result<HealthCheck, String> {
+        if self.world.refuses_healthz {
+            return Err("no permission".to_owned());
+        }
+        let own = self.errors.iter().filter(|(server, ..)| format!("s{server}") == target.name.as_str());
+        let errors = own.map(|(_, asset, reason)| {
+            let (stream, consumer) = asset.split_once('/').map_or((*asset, None), |(a, b)| (a, Some(b)));
+            let error = format!("JetStream stream 'AKEY > {stream}' is not current: {reason}");
+            json!({"account": "AKEY", "stream": stream, "consumer": consumer, "error": error})
+        });
+        let errors: Vec<Value> = errors.collect();
+        let data = json!({"status": if errors.is_empty() { "ok" } else { "error" }, "errors": errors});
+        HealthCheck::read(
+            json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes(),
+            &target.run,
+        )
     }
 
     fn report(&self) -> &AssetReport {
@@ -196,7 +242,11 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
 fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() {
     let (mut watcher, _) = Watcher::after_a_crash();
     (watcher.world.dead, watcher.refusing, watcher.surveys) = ([].into(), Some(3), 0);
-    assert_says(&watcher.run(100).pop().unwrap(), "; s3 may still be catching up");
+    let events = watcher.run(100);
+    assert_says(
+        events.iter().rfind(|it| it["check"] == "META_001").unwrap(),
+        "; s3 may still be catching up",
+    );
     assert_eq!(watcher.surveys, 6);
 }
 

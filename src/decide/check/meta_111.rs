@@ -1,0 +1,45 @@
+//! META_111: the active watcher keeps failing to open a connection, or to take its inventory. This check is in no
+//! published catalogue; the code is our own.
+
+use super::level::{fault, without_data};
+use super::{Check, Context, Grounds, Judgement, Severity, Situation, Subject, Verdict};
+use crate::base::name::{printable, shortened};
+use crate::observe::inventory::Task;
+use crate::observe::view::GroupView;
+
+/// The most bytes of the reason.
+const REASON_MAX: usize = 400;
+
+pub(super) const CHECK: Check = Check {
+    code: "META_111",
+    title: "NATS Watcher Impaired",
+    category: "Health",
+    severity: Severity::Warning,
+    event: "watcher_impaired",
+    usual: true,
+    about: Subject::Condition,
+    well: "metawatch can connect and list the streams of {}",
+    run: super::findings_only,
+};
+
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+    // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
+    let Some(health) = context.own_health else { return };
+    let Some((task, failures)) = health.lasting(&group.key) else {
+        let verdict = if health.is_well(&group.key) { Verdict::Clear } else { Verdict::Unknown };
+        return findings.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
+    };
+    let (what, cost) = match task {
+        Task::Connect => {
+            ("open a new connection", "it could not reconnect either, and sees no change of streams")
+        }
+        Task::TakeInventory => ("list the streams", "alerts may not name the streams that are affected"),
+    };
+    let reason = shortened(&printable(&failures.reason), REASON_MAX);
+    let words = format!("metawatch cannot {what}: {reason}");
+    let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
+    let finding = Judgement::new(check, group, None, Verdict::Fault);
+    let mut finding = fault(finding, Situation::WatcherImpaired, words, because);
+    finding.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
+    findings.push(finding.since(Some(failures.since)));
+}

@@ -1,0 +1,346 @@
+//! What servers say about the faults of their own replicas, which no list of streams shows.
+//!
+//! From 2.14 on, a failed write stops the replica's Raft node, and `HEALTHZ` gives the error. Before that, `HEALTHZ`
+//! only calls a stopped node unhealthy, and passes a node that runs on with its error. `RAFTZ` shows both.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{AssetKey, Census};
+use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
+
+/// The largest reply after decompression: some 80,000 errors.
+const BYTES_MAX: u64 = 16 << 20;
+/// The most bytes that are kept of a server's error.
+const ERROR_MAX: usize = 120;
+
+/// What a server's health check says about one of its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Complaint {
+    /// It lasts until the server restarts.
+    WriteError(Arc<str>),
+    /// Nothing applies the Raft log to the replica.
+    Stopped,
+    /// It is not current. Elections, new streams and busy replicas cause that for a moment.
+    Unhealthy,
+}
+
+/// The result of a health check that has looked at every replica of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HealthCheck {
+    pub(crate) complaints: BTreeMap<AssetKey, Complaint>,
+}
+
+/// Why a replica does not work, although its server lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    WriteError(Arc<str>),
+    Stopped,
+}
+
+/// The running Raft nodes of one account on one server, each with its write error if it has one.
+type RaftNodes = BTreeMap<Box<str>, Option<Arc<str>>>;
+
+/// The replies about faults in one census.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Faults {
+    /// The health check of each server, or why there is none.
+    checks: BTreeMap<PeerId, Result<HealthCheck, String>>,
+    /// By server and account.
+    nodes: BTreeMap<PeerId, BTreeMap<Arc<str>, RaftNodes>>,
+}
+
+#[derive(Deserialize)]
+struct Reply {
+    server: Server,
+    data: Option<Status>,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    id: Name,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    status: Name,
+    #[serde(default)]
+    errors: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    account: Option<Arc<str>>,
+    stream: Option<Arc<str>>,
+    consumer: Option<Arc<str>>,
+    error: Box<str>,
+}
+
+impl HealthCheck {
+    /// Without `details`, a server stops at its first error, so one that passes could hide one that lasts.
+    pub(crate) const REQUEST: &str = r#"{"details":true}"#;
+
+    /// Decodes the reply of the server with this id. Fails, with the reason, if it says nothing about the replicas.
+    pub(crate) fn read(json: impl Read, run: &Name) -> Result<Self, String> {
+        let mut limited = json.take(BYTES_MAX);
+        let reply: Reply =
+            serde_json::from_reader(BufReader::new(&mut limited)).map_err(|error| match limited.limit() {
+                0 => format!("its reply has more than {} MiB", BYTES_MAX >> 20),
+                _ => format!("its reply cannot be read ({})", parser_error(error)),
+            })?;
+        if reply.server.id != *run {
+            return Err("another server answered".to_owned());
+        }
+        let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
+        let data = reply.data.filter(is_explained).ok_or("it answers with an error")?;
+        let mut complaints = BTreeMap::new();
+        for Entry { account, stream, consumer, error } in data.errors {
+            match (account, stream) {
+                (Some(account), Some(stream)) => {
+                    let key = AssetKey { account, stream, consumer };
+                    complaints.extend(Complaint::of(&error).map(|complaint| (key, complaint)));
+                }
+                // It does not know this account, and goes on with the others.
+                (Some(_), None) => {}
+                // It has a fault of its own, such as no meta leader, and then looks at no replica.
+                (None, _) => return Err(format!("it says \"{}\"", without_paths(&error))),
+            }
+        }
+        Ok(Self { complaints })
+    }
+
+    /// Whether it has a complaint that may pass by itself.
+    pub(crate) fn needs_repeating(&self) -> bool {
+        self.complaints.values().any(|complaint| !complaint.lasts())
+    }
+
+    /// Drops the complaints that may pass by themselves, unless an earlier check had them too.
+    pub(crate) fn confirmed_by(mut self, earlier: &Self) -> Self {
+        self.complaints.retain(|key, complaint| complaint.lasts() || earlier.complaints.contains_key(key));
+        self
+    }
+
+    /// Whether it has a complaint that an earlier check did not have.
+    pub(crate) fn is_worse_than(&self, earlier: &Self) -> bool {
+        self.complaints.iter().any(|(key, complaint)| earlier.complaints.get(key) != Some(complaint))
+    }
+}
+
+impl Complaint {
+    /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error: …`. The texts are
+    /// those of `isStreamHealthy` and `isConsumerHealthy` (nats-server, `server/jetstream_cluster.go`).
+    fn of(error: &str) -> Option<Self> {
+        let reason = error.split_once("' is not current: ").map_or(error, |(_, reason)| reason);
+        match reason.split(": ").next().unwrap_or_default() {
+            "stream catching up" => None,
+            "node write error" | "stream write error" | "consumer write error" => {
+                Some(Self::WriteError(without_paths(reason)))
+            }
+            "monitor goroutine not running" | "cluster node skew detected" => Some(Self::Stopped),
+            _ => Some(Self::Unhealthy),
+        }
+    }
+
+    fn lasts(&self) -> bool {
+        match self {
+            Self::WriteError(_) => true,
+            Self::Stopped | Self::Unhealthy => false,
+        }
+    }
+}
+
+/// Returns an error, printable and short. A path would name the account and the stream even with
+/// `--no-asset-names`, and would give each of thousands of streams on a full disk a text of its own.
+fn without_paths(error: &str) -> Arc<str> {
+    let parts: Vec<&str> = error.split(": ").filter(|part| !is_path(part)).take(8).collect();
+    shortened(&printable(&shortened(&parts.join(": "), ERROR_MAX)), ERROR_MAX).into()
+}
+
+fn is_path(text: &str) -> bool {
+    text.contains(['/', '\\']) && text != "input/output error"
+}
+
+/// Returns the words for `wal_error` of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as `{}`.
+/// These numbers mean the same on Linux, macOS and the BSDs.
+fn wal_error_in_words(error: &Value) -> Arc<str> {
+    let reason = match error["Err"].as_u64() {
+        Some(5) => "input/output error".to_owned(),
+        Some(13) => "permission denied".to_owned(),
+        Some(24) => "too many open files".to_owned(),
+        Some(27) => "file too large".to_owned(),
+        Some(28) => "no space left on device".to_owned(),
+        Some(30) => "read-only file system".to_owned(),
+        Some(number) => format!("errno {number}"),
+        None => return "node write error".into(),
+    };
+    format!("node write error: {reason}").into()
+}
+
+impl Faults {
+    pub(crate) fn add_check(&mut self, server: PeerId, check: Result<HealthCheck, String>) {
+        self.checks.insert(server, check);
+    }
+
+    /// Adds all Raft nodes that a server runs for an account, each with its `wal_error`.
+    pub(super) fn add_nodes<'a>(
+        &mut self,
+        server: PeerId,
+        account: Arc<str>,
+        nodes: impl Iterator<Item = (&'a str, Option<&'a Value>)>,
+    ) {
+        let nodes = nodes.map(|(name, error)| (name.into(), error.map(wal_error_in_words)));
+        self.nodes.entry(server).or_default().insert(account, nodes.collect());
+    }
+
+    /// Returns the servers that were to check their replicas and did not, each with the reason.
+    pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
+        self.checks.iter().filter_map(|(server, check)| Some((*server, check.as_ref().err()?.as_str())))
+    }
+
+    /// Returns the fault of a server's replica, if a reply shows one.
+    pub(crate) fn of(&self, server: PeerId, key: &AssetKey, raft_group: Option<&str>) -> Option<Fault> {
+        let complaint = self.check_of(server).and_then(|check| check.complaints.get(key));
+        let node = self.nodes_of(server, key).zip(raft_group).map(|(nodes, name)| nodes.get(name));
+        match (complaint, node) {
+            (Some(Complaint::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
+                Some(Fault::WriteError(error.clone()))
+            }
+            // A node is also missing from `RAFTZ` if its stream has just been deleted, which causes no complaint.
+            (Some(Complaint::Stopped), _) | (Some(Complaint::Unhealthy), Some(None)) => Some(Fault::Stopped),
+            (Some(Complaint::Unhealthy), None | Some(Some(None))) | (None, _) => None,
+        }
+    }
+
+    /// Whether a server's health check has passed its replica.
+    fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
+        // A server does not look at the consumers of a stream that it complains about.
+        let complains =
+            |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.complaints.contains_key(it));
+        self.check_of(server).is_some_and(|check| !complains(check))
+    }
+
+    /// Whether a server has listed a running Raft node for its replica.
+    fn runs_node(&self, server: PeerId, key: &AssetKey, raft_group: Option<&str>) -> bool {
+        self.nodes_of(server, key).zip(raft_group).is_some_and(|(nodes, name)| nodes.contains_key(name))
+    }
+
+    fn check_of(&self, server: PeerId) -> Option<&HealthCheck> {
+        self.checks.get(&server)?.as_ref().ok()
+    }
+
+    fn nodes_of(&self, server: PeerId, key: &AssetKey) -> Option<&RaftNodes> {
+        self.nodes.get(&server)?.get(&key.account)
+    }
+}
+
+impl Census {
+    /// Whether the replies would have shown that a server cannot write its replica. Before 2.14 that takes
+    /// `RAFTZ`, which is not asked once a server has failed to list its streams.
+    pub(crate) fn has_checked(&self, server: PeerId, key: &AssetKey) -> bool {
+        let raft_group = self.assets.get(key).and_then(|asset| asset.raft_group.as_deref());
+        self.faults.runs_node(server, key, raft_group)
+            || (self.faults.has_passed(server, key) && self.failures.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(data: &Value) -> Result<HealthCheck, String> {
+        HealthCheck::read(json!({"server": {"id": "N1"}, "data": data}).to_string().as_bytes(), &"N1".into())
+    }
+
+    fn about(stream: &str, reason: &str) -> Value {
+        let error = format!("JetStream stream 'APP > {stream}' is not current: {reason}");
+        json!({"type": "STREAM", "account": "APP", "stream": stream, "error": error})
+    }
+
+    fn check(errors: &[Value]) -> HealthCheck {
+        read(&json!({"status": "error", "errors": errors})).unwrap()
+    }
+
+    fn key(stream: &str) -> AssetKey {
+        AssetKey { account: "APP".into(), stream: stream.into(), consumer: None }
+    }
+
+    #[test]
+    fn the_errors_of_servers_are_told_apart() {
+        let write_error = |text: &str| Some(Complaint::WriteError(text.into()));
+        for (reason, wanted) in [
+            (
+                "node write error: write /js/SYS/_js_/S-R3F-af8Kqjtu/msgs/1.blk: file too large",
+                write_error("node write error: file too large"),
+            ),
+            (
+                r"stream write error: sync C:\js\APP\streams\S\msgs\1.blk: input/output error",
+                write_error("stream write error: input/output error"),
+            ),
+            ("monitor goroutine not running", Some(Complaint::Stopped)),
+            ("group node unhealthy", Some(Complaint::Unhealthy)),
+            ("stream assignment error: node write error", Some(Complaint::Unhealthy)),
+            ("stream catching up", None),
+        ] {
+            assert_eq!(check(&[about("S", reason)]).complaints.remove(&key("S")), wanted, "{reason}");
+        }
+    }
+
+    #[test]
+    fn only_write_errors_count_at_first_sight() {
+        let first = check(&[about("BUSY", "group node unhealthy"), about("DEAD", "group node unhealthy")]);
+        let second = check(&[
+            about("DEAD", "group node unhealthy"),
+            about("FULL", "stream write error: no space left on device"),
+            about("NEW", "stream not found"),
+        ]);
+        let confirmed = second.confirmed_by(&first);
+        assert!(confirmed.complaints.keys().eq(&[key("DEAD"), key("FULL")]), "{confirmed:?}");
+        assert!(confirmed.is_worse_than(&first) && !confirmed.is_worse_than(&confirmed));
+    }
+
+    #[test]
+    fn a_reply_that_says_nothing_about_the_replicas_is_no_evidence() {
+        let no_leader =
+            json!({"type": "JETSTREAM", "error": "JetStream is not current with the meta leader"});
+        for data in [
+            json!(null),
+            json!([]),
+            json!({"status": "unavailable", "error": "JetStream not enabled"}),
+            json!({"status": "error", "errors": [no_leader]}),
+            json!({"status": "error", "errors": [{"stream": 7}]}),
+        ] {
+            assert!(read(&data).is_err(), "{data}");
+        }
+        let of_another = br#"{"server":{"id":"N2"},"data":{"status":"ok"}}"#;
+        assert!(HealthCheck::read(&of_another[..], &"N1".into()).is_err());
+        let endless = br#"{"server":{"id":"N1"},"data":{"status":"ok","x":""#.chain(std::io::repeat(b'x'));
+        assert_eq!(HealthCheck::read(endless, &"N1".into()).unwrap_err(), "its reply has more than 16 MiB");
+    }
+
+    #[test]
+    fn hostile_text_is_cut_and_made_printable() {
+        let reason = format!("node write error: \u{1b}[2J\r\n\u{202e}{}", "é".repeat(100_000));
+        let complaint = check(&[about("S", &reason)]).complaints.remove(&key("S"));
+        let Some(Complaint::WriteError(error)) = complaint else { panic!("{complaint:?}") };
+        assert!(error.len() <= ERROR_MAX && !error.contains(['\u{1b}', '\n', '\u{202e}']), "{error}");
+    }
+
+    #[test]
+    fn raftz_shows_what_the_health_check_of_older_servers_hides() {
+        let (server, mut faults) = (PeerId::of_server("s1"), Faults::default());
+        let unhealthy = ["STOPPED", "ELECTING"].map(|stream| about(stream, "group node unhealthy"));
+        faults.add_check(server, Ok(check(&unhealthy)));
+        let error = json!({"Op": "write", "Path": "/js/1.blk", "Err": 28});
+        faults.add_nodes(server, "APP".into(), [("ELECTING", None), ("FULL", Some(&error))].into_iter());
+        let full = Fault::WriteError("node write error: no space left on device".into());
+        let found =
+            ["STOPPED", "ELECTING", "FULL", "DELETED"].map(|it| faults.of(server, &key(it), Some(it)));
+        assert_eq!(found, [Some(Fault::Stopped), None, Some(full), None]);
+    }
+}

@@ -1,0 +1,102 @@
+//! A watcher's own health: whether it can still open a connection, and take its inventory. An open connection
+//! outlives an expired certificate or a full server, so the epochs show neither.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+
+/// Failures count once there were this many in a row, over this time. Fewer are usual when a server stops.
+const LASTING: (u32, Duration) = (3, Duration::from_secs(30));
+
+/// What a watcher tries again and again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    Connect,
+    TakeInventory,
+}
+
+/// The failed attempts at a task since its last success.
+#[derive(Clone, Debug)]
+pub(crate) struct Failures {
+    pub(crate) since: Stamp,
+    pub(crate) count: u32,
+    /// The reason for the last one.
+    pub(crate) reason: String,
+    latest: Stamp,
+    /// The group that the alert is about. One connection serves all groups, so one alert is enough for it.
+    group: Name,
+}
+
+/// The results of a watcher's attempts. They are not handed to the next watcher, which has its own connections.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OwnHealth {
+    connecting: Attempts,
+    inventories: BTreeMap<Name, Attempts>,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Attempts {
+    #[default]
+    None,
+    Succeeded,
+    Failed(Failures),
+}
+
+impl OwnHealth {
+    /// Records an attempt, with the reason if it failed.
+    pub(crate) fn record(&mut self, task: Task, group: &Name, failure: Option<String>, now: Stamp) {
+        let attempts = match task {
+            Task::Connect => &mut self.connecting,
+            Task::TakeInventory => self.inventories.entry(group.clone()).or_default(),
+        };
+        *attempts = match (failure, std::mem::take(attempts)) {
+            (None, _) => Attempts::Succeeded,
+            (Some(reason), Attempts::Failed(earlier)) => {
+                let count = earlier.count.saturating_add(1);
+                Attempts::Failed(Failures { count, reason, latest: now, ..earlier })
+            }
+            (Some(reason), Attempts::None | Attempts::Succeeded) => {
+                Attempts::Failed(Failures { since: now, count: 1, reason, latest: now, group: group.clone() })
+            }
+        };
+    }
+
+    /// Forgets the groups that are gone.
+    pub(crate) fn retain(&mut self, exists: impl Fn(&Name) -> bool) {
+        self.inventories.retain(|group, _| exists(group));
+        if self.connecting.failures().is_some_and(|failures| !exists(&failures.group)) {
+            self.connecting = Attempts::None;
+        }
+    }
+
+    /// Returns the task that keeps failing. Without a connection the inventories fail too, which is no news.
+    pub(crate) fn lasting(&self, group: &Name) -> Option<(Task, &Failures)> {
+        let (task, attempts) = match self.connecting {
+            Attempts::Failed(_) => (Task::Connect, &self.connecting),
+            Attempts::None | Attempts::Succeeded => (Task::TakeInventory, self.inventories.get(group)?),
+        };
+        let (count, time) = LASTING;
+        let lasts =
+            |it: &&Failures| it.group == *group && it.count >= count && it.latest.since(it.since) >= time;
+        Some((task, attempts.failures().filter(lasts)?))
+    }
+
+    /// Whether the last attempt at each task has succeeded.
+    pub(crate) fn is_well(&self, group: &Name) -> bool {
+        matches!(
+            (&self.connecting, self.inventories.get(group)),
+            (Attempts::Succeeded, Some(Attempts::Succeeded))
+        )
+    }
+}
+
+impl Attempts {
+    fn failures(&self) -> Option<&Failures> {
+        match self {
+            Self::Failed(failures) => Some(failures),
+            Self::None | Self::Succeeded => None,
+        }
+    }
+}

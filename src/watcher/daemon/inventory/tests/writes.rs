@@ -1,0 +1,158 @@
+//! Replicas that cannot write, and a watcher that cannot ask.
+
+use super::*;
+
+const NO_SPACE: &str = "stream write error: write /js/APP/streams/R3/msgs/1.blk: no space left on device";
+const UNHEALTHY: &str = "group node unhealthy";
+
+/// Returns a watcher that has seen a healthy cluster for a while.
+fn calm() -> Watcher {
+    let mut watcher = Watcher::new(World::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])]));
+    assert_eq!(watcher.run(21), [] as [Value; 0]);
+    watcher
+}
+
+/// Returns the check, the state, the severity and the summary of each event.
+fn pages(events: &[Value]) -> Vec<String> {
+    let fields = ["check", "state", "severity", "summary"];
+    events.iter().map(|event| fields.map(|it| event[it].as_str().unwrap()).join(" ")).collect()
+}
+
+#[test]
+fn a_replica_that_cannot_write_is_named_within_a_minute_and_is_critical_if_its_stream_is_down() {
+    let cases: [(&[_], &str); 6] = [
+        (
+            &[(3, "R1", NO_SPACE)],
+            "critical c: APP/R1 unavailable: s3 cannot write (no space left on device).",
+        ),
+        (&[(2, "R3", NO_SPACE)], "warning c: APP/R3 degraded: s2 cannot write (no space left on device)."),
+        (
+            &[(2, "R3", NO_SPACE), (3, "R3", NO_SPACE)],
+            "critical c: APP/R3 unavailable: s2, s3 cannot write (no space left on device).",
+        ),
+        (
+            &[(1, "R3/c", NO_SPACE), (2, "R3/c", NO_SPACE)],
+            "warning c: APP/R3/c unavailable: s1, s2 cannot write (no space left on device).",
+        ),
+        (&[(2, "R3", UNHEALTHY)], "warning c: APP/R3 degraded: Raft has stopped on s2."),
+        (
+            &[(1, "R3", UNHEALTHY), (2, "R3", UNHEALTHY)],
+            "critical c: APP/R3 unavailable: Raft has stopped on s1, s2.",
+        ),
+    ];
+    for (errors, wanted) in cases {
+        let mut watcher = calm();
+        watcher.errors = errors.to_vec();
+        assert_eq!(pages(&watcher.run(57)), [format!("META_107 firing {wanted}")]);
+        assert_eq!(watcher.run(100), [] as [Value; 0], "{wanted}");
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_write_takes_its_stream_down_only_while_it_leads() {
+    let mut watcher = calm();
+    watcher.errors = vec![(1, "R3", NO_SPACE)];
+    assert!(pages(&watcher.run(40))[0].contains("critical c: APP/R3 unavailable"));
+    // It goes on naming itself, and has long heard nobody.
+    let mut watcher = calm();
+    watcher.errors = vec![(1, "R3", NO_SPACE)];
+    for server in [2, 3] {
+        watcher.world.change(server, "R3", "/cluster/leader", "s2");
+    }
+    for row in ["/cluster/replicas/0/active", "/cluster/replicas/1/active"] {
+        watcher.world.change(1, "R3", row, 20_000_000_000_u64);
+    }
+    assert!(pages(&watcher.run(40))[0].contains("warning c: APP/R3 degraded"));
+}
+
+#[test]
+fn the_reason_is_the_servers_own_and_holds_no_names() {
+    let mut watcher = calm();
+    (watcher.errors, watcher.pipeline.keeper().options.names) = (vec![(2, "R3", NO_SPACE)], false);
+    let event = watcher.run(40).remove(0);
+    let because = "a stream: s2 cannot write its replica (stream write error: no space left on device)";
+    assert_eq!(event["cause"]["because"], json!([because]));
+    assert!(!event.to_string().contains("APP") && !event.to_string().contains("R3"), "{event:#}");
+}
+
+#[test]
+fn a_complaint_that_passes_or_has_a_running_raft_node_is_quiet_and_costs_one_inventory() {
+    for reason in [UNHEALTHY, "stream catching up"] {
+        let mut watcher = calm();
+        (watcher.errors, watcher.world.voters) = (vec![(2, "R3", reason)], Some([("R3".into(), 3)].into()));
+        assert_eq!(watcher.run(200), [] as [Value; 0]);
+        assert_eq!(watcher.surveys, if reason == UNHEALTHY { 2 } else { 1 });
+    }
+    let mut watcher = calm();
+    watcher.errors = vec![(2, "R3", "monitor goroutine not running")];
+    let mut events = watcher.run(28);
+    watcher.errors.clear();
+    events.extend(watcher.run(100));
+    assert_eq!(events, [] as [Value; 0]);
+}
+
+#[test]
+fn a_write_error_outlasts_a_missing_health_check_and_ends_with_a_restart() {
+    let mut watcher = calm();
+    watcher.errors = vec![(3, "R1", NO_SPACE)];
+    assert_eq!(watcher.run(40).len(), 1);
+    watcher.world.refuses_healthz = true;
+    assert_eq!((watcher.run(400), watcher.names(Harm::Unavailable)), (vec![], vec!["APP/R1".to_owned()]));
+    watcher.world.restarts.push(3);
+    assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved critical"));
+}
+
+#[test]
+fn a_write_error_is_told_and_ends_while_another_peer_is_offline() {
+    let mut watcher = calm();
+    watcher.world.dead.insert(3);
+    watcher.run(60);
+    watcher.errors = vec![(2, "R3", NO_SPACE)];
+    let wanted = "META_107 firing critical c: APP/R3 unavailable: s2 cannot write (no space left on device).";
+    assert_eq!(pages(&watcher.run(40)), [wanted]);
+    watcher.errors.clear();
+    watcher.world.restarts.push(2);
+    assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved"));
+}
+
+#[test]
+fn servers_that_refuse_or_are_too_old_raise_nothing_and_are_asked_ever_less() {
+    let mut watcher = calm();
+    (watcher.world.refuses_healthz, watcher.health_checks) = (true, 0);
+    assert_eq!(watcher.run(300), [] as [Value; 0]);
+    assert_eq!(watcher.health_checks, 3 * 5);
+}
+
+#[test]
+fn a_watcher_that_keeps_failing_warns_with_the_reason_until_it_succeeds() {
+    type Edit = fn(&mut Watcher);
+    let cases: [(Edit, &str); 2] = [
+        (
+            |it| it.connect_error = Some("certificate expired"),
+            "cannot open a new connection: certificate expired.",
+        ),
+        (
+            |it| (it.refusing, it.world.restarts) = (Some(3), vec![3]),
+            "cannot list the streams: s3 did not list its streams: no reply.",
+        ),
+    ];
+    for (fail, wanted) in cases {
+        let mut watcher = calm();
+        fail(&mut watcher);
+        assert_eq!(pages(&watcher.run(60)), [format!("META_111 firing warning c: metawatch {wanted}")]);
+        (watcher.connect_error, watcher.refusing) = (None, None);
+        let ended = pages(&watcher.run(60));
+        assert!(matches!(&ended[..], [one] if one.starts_with("META_111 resolved")), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_watcher_that_fails_to_connect_for_a_moment_is_quiet() {
+    let mut watcher = calm();
+    for _ in 0..5 {
+        watcher.connect_error = Some("connection refused");
+        assert_eq!(watcher.run(25), [] as [Value; 0]);
+        watcher.connect_error = None;
+        assert_eq!(watcher.run(25), [] as [Value; 0]);
+    }
+}
