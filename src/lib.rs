@@ -33,7 +33,8 @@
 //! A second path runs beside it, and the first never waits for it. `observe::census` holds what the servers say
 //! about their streams and consumers, and `observe::replication` makes the one judgement of each replica and each
 //! asset. `decide::stop_gate` reads it to tell whether a server may stop. `observe::inventory` remembers it for
-//! `decide::impact`, `decide::catch_up` and the checks about streams.
+//! `decide::impact`, `decide::catch_up` and the checks about streams. The servers' own health checks are cheap
+//! enough to be asked often, and a new complaint in one starts an inventory (`decide::impact::health_checks`).
 //!
 //! # From decision to delivery
 //!

@@ -373,6 +373,7 @@ impl Pipeline {
         context.asks_only_leaders = self.asks_only_leaders;
         context.names_assets = self.keeper.options.names;
         context.gates = Some(&self.gates);
+        context.own_health = self.keeper.own_health();
         work(&context);
     }
 

@@ -28,6 +28,7 @@ mod meta_107;
 mod meta_108;
 mod meta_109;
 mod meta_110;
+mod meta_111;
 mod returning;
 mod server_002;
 mod server_008;
@@ -44,7 +45,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::{Name, PeerId};
 use crate::observe::gate_reports::Gates;
-use crate::observe::inventory::Inventories;
+use crate::observe::inventory::{Inventories, OwnHealth};
 use crate::rules::Rules;
 use crate::stamp::Stamp;
 use crate::view::{Answer, ClusterView, GroupView, History, PeerView};
@@ -56,6 +57,7 @@ pub use finding::{Finding, Measure, Problem, Unit};
 pub(crate) use headline::offline;
 pub(crate) use judgement::{Judgement, Judgements, PlannedStop};
 pub(crate) use meta_006::conclude_early;
+pub(crate) use meta_107::broken_assets;
 pub(crate) use situation::Situation;
 
 /// A check, as a row of the table [`CHECKS`].
@@ -107,7 +109,7 @@ macro_rules! checks {
 checks! {
     meta_001, meta_002, meta_006, meta_101,
     meta_003, meta_004, meta_005, meta_007, meta_008, meta_102, meta_103, meta_104, meta_105, meta_106,
-    meta_107, meta_108, meta_109, meta_110, server_002, server_008, server_017, server_019,
+    meta_107, meta_108, meta_109, meta_110, meta_111, server_002, server_008, server_017, server_019,
 }
 
 /// The released [`Check::run`] of every check.
@@ -275,6 +277,8 @@ pub struct Context<'a> {
     pub(crate) names_assets: bool,
     /// What `ok-to-stop --any` has told a watcher.
     pub(crate) gates: Option<&'a Gates>,
+    /// How the attempts of a watcher to connect and to take its inventory went.
+    pub(crate) own_health: Option<&'a OwnHealth>,
     chosen: Vec<(&'static Check, Judge)>,
 }
 
@@ -299,6 +303,7 @@ impl<'a> Context<'a> {
             asks_only_leaders: false,
             names_assets: false,
             gates: None,
+            own_health: None,
             chosen,
         }
     }
@@ -339,6 +344,9 @@ pub fn of_group<'a>(findings: &'a [Finding], group: &Name) -> &'a [Finding] {
 
 /// The check that needs the routes of healthy servers.
 pub(crate) const ROUTE_MISSING: &Check = &meta_104::CHECK;
+
+/// The check about streams that are broken on running servers.
+pub(crate) const ASSETS_BROKEN: &Check = &meta_107::CHECK;
 
 /// Whether this is the check that shows which peers are offline.
 pub fn is_about_peers_online(check: &Check) -> bool {

@@ -1,6 +1,7 @@
 //! A census: every replica of a stream or a durable consumer that the answering members of one meta group
 //! report. It holds what the servers say; [`super::replication`] judges it.
 
+mod faults;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
@@ -10,6 +11,7 @@ mod request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use faults::{Fault, Faults, HealthCheck};
 pub(crate) use reply::{Envelope, Gateways, Reply};
 pub(crate) use request::{Detail, Raftz, Target};
 
@@ -43,6 +45,7 @@ pub(crate) struct Census {
     pub(crate) raftz_failure: Option<String>,
     /// What servers answered to `HEALTHZ` about a stream that they do not list.
     pub(crate) health: BTreeMap<(AssetKey, PeerId), Health>,
+    pub(crate) faults: Faults,
 }
 
 /// A server that has listed its assets.
@@ -136,8 +139,8 @@ impl AssetKey {
 
 impl Census {
     pub(crate) fn new(began: Stamp) -> Self {
-        let (servers, failures, assets, accounts, voters, health) = Default::default();
-        Self { began, servers, failures, assets, accounts, voters, raftz_failure: None, health }
+        let (servers, failures, assets, accounts, voters, health, faults) = Default::default();
+        Self { began, servers, failures, assets, accounts, voters, raftz_failure: None, health, faults }
     }
 
     /// Returns the accounts in which this server has a Raft group. `RAFTZ` answers for one at a time.

@@ -11,13 +11,14 @@ mod condition;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::{Condition, Harm};
 
-use super::census::{Asset, AssetKey, Census, Config, Detail, Raftz, Replica};
+use super::census::{Asset, AssetKey, Census, Config, Detail, Fault, Raftz, Replica};
 use crate::name::PeerId;
 
 /// A leader hears each follower once a second.
@@ -47,6 +48,10 @@ pub(crate) enum ReplicaState {
     Missing,
     /// Its server has the store, but takes no part in the Raft group.
     NoRaftNode,
+    /// Its server reports a write error for it, which only a restart of that server ends.
+    WriteFailed,
+    /// Its Raft node has stopped. That is all that servers before 2.14 show of a write error.
+    Stopped,
     /// Its last sequence is below what another one had earlier. A leader shows no lag for that.
     Behind,
     /// It has the last sequence, but not all messages before it. No server repairs that.
@@ -83,6 +88,8 @@ pub(crate) enum Change {
 pub(crate) struct JudgedAsset<'a> {
     pub(crate) key: &'a AssetKey,
     pub(crate) replicas: BTreeMap<PeerId, JudgedReplica>,
+    /// What the servers say about the replicas that cannot write.
+    pub(crate) errors: BTreeMap<PeerId, Arc<str>>,
     /// The configured number of replicas; 0 if it is not known.
     pub(crate) configured: usize,
     /// The size of its Raft group, which can be larger than the number of its replicas.
@@ -137,7 +144,15 @@ pub(crate) fn judge<'a>(earlier: &'a Census, later: &'a Census) -> impl Iterator
 impl ReplicaState {
     /// Whether the replica can vote.
     pub(crate) fn votes(self) -> bool {
-        !matches!(self, Self::Offline | Self::Missing | Self::NoRaftNode)
+        match self {
+            Self::InSync | Self::Behind | Self::Holes | Self::Leaderless | Self::Lagging => true,
+            Self::Offline | Self::Missing | Self::NoRaftNode | Self::WriteFailed | Self::Stopped => false,
+        }
+    }
+
+    /// Whether a failed write has ended the replica.
+    pub(crate) fn cannot_write(self) -> bool {
+        matches!(self, Self::WriteFailed | Self::Stopped)
     }
 
     /// Whether this is a fault of the replica itself, on a server that answers.
@@ -147,7 +162,7 @@ impl ReplicaState {
 
     /// Whether this is a flaw that waiting does not mend.
     pub(crate) fn is_broken(self) -> bool {
-        matches!(self, Self::Missing | Self::NoRaftNode | Self::Holes)
+        matches!(self, Self::Missing | Self::NoRaftNode | Self::Holes) || self.cannot_write()
     }
 }
 
@@ -189,16 +204,22 @@ impl<'a> Evidence<'a> {
         let needs = members.iter().filter_map(|peer| Some(earlier.servers.get(peer)?.raftz)).max();
         let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
         let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
+        let error_of = |peer: &PeerId| match self.fault(*peer)? {
+            Fault::WriteError(error) => Some((*peer, error)),
+            Fault::Stopped => None,
+        };
         JudgedAsset {
             key,
             replicas,
+            errors: members.iter().filter_map(error_of).collect(),
             configured: config.replicas,
             voters,
             uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(Raftz::Optional),
             has_leader: leader.is_some(),
             is_stuck: can_elect
-                && lacks_leader(before, earlier, is_replicated)
-                && lacks_leader(asset, latest, is_replicated),
+                && ((lacks_leader(before, earlier, is_replicated)
+                    && lacks_leader(asset, latest, is_replicated))
+                    || leader.is_some_and(|leader| self.leads_without_writing(leader))),
             change: self.change(members.len(), leader),
             sequence,
             target,
@@ -223,7 +244,10 @@ impl<'a> Evidence<'a> {
             return JudgedReplica { state, sequence: 0, lacks: 0 };
         };
         let holes = self.holes(peer);
+        let fault = self.fault(peer);
         let (state, lacks) = match leader {
+            _ if fault == Some(Fault::Stopped) => (ReplicaState::Stopped, 0),
+            _ if fault.is_some() => (ReplicaState::WriteFailed, 0),
             _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
             _ if own.sequence < target => {
                 // Messages that have expired need not be copied.
@@ -239,6 +263,16 @@ impl<'a> Evidence<'a> {
             Some(_) => (ReplicaState::Lagging, 0),
         };
         JudgedReplica { state, sequence: own.sequence, lacks }
+    }
+
+    /// Before 2.14, a leader that cannot write refuses every message and goes on leading, so no other is elected.
+    fn leads_without_writing(&self, leader: &Replica) -> bool {
+        self.fault(leader.server).is_some() && hears_a_follower(leader)
+    }
+
+    fn fault(&self, peer: PeerId) -> Option<Fault> {
+        let of = |census: &Census| census.faults.of(peer, self.key, self.before.raft_group.as_deref());
+        self.asset.replica(peer).and_then(|_| of(self.latest).or_else(|| of(self.earlier)))
     }
 
     /// A healthy follower's lag is the rate times the round trip, so what the leader has written between the
@@ -288,11 +322,18 @@ fn highest(asset: &Asset, config: Config) -> u64 {
     sequences.max().filter(|_| !is_empty_mirror).unwrap_or(0)
 }
 
-/// Returns the replica that leads, if exactly one does. One without a Raft node names itself, too.
+/// Returns the replica that leads. One without a Raft node names itself, too, and so does a former leader whose
+/// node has stopped. So among several, only those count that hear a follower.
 fn leader_of(asset: &Asset, is_replicated: bool) -> Option<&Replica> {
     let claims = |own: &&Replica| own.leader == Some(own.server) && (own.has_raft_node || !is_replicated);
-    let mut claimants = asset.replicas.iter().filter(claims);
-    claimants.next().filter(|_| claimants.next().is_none())
+    let claimants = || asset.replicas.iter().filter(claims);
+    let is_disputed = claimants().nth(1).is_some();
+    let mut leaders = claimants().filter(|own| !is_disputed || hears_a_follower(own));
+    leaders.next().filter(|_| leaders.next().is_none())
+}
+
+fn hears_a_follower(leader: &Replica) -> bool {
+    leader.others.iter().any(|row| keeps_up(row.active, 0))
 }
 
 /// Whether an asset has no leader, other than in the seconds in which its replicas still wait for a dead one.

@@ -324,9 +324,7 @@ impl Driver {
                 Some(saved) = self.saves.recv() => Next::Wake(Wake::Saved(saved)),
                 wake = self.peers.next() => Next::Wake(wake),
                 answered = self.follow_ups.answered() => Next::Wake(Wake::Answered(Box::new(answered))),
-                surveyed = self.inventory.surveyed() => {
-                    Next::Input(Input::AssetsRefreshed(surveyed.ok_or_else(|| ended("takes the inventory"))?))
-                }
+                input = self.inventory.next() => Next::Input(input.ok_or_else(|| ended("takes the inventory"))?),
                 Some(saved) = self.annex_files.saved() => Next::Input(saved),
                 request = self.requests.next() => Next::Request(request),
                 Some(()) = self.rounds.epoch_wanted() => Next::Wake(Wake::CheckWanted),
@@ -381,6 +379,7 @@ impl Driver {
             match output {
                 Output::Effect(effect) => over |= self.carry_out(effect),
                 Output::RefreshAssets(survey) => self.inventory.refresh(survey),
+                Output::CheckHealth(round) => self.inventory.check_health(round),
                 Output::ServeInventories(inventories) => self.inventory.serve(inventories),
                 Output::SaveAnnex(annex, content) => {
                     self.undone.extend(self.annex_files.save(annex, content))

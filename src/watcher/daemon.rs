@@ -269,6 +269,7 @@ impl Daemon {
         match input {
             Input::Wake(wake) => self.take(wake, now, &mut effects),
             Input::AssetsRefreshed(result) => self.take_refresh(result, now),
+            Input::HealthChecked(answers) => self.take_health(answers, now),
             Input::GateReported(report) => self.pipeline.gates.take(report, now),
             Input::AnnexSaved(annex, result) => self.annex_saved(annex, result, now),
         }

@@ -42,6 +42,17 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::LeaderDisputed => for_disagreement(),
         Situation::StreamsLost => for_lost_streams(),
         Situation::AssetsBroken => for_broken_assets(),
+        Situation::ReplicasCannotWrite => vec![
+            run("list the streams, with the error of each server", "metawatch impact"),
+            say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
+            say(
+                "then restart those servers, one at a time: a replica stays stopped even when there is room again",
+            ),
+        ],
+        Situation::WatcherImpaired => vec![
+            say("run `metawatch doctor` on the host of the watcher, with the same flags"),
+            say("do not restart the watcher before that works: it may be unable to connect again"),
+        ],
         Situation::MessagesLost => for_lost_messages(),
         Situation::AllWereDown => for_blackout(),
         Situation::StopsBlocked => vec![

@@ -39,6 +39,10 @@ pub(crate) enum Situation {
     StreamsLost,
     /// Group: streams or consumers lack a leader or a replica although all peers are online.
     AssetsBroken,
+    /// Group: a failed write has ended replicas on servers that are online.
+    ReplicasCannotWrite,
+    /// Group: the watcher keeps failing to open a connection, or to take its inventory.
+    WatcherImpaired,
     /// Group: streams have lost messages.
     MessagesLost,
     /// The memory storage of the peer is nearly full.
@@ -57,6 +61,8 @@ impl Situation {
             Self::ListDisputed
             | Self::LeaderDisputed
             | Self::AssetsBroken
+            | Self::ReplicasCannotWrite
+            | Self::WatcherImpaired
             | Self::MessagesLost
             | Self::StopsBlocked => CauseKind::Unknown,
             Self::LameDuck => CauseKind::Stopping,

@@ -141,6 +141,7 @@ struct Cluster {
 #[derive(Deserialize)]
 pub(crate) struct RaftGroup {
     size: usize,
+    wal_error: Option<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -268,9 +269,11 @@ impl Census {
     ) {
         let added = replies.and_then(|replies| {
             for (account, reply) in accounts.into_iter().zip(replies) {
-                let groups = reply.into_data()?.into_values().flatten();
+                let groups: Vec<_> = reply.into_data()?.into_values().flatten().collect();
+                let nodes = groups.iter().map(|(name, group)| (&**name, group.wal_error.as_ref()));
+                self.faults.add_nodes(target.peer, account.clone(), nodes);
                 let known = self.voters.entry(account).or_default();
-                for (name, RaftGroup { size }) in groups {
+                for (name, RaftGroup { size, .. }) in groups {
                     known.entry(name).and_modify(|known| *known = size.max(*known)).or_insert(size);
                 }
             }

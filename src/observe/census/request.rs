@@ -108,6 +108,16 @@ impl Target {
         (self.version? >= harmless).then(|| json!({"account": key.account, "stream": key.stream}).to_string())
     }
 
+    /// Whether its `HEALTHZ` about all streams changes nothing; see [`Self::health_request`].
+    pub(crate) fn has_harmless_health_check(&self) -> bool {
+        self.version >= Some((2, 11, 5))
+    }
+
+    /// Whether its `HEALTHZ` passes a leader that cannot write, which only `RAFTZ` then shows.
+    pub(crate) fn hides_write_errors(&self) -> bool {
+        self.version < Some((2, 14, 0))
+    }
+
     fn addressed(&self, mut request: Value) -> String {
         // Without `exact_match`, and on servers that do not know it, any part of a name matches.
         request["server_name"] = json!(self.name.as_str().split('…').next());

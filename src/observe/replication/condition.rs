@@ -1,6 +1,7 @@
 //! What is remembered of the judgement of an asset, and what that means once it is known who is online.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,9 @@ use crate::name::PeerId;
 pub(crate) struct Condition {
     /// The replicas that are not in sync.
     pub(crate) flaws: BTreeMap<PeerId, ReplicaState>,
+    /// What the servers say about the replicas that cannot write.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) errors: BTreeMap<PeerId, Arc<str>>,
     /// How many of the configured replicas are assigned to no server.
     pub(crate) unassigned: usize,
     /// How many voters its Raft group has that hold no replica, and never vote.
@@ -42,6 +46,7 @@ impl Condition {
         let states = asset.replicas.iter().map(|(peer, replica)| (*peer, replica.state));
         Self {
             flaws: states.filter(|(_, state)| state.is_flaw()).collect(),
+            errors: asset.errors.clone(),
             unassigned: asset.configured.saturating_sub(asset.replicas.len()),
             stale_voters: asset.voters - asset.replicas.len(),
             leaderless: asset.is_stuck,

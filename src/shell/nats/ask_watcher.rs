@@ -27,12 +27,16 @@ pub(crate) enum NoAnswer {
 
 /// Returns the critical alerts of the watchers under this prefix.
 pub(crate) async fn critical_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
+    Ok(open_alerts(link, prefix).await?.into_iter().filter(OpenAlert::is_critical).collect())
+}
+
+/// Returns all open alerts of the watchers under this prefix.
+pub(crate) async fn open_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
     #[derive(Deserialize)]
     struct Reply {
         alerts: Vec<OpenAlert>,
     }
-    let Reply { mut alerts } = ask(link, format!("{prefix}.alerts"), Bytes::new()).await?;
-    alerts.retain(OpenAlert::is_critical);
+    let Reply { alerts } = ask(link, format!("{prefix}.alerts"), Bytes::new()).await?;
     Ok(alerts)
 }
 

@@ -9,6 +9,7 @@ pub mod connect;
 pub(crate) mod failover;
 pub mod follow_up;
 pub(crate) mod gate_reports;
+pub(crate) mod health;
 pub(crate) mod inventory;
 pub mod listen;
 pub mod peer_channel;

@@ -97,7 +97,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Need::Useful,
             request(&at("*.HEALTHZ"), own("HEALTHZ")),
-            "after an alert, no server is asked for the reason",
+            "a replica that cannot write goes unseen, and after an alert no server is asked for the reason",
         ),
         (
             Need::Useful,

@@ -8,6 +8,7 @@ use super::losses::LossKind;
 pub use crate::base::log::{Level, Line};
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
+use crate::decide::impact::{HealthAnswers, HealthRound};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::inventory::{Inventories, Survey, Surveyed};
@@ -22,6 +23,7 @@ use crate::watcher::election::{Annex, PeerMessage};
 pub(crate) enum Input {
     Wake(Wake),
     AssetsRefreshed(Surveyed),
+    HealthChecked(HealthAnswers),
     GateReported(GateReport),
     /// The file of an annex was written, or the reason why not.
     AnnexSaved(Annex, Result<(), String>),
@@ -33,6 +35,8 @@ pub(crate) enum Output {
     Effect(Effect),
     /// List the assets of a group. There is no other refresh until [`Input::AssetsRefreshed`].
     RefreshAssets(Survey),
+    /// Ask servers for their health. There is no other round until [`Input::HealthChecked`].
+    CheckHealth(HealthRound),
     /// From now on, give these to commands that ask.
     ServeInventories(Inventories),
     /// Replace the file of an annex. It is not written again until [`Input::AnnexSaved`].

@@ -31,6 +31,7 @@ pub(super) enum Pending {
     Write(ReplicatedState),
     WriteAnnex(Annex, Arc<RawValue>),
     RefreshAssets(Box<Survey>),
+    CheckHealth,
     /// The subject and the payload of what a server announces.
     Announcement(String, String),
     Say(Box<PeerMessage>),

@@ -275,6 +275,7 @@ impl Story {
                     let after = self.delays.below(800) as i64;
                     self.later(who, after, Pending::RefreshAssets(Box::new(survey)));
                 }
+                Output::CheckHealth(_) => self.later(who, 1, Pending::CheckHealth),
                 Output::ServeInventories(_) => {}
             }
         }
@@ -347,6 +348,7 @@ impl Story {
             }
             Pending::WriteAnnex(annex, content) => return self.end_annex_write(who, annex, content),
             Pending::RefreshAssets(survey) => return self.refresh_assets(who, *survey),
+            Pending::CheckHealth => return self.process(who, Input::HealthChecked(Ok(Default::default()))),
             Pending::Announcement(subject, payload) => {
                 node.announcements.push((now, subject, payload));
                 Wake::Urgent
