@@ -7,6 +7,7 @@ mod faults;
 pub(crate) mod fixture;
 mod reply;
 mod request;
+mod sample;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 pub(crate) use faults::{Fault, Faults, HealthCheck};
 pub(crate) use reply::{Envelope, Gateways, Reply};
 pub(crate) use request::{Detail, Raftz, Target};
+pub(super) use sample::Counts;
+pub(crate) use sample::{Sample, Scope};
 
 use crate::name::{Name, PeerId, printable};
 use crate::stamp::Stamp;
@@ -46,6 +49,11 @@ pub(crate) struct Census {
     /// What servers answered to `HEALTHZ` about a stream that they do not list.
     pub(crate) health: BTreeMap<(AssetKey, PeerId), Health>,
     pub(crate) faults: Faults,
+    /// How many samples were taken after it.
+    pub(crate) samples: usize,
+    /// The streams that others mirror or take as a source. One that is reached through an import or a domain has
+    /// no account here.
+    pub(crate) origins: BTreeSet<(Option<Arc<str>>, Arc<str>)>,
 }
 
 /// A server that has listed its assets.
@@ -81,6 +89,31 @@ pub(crate) struct Asset {
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
+    /// The consumers of a replicated queue by name, the ephemeral ones too.
+    pub(super) readers: BTreeMap<Arc<str>, Reader>,
+    /// What the samples after the census show of a stream.
+    pub(super) samples: Vec<sample::Moment>,
+}
+
+/// What a consumer tells about the messages that its queue must keep.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reader {
+    /// The highest of its replicas, as a sequence of the stream.
+    pub(super) ack_floor: u64,
+    /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
+    pub(super) waiting: Option<(PeerId, u64)>,
+    pub(super) is_filtered: bool,
+    /// Whether messages may have exhausted its `max_deliver`.
+    pub(super) gives_up: bool,
+}
+
+/// When a stream gives up a message. The last two are called queues here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Retention {
+    #[default]
+    Limits,
+    Interest,
+    WorkQueue,
 }
 
 /// What the configuration of a stream means for its replicas. Without one, everything is 0 or false.
@@ -91,8 +124,13 @@ pub(super) struct Config {
     pub(super) is_mirror: bool,
     /// Whether its oldest messages are about to expire. Each replica removes them by its own clock.
     pub(super) is_expiring: bool,
-    /// Whether acknowledgements or times to live remove messages, which each replica does by itself.
+    /// Whether messages can have their own time to live.
+    pub(super) has_ttls: bool,
+    pub(super) retention: Retention,
+    /// Whether a server removes acknowledged messages by itself, and not through the Raft log of the stream.
     pub(super) removes_locally: bool,
+    /// Whether a rollup can remove several messages of a subject, as the purge of a key does.
+    pub(super) keeps_revisions: bool,
 }
 
 /// What one server reports about its own replica.
@@ -107,6 +145,7 @@ pub(super) struct Replica {
     pub(super) first: u64,
     pub(super) sequence: u64,
     pub(super) messages: u64,
+    pub(super) subjects: u64,
     /// A count that grows at least as fast as the Raft log: messages stored and removed, or delivered and
     /// acknowledged.
     pub(super) work: u64,
@@ -139,8 +178,26 @@ impl AssetKey {
 
 impl Census {
     pub(crate) fn new(began: Stamp) -> Self {
-        let (servers, failures, assets, accounts, voters, health, faults) = Default::default();
-        Self { began, servers, failures, assets, accounts, voters, raftz_failure: None, health, faults }
+        let (servers, failures, assets, accounts, voters, health, faults, samples, origins) = Default::default();
+        Self {
+            began,
+            servers,
+            failures,
+            assets,
+            accounts,
+            voters,
+            raftz_failure: None,
+            health,
+            faults,
+            samples,
+            origins,
+        }
+    }
+
+    /// Whether a listed stream may mirror this one, or take it as a source.
+    pub(super) fn is_origin(&self, key: &AssetKey) -> bool {
+        let is_named = |account| self.origins.contains(&(account, key.stream.clone()));
+        key.consumer.is_none() && (is_named(Some(key.account.clone())) || is_named(None))
     }
 
     /// Returns the accounts in which this server has a Raft group. `RAFTZ` answers for one at a time.
@@ -155,9 +212,8 @@ impl Replica {
         self.others.iter().map(|row| row.peer).chain([self.server])
     }
 
-    /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
-    pub(super) fn removed(&self) -> u64 {
-        self.sequence.saturating_sub(self.messages)
+    pub(super) fn counts(&self) -> Counts {
+        Counts { first: self.first, last: self.sequence, messages: self.messages, subjects: self.subjects }
     }
 }
 

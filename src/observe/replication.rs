@@ -1,12 +1,13 @@
 //! The one judgement of each replica and each asset. Impact, catch-up, the checks and the gate only read it.
 //!
 //! The servers are asked one after the other, so a census shows no single moment. A replica is therefore compared
-//! with what the others held in an *earlier* census.
+//! with what the others held in an *earlier* census. Only [`holes`] needs more.
 //!
 //! **Invariant:** a replica is in sync only on its own word and its leader's, so nothing that is missing from a
 //! census can make it look so.
 
 mod condition;
+mod holes;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::{Condition, Harm};
+use holes::Lists;
+pub(crate) use holes::{Excuse, sample_wanted};
 
 use super::census::{Asset, AssetKey, Census, Config, Detail, Fault, Raftz, Replica};
 use crate::name::PeerId;
@@ -103,7 +106,13 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest sequence of its replicas, and the one that each must have reached.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
+    /// Why its replicas differ in their numbers of messages, although none lacks any.
+    pub(crate) excuse: Option<Excuse>,
+    /// Whether another list could show a hole, or that there is none.
+    is_unsettled: bool,
     pub(crate) is_mirror: bool,
+    /// Whether another stream mirrors it, or takes it as a source.
+    pub(crate) is_origin: bool,
     pub(crate) in_memory: bool,
     /// Whether it holds messages or is being written to.
     pub(crate) has_messages: bool,
@@ -173,7 +182,7 @@ impl JudgedAsset<'_> {
     }
 
     fn is_doubtful(&self) -> bool {
-        self.is_stuck || self.members(ReplicaState::is_flaw).next().is_some()
+        self.is_stuck || self.is_unsettled || self.members(ReplicaState::is_flaw).next().is_some()
     }
 }
 
@@ -196,8 +205,12 @@ impl<'a> Evidence<'a> {
         let target = highest(before, config).min(sequence);
         let is_replicated = members.len().max(config.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
-        let judged = |peer| (peer, self.replica(peer, leader, target, is_replicated));
-        let replicas: BTreeMap<_, _> = members.iter().copied().map(judged).collect();
+        let (mut replicas, mut excuse, mut is_unsettled) = (BTreeMap::new(), None, false);
+        for peer in members.iter().copied() {
+            let holes = Lists::new(before, asset, earlier, latest).holes(peer);
+            replicas.insert(peer, self.replica(peer, leader, target, holes.lacks, is_replicated));
+            (excuse, is_unsettled) = (excuse.or(holes.excuse), is_unsettled || holes.is_unsettled);
+        }
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
         let voters = members.len().max(size.copied().unwrap_or(0));
@@ -223,7 +236,10 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
+            excuse,
+            is_unsettled,
             is_mirror: config.is_mirror,
+            is_origin: earlier.is_origin(key),
             in_memory: config.in_memory,
             has_messages: holds_messages || sequence > target,
             created_ns: asset.created_ns,
@@ -236,6 +252,7 @@ impl<'a> Evidence<'a> {
         peer: PeerId,
         leader: Option<&Replica>,
         target: u64,
+        holes: u64,
         is_replicated: bool,
     ) -> JudgedReplica {
         let Some(own) = self.asset.replica(peer) else {
@@ -243,7 +260,6 @@ impl<'a> Evidence<'a> {
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
             return JudgedReplica { state, sequence: 0, lacks: 0 };
         };
-        let holes = self.holes(peer);
         let fault = self.fault(peer);
         let (state, lacks) = match leader {
             _ if fault == Some(Fault::Stopped) => (ReplicaState::Stopped, 0),
@@ -283,21 +299,6 @@ impl<'a> Evidence<'a> {
         let row = leader.others.iter().find(|row| row.peer == own.server && !row.offline);
         own.leader == Some(leader.server)
             && row.is_some_and(|row| keeps_up(row.active, row.lag.saturating_sub(written)))
-    }
-
-    /// Returns how many messages a replica lacked in the earlier census that another one still has in the later.
-    /// What is removed in the ordinary way has left the others by then.
-    fn holes(&self, peer: PeerId) -> u64 {
-        let Some((then, now)) = self.before.replica(peer).zip(self.asset.replica(peer)) else { return 0 };
-        let Config { is_expiring, removes_locally, .. } = self.before.config;
-        let others =
-            self.asset.replicas.iter().filter(|it| it.server != peer && it.sequence >= then.sequence);
-        let lacked = others.map(|other| {
-            let expired = if is_expiring { then.first.saturating_sub(other.first.max(1)) } else { 0 };
-            then.removed().min(now.removed()).saturating_sub(other.removed().saturating_add(expired))
-        });
-        // One replica of a queue may keep messages that were acknowledged. Those are no loss of the others.
-        if removes_locally { lacked.min() } else { lacked.max() }.unwrap_or(0)
     }
 
     fn change(&self, members: usize, leader: Option<&Replica>) -> Option<Change> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{AssetKey, Census, Envelope, Raftz, Reply, Target};
+use super::{AssetKey, Census, Envelope, Raftz, Reply, Sample, Scope, Target};
 use crate::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 use crate::name::PeerId;
 use crate::stamp::Stamp;
@@ -110,15 +110,19 @@ impl World {
         let stream = |(name, members): (&String, &Vec<u8>)| {
             let consumers = own().filter_map(|(path, members)| {
                 let name = path.strip_prefix(name)?.strip_prefix('/')?;
-                let config = json!({"durable_name": (!name.starts_with("watch")).then_some(name)});
+                let config = json!({"durable_name": (!name.starts_with("watch")).then_some(name),
+                    "inactive_threshold": 5_000_000_000_u64, "max_deliver": -1, "filter_subject": null});
                 Some(json!({"name": name, "cluster": self.group(server, path, members), "config": config,
-                    "delivered": {"consumer_seq": 1000}}))
+                    "delivered": {"consumer_seq": 1000}, "ack_floor": {"stream_seq": 0}, "num_pending": 0,
+                    "num_redelivered": 0}))
             });
             let mut stream = json!({"name": name, "cluster": self.group(server, name, members),
                 "created": "2020-01-01T00:00:00Z", "consumer_detail": consumers.collect::<Value>(),
-                "state": {"first_seq": 1, "first_ts": self.ago(600), "last_seq": 1000, "messages": 1000},
+                "state": {"first_seq": 1, "first_ts": self.ago(600), "last_seq": 1000, "messages": 1000,
+                    "num_subjects": 1},
                 "config": {"num_replicas": members.len(), "storage": "memory", "retention": "limits",
-                    "max_age": 0, "mirror": null}});
+                    "max_age": 0, "mirror": null, "sources": null, "allow_msg_ttl": false,
+                    "allow_rollup_hdrs": false, "max_msgs_per_subject": -1}});
             for (.., pointer, value) in self.changes.iter().filter(|it| it.0 == server && it.1 == *name) {
                 *stream.pointer_mut(pointer).unwrap() = value.clone();
             }
@@ -153,15 +157,21 @@ impl World {
         epoch.close(self.now, ended)
     }
 
-    pub(crate) fn census(&self, mut census: Census, targets: &[Target]) -> Census {
-        for target in targets {
-            let server =
-                self.answering().find(|server| peer(*server) == target.peer).ok_or("no reply".to_owned());
-            census.add(
-                target,
-                server.and_then(|server| Reply::read(self.reply(server).to_string().as_bytes())),
-            );
+    fn list(&self, target: &Target) -> Result<Reply, String> {
+        let server = self.answering().find(|server| peer(*server) == target.peer).ok_or("no reply")?;
+        Reply::read(self.reply(server).to_string().as_bytes())
+    }
+
+    pub(crate) fn sample(&self, scope: &Scope, targets: &[Target]) -> Sample {
+        let mut sample = Sample::default();
+        for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
+            sample.add(target, self.list(target));
         }
+        sample
+    }
+
+    pub(crate) fn census(&self, mut census: Census, targets: &[Target]) -> Census {
+        targets.iter().for_each(|target| census.add(target, self.list(target)));
         for target in targets.iter().filter(|target| target.raftz() != Raftz::Absent) {
             let groups =
                 self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size})));

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{Asset, AssetKey, Census, Config, Health, Replica, Reporter, Row, Target};
+use super::{
+    Asset, AssetKey, Census, Config, Counts, Health, Reader, Replica, Reporter, Retention, Row, Target,
+};
 use crate::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::stamp::parse_wall_ns;
 
@@ -18,6 +20,8 @@ use crate::stamp::parse_wall_ns;
 const BYTES_MAX: u64 = 256 << 20;
 /// A message this near to its `max_age` may be gone on a server whose clock is ahead.
 const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
+/// A consumer that may be idle for longer is meant to last. Ordered consumers and KV watches have minutes at most.
+const EPHEMERAL_MAX_NS: i64 = 3_600_000_000_000;
 
 /// A decoded reply.
 #[derive(Deserialize)]
@@ -91,7 +95,19 @@ struct StreamConfig {
     max_age: i64,
     #[serde(default)]
     allow_msg_ttl: bool,
-    mirror: Option<IgnoredAny>,
+    #[serde(default)]
+    allow_rollup_hdrs: bool,
+    #[serde(default)]
+    max_msgs_per_subject: i64,
+    mirror: Option<Origin>,
+    sources: Option<Box<[Origin]>>,
+}
+
+#[derive(Deserialize)]
+struct Origin {
+    #[serde(default)]
+    name: Arc<str>,
+    external: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -101,6 +117,8 @@ struct State {
     first_ts: Option<Box<str>>,
     last_seq: u64,
     messages: u64,
+    #[serde(default)]
+    num_subjects: u64,
 }
 
 #[derive(Deserialize)]
@@ -113,6 +131,12 @@ struct Consumer {
     delivered: Position,
     #[serde(default)]
     ack_floor: Position,
+    #[serde(default)]
+    num_pending: u64,
+    #[serde(default)]
+    num_ack_pending: u64,
+    #[serde(default)]
+    num_redelivered: u64,
 }
 
 #[derive(Deserialize)]
@@ -121,12 +145,19 @@ struct ConsumerConfig {
     /// 0 for as many as its stream has.
     #[serde(default)]
     num_replicas: usize,
+    #[serde(default)]
+    inactive_threshold: i64,
+    #[serde(default)]
+    max_deliver: i64,
+    filter_subject: Option<IgnoredAny>,
+    filter_subjects: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Position {
     consumer_seq: u64,
+    stream_seq: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -189,6 +220,53 @@ impl Envelope<Gateways> {
     }
 }
 
+impl Reply {
+    /// Returns the counts of the listed streams that have other replicas.
+    pub(super) fn into_counts(self) -> Result<Vec<(AssetKey, Counts)>, String> {
+        let of_account = |Account { id, stream_detail, .. }| {
+            let replicated = stream_detail.into_iter().filter(|stream| !stream.cluster.replicas.is_empty());
+            replicated.map(move |Stream { name, state, .. }| {
+                let State { first_seq: first, last_seq: last, messages, num_subjects: subjects, .. } = state;
+                let key = AssetKey { account: id.clone(), stream: name, consumer: None };
+                (key, Counts { first, last, messages, subjects })
+            })
+        };
+        Ok(self.into_data()?.account_details.into_iter().flat_map(of_account).collect())
+    }
+}
+
+impl StreamConfig {
+    fn retention(&self) -> Retention {
+        match self.retention.as_ref().map(Name::as_str) {
+            Some("interest") => Retention::Interest,
+            Some("workqueue") => Retention::WorkQueue,
+            _ => Retention::Limits,
+        }
+    }
+}
+
+impl ConsumerConfig {
+    /// A client makes its ephemeral consumer again, as a KV watch does, and nobody can edit one.
+    fn is_meant_to_last(&self) -> bool {
+        self.durable_name.is_some() || self.inactive_threshold > EPHEMERAL_MAX_NS
+    }
+}
+
+impl Reader {
+    fn add(&mut self, server: PeerId, consumer: &Consumer) {
+        self.ack_floor = self.ack_floor.max(consumer.ack_floor.stream_seq);
+        if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
+            self.waiting = Some((server, consumer.num_pending.saturating_add(consumer.num_ack_pending)));
+        }
+        if let Some(config) = &consumer.config {
+            self.is_filtered |= config.filter_subject.is_some() || config.filter_subjects.is_some();
+            // With one delivery, a leader reports no redeliveries.
+            self.gives_up |=
+                config.max_deliver == 1 || (config.max_deliver > 1 && consumer.num_redelivered > 0);
+        }
+    }
+}
+
 impl List {
     fn whole(self) -> Result<Self, String> {
         if self.meta_cluster.is_none() {
@@ -224,18 +302,28 @@ impl Census {
                 self.accounts.insert(id.clone(), name);
             }
             for stream in stream_detail {
-                self.add_stream(target.peer, id.clone(), stream, now_ns);
+                self.add_stream(target, id.clone(), stream, now_ns);
             }
         }
     }
 
-    fn add_stream(&mut self, server: PeerId, account: Arc<str>, stream: Stream, now_ns: i64) {
+    fn add_stream(&mut self, target: &Target, account: Arc<str>, stream: Stream, now_ns: i64) {
         let Stream { name, created, cluster, config, state, consumer_detail } = stream;
-        let key = AssetKey { account, stream: name, consumer: None };
+        let (server, key) = (target.peer, AssetKey { account, stream: name, consumer: None });
         let configured = config.as_ref().map_or(0, |config| config.num_replicas);
-        // A client makes its ephemeral consumer again, as a KV watch does, and nobody can edit one.
-        let durable = |it: &Consumer| it.config.as_ref().is_none_or(|config| config.durable_name.is_some());
-        for Consumer { name, cluster: own, config, delivered, ack_floor } in
+        if let Some(config) = &config {
+            for Origin { name, external } in config.mirror.iter().chain(config.sources.iter().flatten()) {
+                self.origins.insert((external.is_none().then(|| key.account.clone()), name.clone()));
+            }
+            if config.retention() != Retention::Limits && !cluster.replicas.is_empty() {
+                let readers = &mut self.assets.entry(key.clone()).or_default().readers;
+                consumer_detail
+                    .iter()
+                    .for_each(|it| readers.entry(it.name.clone()).or_default().add(server, it));
+            }
+        }
+        let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
+        for Consumer { name, cluster: own, config, delivered, ack_floor, .. } in
             consumer_detail.into_iter().filter(durable)
         {
             let asset = self.assets.entry(AssetKey { consumer: Some(name), ..key.clone() }).or_default();
@@ -257,6 +345,7 @@ impl Census {
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
             asset.config.add(&config, &state, now_ns);
+            asset.config.removes_locally |= target.removes_locally();
         }
     }
 
@@ -300,13 +389,14 @@ fn wall_ns(text: Option<&str>) -> i64 {
 impl Config {
     fn add(&mut self, config: &StreamConfig, state: &State, now_ns: i64) {
         let age_ns = || now_ns.saturating_sub(wall_ns(state.first_ts.as_deref()));
-        let is_queue = config.retention.as_ref().is_some_and(|retention| retention.as_str() != "limits");
         self.replicas = self.replicas.max(config.num_replicas);
         self.in_memory |= config.storage.as_str() == "memory";
         self.is_mirror |= config.mirror.is_some();
         self.is_expiring |= config.allow_msg_ttl
             || (config.max_age > 0 && state.messages > 0 && age_ns() > config.max_age - EXPIRY_MARGIN_NS);
-        self.removes_locally |= is_queue || config.allow_msg_ttl;
+        self.has_ttls |= config.allow_msg_ttl;
+        self.retention = config.retention();
+        self.keeps_revisions |= config.allow_rollup_hdrs && config.max_msgs_per_subject != 1;
     }
 }
 
@@ -323,6 +413,7 @@ impl Asset {
             first: state.first_seq,
             sequence: state.last_seq,
             messages: state.messages,
+            subjects: state.num_subjects,
             work,
         });
         self.raft_group = self.raft_group.take().or(cluster.raft_group);

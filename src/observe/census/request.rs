@@ -78,6 +78,11 @@ impl Target {
         }
     }
 
+    /// Whether it removes acknowledged messages by itself. Since 2.11, the leader of the stream proposes that.
+    pub(super) fn removes_locally(&self) -> bool {
+        self.version.is_some_and(|version| version < (2, 11, 0))
+    }
+
     /// Whether its list may be larger than this when it is compressed.
     pub(crate) fn may_exceed(&self, bytes: usize) -> bool {
         let ((reserve, each), (streams, consumers)) = (LIST_BYTES, self.totals.unwrap_or_default());
@@ -93,6 +98,14 @@ impl Target {
             // It counts accounts, 1,024 by default. Paging loses some on 2.10.25.
             "limit": 1_000_000,
         }))
+    }
+
+    /// Returns the payload for a sample of the streams of one account, or of all.
+    pub(crate) fn sample_request(&self, account: Option<&str>) -> String {
+        match account {
+            Some(account) => self.addressed(json!({"account": account, "streams": true})),
+            None => self.list_request(Detail::Streams),
+        }
     }
 
     /// Returns the payload for `PING.RAFTZ`.

@@ -46,7 +46,10 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
         ("a block of a queue", queue, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         (
             "a queue keeps acked messages",
-            queue,
+            |world| {
+                world.change_all("S", "/config/retention", "workqueue");
+                world.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", 1000);
+            },
             [[1001, 1000, 0], [1001, 1000, 0], [7, 1000, 1]],
             plain,
             [InSync; 3],

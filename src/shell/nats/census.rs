@@ -1,4 +1,5 @@
-//! Asks servers for their streams and consumers: one at a time, compressed, on a connection of its own.
+//! Asks servers for their streams and consumers: one at a time, compressed, on a connection of its own. Only a
+//! sample asks several at once.
 //!
 //! A server disconnects a client that is sent more than `max_pending`, and that must not be the connection of
 //! the epochs. Replies are decoded on another thread, because the epochs share this one.
@@ -8,21 +9,30 @@ use std::time::Duration;
 
 use async_nats::{Client, HeaderMap, Message};
 use flate2::read::GzDecoder;
+use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
 use super::request::Request;
 use crate::diagnosis::Question;
 use crate::name::{Name, bytes};
-use crate::observe::census::{AssetKey, Census, Detail, Envelope, Gateways, Raftz, Reply, Target};
+use crate::observe::census::{
+    AssetKey, Census, Detail, Envelope, Gateways, Raftz, Reply, Sample, Scope, Target,
+};
+use crate::observe::replication::sample_wanted;
 
 /// How many small requests a server gets at once.
 const AT_ONCE: usize = 8;
 /// About how many streams a server is asked in one round.
 const HEALTH_MAX: usize = 256;
+/// The pause before a sample, in which what was on its way in the last one arrives.
+const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
+/// A sample of up to so many replicas, at about 1 kB each, is not compressed. That more than halves its cost for
+/// a server, and stays far below the default `max_pending`.
+const UNCOMPRESSED_MAX: u64 = 8_000;
 
 /// Runs work that grows with the number of assets on another thread.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -52,6 +62,53 @@ pub(crate) async fn take(
         .await;
     }
     census
+}
+
+/// Adds the samples that the comparison of the replicas needs to the later census.
+pub(crate) async fn compare(
+    link: &mut Link,
+    mut both: [Census; 2],
+    targets: &[Target],
+    patience: Duration,
+) -> [Census; 2] {
+    let mut taken = None;
+    loop {
+        let wanted;
+        (wanted, both) = aside(move || {
+            taken.into_iter().for_each(|sample| both[1].add_sample(sample));
+            (sample_wanted(&both[0], &both[1]), both)
+        })
+        .await;
+        let Some(scope) = wanted else { return both };
+        taken = Some(sample(link, &scope, targets, patience).await);
+    }
+}
+
+/// Asks servers that have just listed their assets for the counts of their streams, all at the same moment. Each
+/// gets a request of its own: one for all would also be answered from behind leaf links, which a reply can cut.
+pub(crate) async fn sample(link: &mut Link, scope: &Scope, targets: &[Target], patience: Duration) -> Sample {
+    let targets: Vec<&Target> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
+    let streams = targets.iter().map(|target| target.totals.map_or(u64::MAX, |(streams, _)| streams));
+    let gzip = streams.fold(0, u64::saturating_add) > UNCOMPRESSED_MAX
+        || !targets.iter().all(|target| is_near(link, target));
+    let (client, mut sample) = (link.client.clone(), Sample::default());
+    sleep(SAMPLE_PAUSE).await;
+    for account in scope.requests() {
+        let asked = targets
+            .iter()
+            .map(|it| ask(&client, PING_JSZ, it.sample_request(account), &it.run, gzip, patience));
+        let replies = tokio::select! {
+            biased;
+            replies = join_all(asked) => replies,
+            why = broken(link, |refused| refused == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
+        };
+        let has_failed = replies.iter().any(Result::is_err);
+        targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, reply));
+        if has_failed {
+            break;
+        }
+    }
+    sample
 }
 
 /// Adds the sizes of the Raft groups to a census. The first failure ends that, since the next is likely the same.
@@ -98,9 +155,7 @@ pub(crate) async fn explain(
 /// such limit (nats-server, `server/leafnode.go`).
 async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Duration) -> Result<Reply, String> {
     let own = link.client.server_info();
-    let is_near = own.server_id == target.run.as_str()
-        || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
-    if !is_near && target.may_exceed(own.max_payload) {
+    if !is_near(link, target) && target.may_exceed(own.max_payload) {
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
         let run = Name::new(&own.server_id);
         let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, patience);
@@ -116,6 +171,13 @@ async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Durati
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
 }
 
+/// Whether a server is in the cluster that we are connected to.
+fn is_near(link: &Link, target: &Target) -> bool {
+    let own = link.client.server_info();
+    own.server_id == target.run.as_str()
+        || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
+}
+
 /// Sends requests to the server with this id, and returns its replies in the same order.
 async fn ask_all<D: DeserializeOwned + Send + 'static>(
     link: &mut Link,
@@ -126,9 +188,8 @@ async fn ask_all<D: DeserializeOwned + Send + 'static>(
 ) -> Result<Vec<Envelope<D>>, String> {
     while link.events.try_recv().is_ok() {}
     let client = link.client.clone();
-    let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(patience)));
-    let asked = stream::iter(payloads).map(|payload| timeout(patience, ask(&client, subject, payload, run)));
-    let replies = asked.buffered(AT_ONCE).map(|reply| reply.unwrap_or_else(late)).try_collect();
+    let asked = stream::iter(payloads).map(|payload| ask(&client, subject, payload, run, true, patience));
+    let replies = asked.buffered(AT_ONCE).try_collect();
     // The refusal of an earlier request may still be on its way.
     let concerns_us = |refused: &str| refused == subject || !refused.starts_with("$SYS.");
     tokio::select! {
@@ -143,18 +204,24 @@ async fn ask<D: DeserializeOwned + Send + 'static>(
     subject: &str,
     payload: String,
     run: &Name,
+    gzip: bool,
+    patience: Duration,
 ) -> Result<Envelope<D>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("Accept-Encoding", "gzip");
-    let mut replies =
-        Request { headers: Some(headers), ..Request::new(subject, payload) }.send(client).await?;
-    loop {
-        let message = replies.next().await.ok_or("nobody takes the request")?;
-        let reply = aside(move || decode::<D>(&message)).await?;
-        if reply.is_from(run) {
-            return Ok(reply);
+    let request = Request { headers: gzip.then_some(headers), ..Request::new(subject, payload) };
+    let reply = async {
+        let mut replies = request.send(client).await?;
+        loop {
+            let message = replies.next().await.ok_or("nobody takes the request")?;
+            let reply = aside(move || decode::<D>(&message)).await?;
+            if reply.is_from(run) {
+                return Ok(reply);
+            }
         }
-    }
+    };
+    let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(patience)));
+    timeout(patience, reply).await.unwrap_or_else(late)
 }
 
 /// Returns, with the reason, once the connection shows that no reply will come.

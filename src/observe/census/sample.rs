@@ -1,0 +1,93 @@
+//! A sample: the counts of streams, which several servers are asked for at the same moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{AssetKey, Census, Reply, Target};
+use crate::name::PeerId;
+
+/// Each request makes a server read all its streams, so with more accounts one request for all is cheaper.
+const ACCOUNTS_MAX: usize = 4;
+
+/// What a sample must cover.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Scope {
+    pub(crate) servers: BTreeSet<PeerId>,
+    pub(crate) accounts: BTreeSet<Arc<str>>,
+}
+
+/// The replies to the requests of one [`Scope`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sample {
+    streams: BTreeMap<AssetKey, Moment>,
+    failures: BTreeMap<PeerId, String>,
+}
+
+/// The counts of the replicas of one stream in one sample.
+pub(in crate::observe) type Moment = Vec<(PeerId, Counts)>;
+
+/// What one replica of a stream holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::observe) struct Counts {
+    pub(in crate::observe) first: u64,
+    pub(in crate::observe) last: u64,
+    pub(in crate::observe) messages: u64,
+    pub(in crate::observe) subjects: u64,
+}
+
+impl Scope {
+    /// Returns the account of each request; `None` stands for all.
+    pub(crate) fn requests(&self) -> Vec<Option<&str>> {
+        if self.accounts.len() > ACCOUNTS_MAX {
+            return vec![None];
+        }
+        self.accounts.iter().map(|account| Some(&**account)).collect()
+    }
+}
+
+impl Counts {
+    /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
+    pub(in crate::observe) fn removed(self) -> u64 {
+        self.last.saturating_sub(self.messages)
+    }
+
+    /// Whether messages are absent between its first and its last sequence.
+    pub(in crate::observe) fn has_gaps(self) -> bool {
+        self.messages > 0 && self.removed() >= self.first.max(1)
+    }
+
+    /// Returns the lowest sequence that it holds, or else the next one that it will get.
+    pub(in crate::observe) fn front(self) -> u64 {
+        if self.messages == 0 { self.last.saturating_add(1) } else { self.first.max(1) }
+    }
+}
+
+impl Sample {
+    /// Adds a reply of a server, or the reason why there is none.
+    pub(crate) fn add(&mut self, target: &Target, reply: Result<Reply, String>) {
+        match reply.and_then(Reply::into_counts) {
+            Ok(streams) => {
+                for (key, counts) in streams {
+                    self.streams.entry(key).or_default().push((target.peer, counts));
+                }
+            }
+            Err(why) => {
+                self.failures.insert(target.peer, format!("{} did not list its streams: {why}", target.name));
+            }
+        }
+    }
+}
+
+impl Census {
+    /// Adds a sample that was taken after this census. A server that failed in it has not listed its assets.
+    pub(crate) fn add_sample(&mut self, Sample { streams, failures }: Sample) {
+        self.samples += 1;
+        for (key, moment) in streams.into_iter().filter(|(_, moment)| moment.len() > 1) {
+            self.assets.entry(key).and_modify(|asset| asset.samples.push(moment));
+        }
+        for (peer, failure) in failures {
+            self.servers.remove(&peer);
+            self.failures.push(failure);
+        }
+    }
+}

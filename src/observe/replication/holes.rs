@@ -1,0 +1,226 @@
+//! Whether a replica of a stream lacks messages that another one has.
+//!
+//! Servers only give counts, and those of a busy stream change between two replies. So two replicas are compared
+//! in the two censuses and, where that settles nothing, in further samples: a hole has the same size in most of
+//! them, and traffic does not. A difference is a hole unless expiry or an [`Excuse`] explains it.
+
+mod excuse;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub(crate) use excuse::Excuse;
+
+use crate::name::PeerId;
+use crate::observe::census::{Asset, Census, Counts, Retention, Scope};
+
+/// The most samples that are taken.
+const SAMPLES_MAX: usize = 10;
+/// How many more lists must show a replica whole than short. In a busy queue, about 3 in 100 lists hide a small
+/// hole, and `--wait` keeps trying until one call misses it.
+const WHOLE_LEAD: usize = 3;
+/// How many more lists must show the same hole than none. About 1 in 10 shows one in a healthy, busy queue.
+const HOLE_LEAD: usize = 5;
+/// A server removes the messages whose own time to live is over at most four times a second.
+const TTL_STEP: Duration = Duration::from_millis(300);
+
+/// Returns what the next sample must cover; `None` if no more is needed, or none can be had.
+pub(crate) fn sample_wanted(earlier: &Census, later: &Census) -> Option<Scope> {
+    if later.samples >= SAMPLES_MAX || !later.failures.is_empty() {
+        return None;
+    }
+    let mut scope = Scope::default();
+    for (key, asset) in later.assets.iter().filter(|(key, _)| key.consumer.is_none()) {
+        let Some(before) = earlier.assets.get(key) else { continue };
+        let lists = Lists::new(before, asset, earlier, later);
+        let servers = || asset.replicas.iter().map(|replica| replica.server);
+        if servers().any(|server| lists.holes(server).is_unsettled) {
+            scope.servers.extend(servers());
+            scope.accounts.insert(key.account.clone());
+        }
+    }
+    (!scope.accounts.is_empty()).then_some(scope)
+}
+
+/// What one replica lacks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Holes {
+    /// How many messages another replica has beyond its own, without an excuse.
+    pub(super) lacks: u64,
+    /// Why it has fewer messages than another one, although it lacks none.
+    pub(super) excuse: Option<Excuse>,
+    /// Whether another list could change this.
+    pub(super) is_unsettled: bool,
+}
+
+/// All lists of one stream.
+#[derive(Clone, Copy)]
+pub(super) struct Lists<'a> {
+    before: &'a Asset,
+    asset: &'a Asset,
+    /// The time between the two censuses.
+    apart: Duration,
+}
+
+/// Two replicas: one that may lack messages, and one that may have them.
+struct Pair<'a> {
+    lists: Lists<'a>,
+    peer: PeerId,
+    /// The counts of both in each list that has both, the earliest first. There is at least one.
+    counts: Vec<(Counts, Counts)>,
+}
+
+/// What one list shows of a [`Pair`].
+#[derive(Clone, Copy)]
+enum Shown {
+    Whole,
+    /// The replica lacks at least so many messages.
+    Short(u64),
+    /// The messages that only one of the two has been sent could hide a hole.
+    Unclear,
+}
+
+impl<'a> Lists<'a> {
+    /// `asset` and `later` may be `before` and `earlier` again.
+    pub(super) fn new(before: &'a Asset, asset: &'a Asset, earlier: &Census, later: &Census) -> Self {
+        Self { before, asset, apart: later.began.since(earlier.began) }
+    }
+
+    /// Compares the replica on this server with each of the others.
+    pub(super) fn holes(self, peer: PeerId) -> Holes {
+        let others = self.asset.replicas.iter().filter(|other| other.server != peer);
+        let pairs: Vec<Pair<'_>> = others.filter_map(|other| self.pair(peer, other.server)).collect();
+        let shortfalls: Vec<(u64, bool)> = pairs.iter().map(Pair::shortfall).collect();
+        let mut holes = Holes::default();
+        for (pair, (shortfall, is_settled)) in pairs.iter().zip(&shortfalls) {
+            holes.is_unsettled |= !is_settled && pair.excuse(u64::MAX, &[]).is_none();
+            if *shortfall > 0 {
+                let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
+                match pair.excuse(*shortfall, &all) {
+                    Some(excuse) => holes.excuse = Some(excuse),
+                    None => holes.lacks = holes.lacks.max(*shortfall),
+                }
+            }
+        }
+        holes
+    }
+
+    /// Returns `None` if either is not in both censuses, or if the other one is still catching up.
+    fn pair(self, peer: PeerId, other: PeerId) -> Option<Pair<'a>> {
+        let listed = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
+        let (then, now) = (listed(self.before)?, listed(self.asset)?);
+        let sampled = self.asset.samples.iter().filter_map(|moment| {
+            let of = |wanted| moment.iter().find(|(peer, _)| *peer == wanted).map(|(_, counts)| *counts);
+            of(peer).zip(of(other))
+        });
+        let second = (!std::ptr::eq(self.before, self.asset)).then_some(now);
+        let counts = [then].into_iter().chain(second).chain(sampled).collect();
+        (now.1.last >= then.0.last).then_some(Pair { lists: self, peer, counts })
+    }
+}
+
+impl Pair<'_> {
+    fn earliest(&self) -> (Counts, Counts) {
+        self.counts[0]
+    }
+
+    fn latest(&self) -> (Counts, Counts) {
+        self.counts[self.counts.len() - 1]
+    }
+
+    /// Returns how many messages the replica has fewer than the other, and whether that is settled.
+    fn shortfall(&self) -> (u64, bool) {
+        if self.is_plainly_whole() {
+            return (0, true);
+        }
+        let shown: Vec<Shown> = self.counts.iter().map(|(own, other)| self.shown(*own, *other)).collect();
+        let is_idle = self.counts.len() > 1 && self.counts[0] == self.counts[1];
+        let mut lasting = 0;
+        // The first lists that settle it decide. Later ones were taken for other streams.
+        for seen in (1..=shown.len()).map(|count| &shown[..count]) {
+            let whole = seen.iter().filter(|it| matches!(it, Shown::Whole)).count();
+            let short: Vec<u64> = seen.iter().filter_map(|it| it.shortfall()).collect();
+            let (size, alike) = most_common(&short);
+            let against = seen.len() - short.len();
+            if whole >= short.len() + WHOLE_LEAD {
+                return (0, true);
+            }
+            if alike >= against + HOLE_LEAD || (is_idle && seen.len() == 2) {
+                return (size, true);
+            }
+            lasting = if alike > against && alike > 1 { size } else { 0 };
+        }
+        (lasting.max(self.proven()), false)
+    }
+
+    /// Whether the counts leave no room for a hole, however far apart the replies were.
+    fn is_plainly_whole(&self) -> bool {
+        let (config, (first, _), (_, other)) = (self.lists.before.config, self.earliest(), self.latest());
+        let all =
+            |equal: fn(&(Counts, Counts)) -> bool| self.counts.len() > 1 && self.counts.iter().all(equal);
+        let has_passed = other.front() > first.last;
+        let holds_the_rest = |(own, _): &(Counts, Counts)| {
+            !own.has_gaps() && (config.is_expiring || other.front() >= own.front())
+        };
+        // In a queue, acknowledgements that only the other has applied can make up for a hole.
+        let agree = |(own, other): &(Counts, Counts)| {
+            config.retention == Retention::Limits && (own.last, own.messages) == (other.last, other.messages)
+        };
+        has_passed
+            || self.counts.iter().take(2).any(holds_the_rest)
+            || self.counts.iter().any(agree)
+            || all(|(own, other)| own.messages == other.messages)
+            || all(|(own, other)| own.removed() == other.removed())
+    }
+
+    /// Each message that only one of the two has been sent either adds to its count or replaces another. So the
+    /// difference lies between that of the messages and that of the removed ones.
+    fn shown(&self, own: Counts, other: Counts) -> Shown {
+        let ends = [(other.messages, own.messages), (own.removed(), other.removed())];
+        let [one, two] = ends.map(|(more, less)| i128::from(more) - i128::from(less));
+        let (least, most, expired) = (one.min(two), one.max(two), i128::from(self.expired(own, other)));
+        if least > expired {
+            Shown::Short(u64::try_from(least - expired).unwrap_or(u64::MAX))
+        } else if least >= 0 || most <= expired {
+            Shown::Whole
+        } else {
+            Shown::Unclear
+        }
+    }
+
+    /// Returns how many messages may have expired on the replica, and not yet on the other.
+    fn expired(&self, own: Counts, other: Counts) -> u64 {
+        let Lists { before, apart, .. } = self.lists;
+        let in_front = if before.config.is_expiring { own.front().saturating_sub(other.front()) } else { 0 };
+        let in_a_step = self.counts.get(1).filter(|_| before.config.has_ttls).map_or(0, |(now, _)| {
+            let removed = now.removed().saturating_sub(self.earliest().0.removed());
+            (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(apart.max(TTL_STEP).as_millis())
+        });
+        in_front.saturating_add(u64::try_from(in_a_step).unwrap_or(u64::MAX))
+    }
+
+    /// Returns how many messages the replica lacked in the first census that the other still has in the second.
+    /// What is removed in the ordinary way has left the other by then.
+    fn proven(&self) -> u64 {
+        let ((then, _), (now, other)) = (self.earliest(), *self.counts.get(1).unwrap_or(&self.counts[0]));
+        let lacked = then.removed().min(now.removed());
+        lacked.saturating_sub(other.removed().saturating_add(self.expired(then, other)))
+    }
+}
+
+impl Shown {
+    fn shortfall(self) -> Option<u64> {
+        match self {
+            Self::Short(messages) => Some(messages),
+            Self::Whole | Self::Unclear => None,
+        }
+    }
+}
+
+/// Returns the size that the most sizes are within a quarter of, and how many are.
+fn most_common(sizes: &[u64]) -> (u64, usize) {
+    let count = |size: u64, margin| sizes.iter().filter(|other| other.abs_diff(size) <= margin).count();
+    let best = sizes.iter().map(|size| (count(*size, size / 4), count(*size, 0), *size)).max();
+    best.map_or((0, 0), |(alike, _, size)| (size, alike))
+}

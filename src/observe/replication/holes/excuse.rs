@@ -1,0 +1,91 @@
+//! Why a replica can have fewer messages than another one, and lack nothing.
+
+use super::Pair;
+use crate::observe::census::{Reader, Retention};
+
+/// So many revisions more, in a stream with rollups, prove no loss.
+const FEW_REVISIONS: u64 = 32;
+
+/// What explains a difference between the replicas of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Excuse {
+    /// A replica of a queue keeps messages that no consumer waits for. Each server removes those that have
+    /// exhausted `max_deliver` at its own time, minutes apart.
+    Acknowledged,
+    /// After a crash, a replica has got back revisions that a purge of their key had removed.
+    Purged,
+}
+
+impl Excuse {
+    /// Returns it as a clause about a stream.
+    pub(crate) fn words(self) -> &'static str {
+        match self {
+            Self::Acknowledged => "a replica keeps messages that no consumer waits for",
+            Self::Purged => "a replica has more revisions of the same keys, as after a purge and a crash",
+        }
+    }
+}
+
+impl Pair<'_> {
+    /// Returns what explains this shortfall. `all` has the replica's shortfall against each of the others.
+    pub(super) fn excuse(&self, shortfall: u64, all: &[u64]) -> Option<Excuse> {
+        match self.lists.before.config.retention {
+            Retention::Limits => self.is_purged(shortfall, all).then_some(Excuse::Purged),
+            Retention::Interest | Retention::WorkQueue => {
+                self.is_acknowledged(!all.contains(&0)).then_some(Excuse::Acknowledged)
+            }
+        }
+    }
+
+    /// `is_alone` tells that every other replica has more.
+    fn is_acknowledged(&self, is_alone: bool) -> bool {
+        let (config, readers) = (self.lists.before.config, || self.lists.before.readers.values());
+        let ((first, _), (own, other)) = (self.earliest(), self.latest());
+        let is_work_queue = config.retention == Retention::WorkQueue;
+        let gives_up = readers().any(|reader| reader.gives_up);
+        // The floor of a consumer whose subjects have no messages stays behind. But its leader counts in its own
+        // store, and so misses what that lacks.
+        let has_nothing = |reader: &&Reader| {
+            let is_idle = |(leader, waiting)| waiting == 0 && (leader != self.peer || gives_up);
+            reader.is_filtered && reader.waiting.is_some_and(is_idle)
+        };
+        let floors = readers().filter(|reader| !has_nothing(reader)).map(|reader| reader.ack_floor);
+        let floor = floors.min().unwrap_or(u64::MAX);
+        // Before 2.11, each server also removes by itself what one consumer has given up above the floor of another.
+        let sweeps_anywhere = gives_up && config.removes_locally;
+        if (other.front() > floor && !sweeps_anywhere) || (is_work_queue && readers().next().is_none()) {
+            return false;
+        }
+        // A work queue also keeps the messages that match the filter of no consumer.
+        let floor_covers_all = !is_work_queue || gives_up || readers().any(|reader| !reader.is_filtered);
+        let has_swept = sweeps_anywhere || own.front() > other.front() || floor >= first.last;
+        self.holds_what_is_awaited() && (!is_alone || (floor_covers_all && has_swept))
+    }
+
+    /// Whether the replica has as many messages as the consumers wait for, within the swing of its count.
+    fn holds_what_is_awaited(&self) -> bool {
+        let before = self.lists.before;
+        let waiting = before.readers.values().filter_map(|reader| reader.waiting).map(|(_, waiting)| waiting);
+        let awaited = match before.config.retention {
+            // No two consumers of a work queue get the same message.
+            Retention::WorkQueue => waiting.fold(0, u64::saturating_add),
+            Retention::Interest | Retention::Limits => waiting.max().unwrap_or(0),
+        };
+        let held = || self.counts.iter().map(|(own, _)| own.messages);
+        let (least, most) = (held().min().unwrap_or(0), held().max().unwrap_or(0));
+        most.saturating_add(most - least) >= awaited
+    }
+
+    /// A purge leaves a marker, so undoing it brings back no key. Each crash undoes other purges, whereas the
+    /// replicas that have lost nothing are equal.
+    fn is_purged(&self, shortfall: u64, all: &[u64]) -> bool {
+        let (own, other) = self.latest();
+        // A replica that has lost a block can keep its old number of subjects.
+        let has_every_key = own.messages >= own.subjects
+            && self.counts.iter().any(|(own, other)| own.subjects >= other.subjects.max(1));
+        let others_differ = all.iter().any(|it| it.abs_diff(shortfall) > shortfall / 20);
+        self.lists.before.config.keeps_revisions
+            && has_every_key
+            && (shortfall <= FEW_REVISIONS || (others_differ && shortfall <= other.messages / 4))
+    }
+}

@@ -1,0 +1,217 @@
+use serde_json::json;
+
+use super::*;
+use crate::base::rules::Rules;
+use crate::observe::census::Target;
+use crate::observe::census::fixture::World;
+use crate::observe::replication::{ReplicaState, doubts, judge};
+use crate::observe::view::{self, History};
+use crate::support::{Random, tries};
+
+type Edit = fn(&mut World);
+/// The first and the last sequence and the number of messages on s1, s2 and s3.
+type Stores = [[u64; 3]; 3];
+
+#[derive(Debug, PartialEq)]
+struct Compared {
+    /// The servers whose replica has holes.
+    holed: Vec<u8>,
+    excuse: Option<Excuse>,
+    samples: usize,
+    failures: usize,
+    /// Whether an inventory would have looked beyond its first census.
+    had_doubts: bool,
+}
+
+/// Compares the replicas of a stream that s1 leads. `before` changes the world before the list with this number.
+fn compare(setup: impl Fn(&mut World), mut before: impl FnMut(&mut World, usize)) -> Compared {
+    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut world);
+    let mut history = History::default();
+    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+    let mut at = |list| {
+        let mut world = World { now: world.now.plus(Duration::from_secs(list as u64)), ..world.clone() };
+        before(&mut world, list);
+        world
+    };
+    let [earlier, mut later] = [at(0), at(1)].map(|world| world.census(Census::new(world.now), &targets));
+    while let Some(scope) = sample_wanted(&earlier, &later) {
+        later.add_sample(at(later.samples + 2).sample(&scope, &targets));
+    }
+    let stream = judge(&earlier, &later).next().unwrap();
+    let has_holes =
+        |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
+    Compared {
+        holed: (1..=3).filter(has_holes).collect(),
+        excuse: stream.excuse,
+        samples: later.samples,
+        failures: later.failures.len(),
+        had_doubts: doubts(&earlier).is_some(),
+    }
+}
+
+fn store(world: &mut World, stores: Stores) {
+    (1..).zip(stores).for_each(|(server, counts)| world.store(server, "S", counts));
+}
+
+fn interest(world: &mut World) {
+    world.change_all("S", "/config/retention", "interest");
+}
+
+fn work_queue(world: &mut World) {
+    world.change_all("S", "/config/retention", "workqueue");
+}
+
+fn consumer(world: &mut World, ack_floor: u64, waiting: u64) {
+    world.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", ack_floor);
+    world.change(1, "S", "/consumer_detail/0/num_pending", waiting);
+}
+
+fn filtered(world: &mut World) {
+    world.change_all("S", "/consumer_detail/0/config/filter_subject", "rare");
+}
+
+fn gives_up(world: &mut World) {
+    world.change_all("S", "/consumer_detail/0/config/max_deliver", 2);
+    world.change_all("S", "/consumer_detail/0/num_redelivered", 34);
+}
+
+fn bucket(world: &mut World) {
+    world.change_all("S", "/config/allow_rollup_hdrs", true);
+    world.change_all("S", "/config/max_msgs_per_subject", 5);
+    world.change_all("S", "/state/num_subjects", 300);
+}
+
+fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], excuse: Option<Excuse>) {
+    let found = compare(|world| edits.iter().for_each(|edit| edit(world)), |world, _| store(world, stores));
+    assert_eq!((&*found.holed, found.excuse, found.samples), (holed, excuse, 0), "{what}");
+}
+
+#[test]
+fn only_acknowledgements_excuse_a_difference_in_a_queue() {
+    let acked = Some(Excuse::Acknowledged);
+    let (drained, flowing): (Edit, Edit) = (|it| consumer(it, 702, 0), |it| consumer(it, 699, 1));
+    let (unread, backlog): (Edit, Edit) = (|it| consumer(it, 0, 316), |it| consumer(it, 400, 302));
+    let skipped = [[1, 316, 316], [1, 316, 177], [1, 316, 177]];
+    expect("two new replicas skip the same messages", &[interest, unread], skipped, &[2, 3], None);
+    let swept = [[700, 702, 1], [600, 702, 6], [20, 702, 35]];
+    expect("each sweeps at its own time", &[interest, flowing], swept, &[], acked);
+    expect("so does a work queue", &[work_queue, flowing], swept, &[], acked);
+    let swept_and_holed = [[20, 702, 322], [401, 702, 302], [401, 702, 250]];
+    expect("a sweep hides no hole", &[interest, backlog], swept_and_holed, &[3], acked);
+    let one_keeps = [[20, 702, 322], [20, 702, 322], [20, 702, 325]];
+    expect("a crash undid acknowledgements", &[work_queue, backlog], one_keeps, &[], acked);
+    let one_lacks = [[20, 702, 322], [20, 702, 322], [20, 702, 310]];
+    expect("dead letters hide no hole", &[work_queue, backlog], one_lacks, &[3], None);
+    expect("nothing is left to deliver", &[work_queue, drained], one_lacks, &[], acked);
+    let (on_follower, on_leader) =
+        ([[1, 702, 8], [1, 702, 8], [703, 702, 0]], [[703, 702, 0], [1, 702, 8], [1, 702, 8]]);
+    expect("the floor of an idle consumer", &[interest, filtered], on_follower, &[], acked);
+    expect("it is idle because its leader has the hole", &[interest, filtered], on_leader, &[1], None);
+    expect("subjects without a consumer", &[work_queue, filtered, drained], on_follower, &[3], None);
+    let no_consumers: Edit = |world| drop(world.assets.remove("S/c"));
+    expect("no consumer at all", &[work_queue, no_consumers], skipped, &[2, 3], None);
+    let (stalled, old): (Edit, Edit) = (|it| consumer(it, 0, 14), |it| it.version = "2.10.25");
+    let above_the_floor = [[3, 702, 57], [3, 702, 42], [3, 702, 60]];
+    expect("2.10 sweeps anywhere", &[interest, stalled, gives_up, old], above_the_floor, &[], acked);
+    expect("later ones do not", &[interest, stalled, gives_up], above_the_floor, &[1, 2], None);
+}
+
+#[test]
+fn purged_revisions_that_came_back_are_no_hole() {
+    let purged = Some(Excuse::Purged);
+    let messages = |all: [u64; 3]| all.map(|messages| [1, 2820, messages]);
+    expect("one crash", &[bucket], messages([1014, 1014, 1018]), &[], purged);
+    expect("two crashes", &[bucket], messages([1014, 1018, 1018]), &[], purged);
+    expect("many purges", &[bucket], messages([1014, 1104, 1162]), &[], purged);
+    expect("a lost block", &[bucket], messages([1162, 1162, 1014]), &[3], None);
+    expect("the lost half", &[bucket], messages([1162, 1100, 600]), &[3], purged);
+    let lost_key: Edit = |world| world.change(1, "S", "/state/num_subjects", 299);
+    expect("a lost key", &[bucket, lost_key], messages([1014, 1018, 1018]), &[1], None);
+    expect("fewer messages than keys", &[bucket], messages([296, 300, 300]), &[1], None);
+    let no_history: Edit = |world| world.change_all("S", "/config/max_msgs_per_subject", 1);
+    expect("no history", &[bucket, no_history], messages([1014, 1018, 1018]), &[1], None);
+    expect("no rollups", &[], messages([1014, 1018, 1018]), &[1], None);
+}
+
+/// Returns the counts of a stream through which `rate` messages pass each second, beside 700 old ones. s3 lacks
+/// `hole` of those. A third of the replies is up to 40 ms late, and in a queue some have not applied the last acks.
+fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, hole: u64) -> Stores {
+    let ms = if list == 0 { 0 } else { 1_050 + 50 * list as u64 };
+    [0, 0, hole].map(|hole| {
+        let late_ms = if random.one_in(3) { random.below(40) as u64 } else { 0 };
+        let unacked = if is_queue && random.one_in(10) { random.below(12) as u64 } else { 0 };
+        [1, 10_000 + (ms + late_ms) * rate / 1_000, 700 + unacked - hole]
+    })
+}
+
+#[test]
+fn traffic_neither_hides_a_hole_nor_makes_one() {
+    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let kinds: [(&str, Edit, u64, u64); 4] = [
+        ("bucket", |_| {}, 600, 231),
+        ("bucket", |_| {}, 600, 1),
+        ("ttls", ttls, 600, 231),
+        ("queue", interest, 200, 8),
+    ];
+    let mut wrong = Vec::new();
+    for seed in 0..tries(60, 300) {
+        for (kind, setup, rate, size) in kinds {
+            for (hole, holed) in [(0, &[][..]), (size, &[3])] {
+                let mut random = Random::new(seed);
+                let found = compare(setup, |world, list| {
+                    store(world, busy(&mut random, list, rate, kind == "queue", hole))
+                });
+                if found.holed != holed || (hole > 0 && !found.had_doubts) {
+                    wrong.push(format!("seed {seed}, {kind} without {hole}: {found:?}"));
+                }
+            }
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
+}
+
+#[test]
+fn streams_that_leave_no_room_for_a_hole_need_no_sample() {
+    let kinds: [(&str, Edit, fn(u64) -> [u64; 3]); 5] = [
+        ("growing", |_| {}, |last| [1, last, last]),
+        ("a ring", |_| {}, |last| [last - 4_999, last, 5_000]),
+        ("a hot key", |_| {}, |last| [1, last, 700]),
+        ("a queue that keeps up", work_queue, |last| [last - 20, last, last % 7 + 1]),
+        ("a backlog that shrinks", work_queue, |at| [at, 90_000, 90_001 - at]),
+    ];
+    for (what, setup, counts) in kinds {
+        let found = compare(setup, |world, list| {
+            store(world, [30, 11, 0].map(|ahead| counts(10_000 + 600 * list as u64 + ahead)));
+        });
+        assert_eq!((found.holed, found.samples), (vec![], 0), "{what}");
+    }
+}
+
+#[test]
+fn a_server_that_misses_a_sample_has_not_listed_its_streams() {
+    let found = compare(interest, |world, list| {
+        store(world, busy(&mut Random::new(1), list, 200, true, 8));
+        world.mute.extend((list == 3).then_some(2));
+    });
+    assert_eq!((found.samples, found.failures, found.holed), (2, 1, vec![3]));
+}
+
+#[test]
+fn a_stream_that_another_one_reads_is_an_origin() {
+    let cases = [
+        ("/config/mirror", json!({"name": "S"}), true),
+        ("/config/sources", json!([{"name": "X"}, {"name": "S", "external": {"api": "hub"}}]), true),
+        ("/config/sources", json!([{"name": "X"}]), false),
+    ];
+    for (pointer, value, is_origin) in cases {
+        let mut world = World::new(3, &[("S", &[1]), ("T", &[2])]);
+        world.change_all("T", pointer, value);
+        let mut history = History::default();
+        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+        let census = world.census(Census::new(world.now), &targets);
+        assert_eq!(judge(&census, &census).map(|it| it.is_origin).collect::<Vec<_>>(), [is_origin, false]);
+    }
+}
