@@ -74,12 +74,13 @@ impl Surveyor {
             census::count_voters(link, &mut census, &survey.targets, patience).await;
             census::explain(link, &mut census, vanished, patience).await;
         }
-        let mut later = None;
-        if let Some(detail) = doubts {
-            sleep_until(again).await;
-            later = Some(self.census(&survey, detail).await);
+        let Some(detail) = doubts else { return aside(move || survey.finish(&census, &census)).await };
+        sleep_until(again).await;
+        let mut both = [census, self.census(&survey, detail).await];
+        if let Some(link) = &mut self.link {
+            both = census::compare(link, both, &survey.targets, patience).await;
         }
-        aside(move || survey.finish(&census, later.as_ref().unwrap_or(&census))).await
+        aside(move || survey.finish(&both[0], &both[1])).await
     }
 }
 

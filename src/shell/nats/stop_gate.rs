@@ -166,7 +166,7 @@ impl Gate {
         sleep_until(clock.instant(again)).await;
         let detail = doubts.unwrap_or(Detail::Streams);
         let later = census::take(link, Census::new(clock.now()), targets, detail, timeout).await;
-        let mut both = [earlier, later];
+        let mut both = census::compare(link, [earlier, later], targets, timeout).await;
         if doubts.is_some() {
             let missing = unexplained(&both, targets);
             census::explain(link, &mut both[1], missing, timeout).await;
