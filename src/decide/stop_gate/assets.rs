@@ -2,29 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
-
-use super::{Case, Quorum, REPLICATED, Ruling, Safety, Stop};
+use super::lists::Lists;
+use super::members::{absence, is_out};
+use super::ruling::{AssetQuorum, Quorum, Ruling, Topic};
+use super::{REPLICATED, Stop};
+use crate::base::name::{PeerId, printable};
 use crate::decide::asset_words::{counted, membership_in_words, replica_in_words};
 use crate::decide::impact::AffectedAsset;
-use crate::name::{PeerId, printable};
-use crate::observe::census::{AssetKey, Census, Health, Raftz, Target};
+use crate::observe::census::{Health, Raftz};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
+use crate::observe::view::GroupView;
 
-/// For how many missing replicas the servers are asked why.
-const EXPLAINED_MAX: usize = 20;
+/// A new stream whose replicas that stay lack more messages than this is being filled, as from a backup or by a mirror.
+const NEW_BACKLOG_MAX: u64 = 1_000;
 
-/// What would be left of a stream or a consumer.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct AssetQuorum {
-    #[serde(flatten)]
-    pub(crate) asset: AffectedAsset,
-    #[serde(flatten)]
-    pub(crate) quorum: Quorum,
-    /// Whether it is a stream in memory of which no whole copy would be left.
-    pub(crate) loses_messages: bool,
-    /// Whether it has a fault that waiting is unlikely to mend.
-    pub(crate) broken: bool,
+/// What the stop of some members means for the assets of their meta group.
+#[derive(Debug)]
+pub(super) struct Assets {
+    pub(super) stopping: BTreeSet<PeerId>,
+    pub(super) ruling: Ruling,
+    /// Why voters could not be counted where that is needed.
+    pub(super) uncounted: Option<String>,
 }
 
 /// The list of the ruling in which an asset belongs.
@@ -35,59 +33,52 @@ enum List {
     Interrupted,
 }
 
-/// Returns the first streams that an answering server has not created, each with that server and with whether it
-/// is replicated.
-pub(crate) fn unexplained(
-    [earlier, later]: &[Census; 2],
-    targets: &[Target],
-) -> Vec<(Target, AssetKey, bool)> {
-    let streams =
-        replication::judge(earlier, later).filter(|it| it.key.consumer.is_none() && it.change.is_none());
-    let missing = streams.flat_map(|stream| {
-        let lacks = |it: &&Target| {
-            stream.replicas.get(&it.peer).is_some_and(|own| own.state == ReplicaState::Missing)
-        };
-        targets
-            .iter()
-            .filter(lacks)
-            .map(|target| (target.clone(), stream.key.clone(), true))
-            .collect::<Vec<_>>()
-    });
-    missing.take(EXPLAINED_MAX).collect()
+/// The evidence about the assets of one meta group.
+#[derive(Clone, Copy)]
+struct Case<'a> {
+    group: &'a GroupView,
+    lists: &'a Lists,
 }
 
-/// Adds the assets of one meta group to a ruling.
-pub(super) fn judge(stop: &Stop, case: &Case<'_>, ruling: &mut Ruling) {
-    let mut is_uncounted = false;
-    for asset in replication::judge(case.earlier, case.later) {
-        let left = Left::of(&asset, &case.stopping);
-        let is_ignored = is_ignored(stop, asset.key, case.earlier);
-        let list = match left.list(stop) {
-            Some(List::Blocking | List::Changing) if is_ignored => &mut ruling.ignored,
-            Some(List::Blocking) => &mut ruling.blocking,
-            Some(List::Changing) => &mut ruling.changing,
-            Some(List::Interrupted) => &mut ruling.interrupted,
-            None => {
-                let counts = left.is_touched && !is_ignored && asset.change.is_none();
-                is_uncounted |= counts && asset.uncounted == Raftz::Needed;
-                ruling.voters_unchecked |= counts && asset.uncounted == Raftz::Absent;
-                continue;
-            }
-        };
-        list.push(left.describe(case));
+impl Assets {
+    pub(super) fn judge(stop: &Stop, stopping: BTreeSet<PeerId>, group: &GroupView, lists: &Lists) -> Self {
+        let (case, mut ruling) = (Case { group, lists }, Ruling::default());
+        let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
+        for asset in lists.assets() {
+            let left = Left::of(&asset, group, &stopping);
+            let is_ignored = stop.ignore.iter().any(|text| lists.is_named(asset.key, text));
+            let counts = left.is_touched && !is_ignored;
+            new_streams += u64::from(counts && asset.change == Some(Change::Created));
+            let list = match left.list(stop) {
+                Some(List::Blocking | List::Changing) if is_ignored => &mut ruling.ignored,
+                Some(List::Blocking) => &mut ruling.blocking,
+                Some(List::Changing) => &mut ruling.changing,
+                Some(List::Interrupted) => &mut ruling.interrupted,
+                None => {
+                    uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted));
+                    continue;
+                }
+            };
+            list.push(left.describe(case));
+        }
+        let listed = lists.earlier.began;
+        let failure = lists.failures().next();
+        ruling.record(Topic::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
+        if new_streams > 0 {
+            let why = format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
+            ruling.record(Topic::NewStreams, Err(why));
+        }
+        let raftz_failure = lists.earlier.raftz_failure.as_deref();
+        let why = raftz_failure.unwrap_or("no server has listed its Raft groups").to_owned();
+        ruling.voters_unchecked = uncounted.contains(&Raftz::Absent);
+        let uncounted = uncounted.contains(&Raftz::Needed).then_some(why);
+        let too_old = ruling.voters_unchecked.then(|| "that needs nats-server 2.10.26 or later".to_owned());
+        if failure.is_none() {
+            let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
+            ruling.record(Topic::Voters, unseen.map_or(Ok(listed), Err));
+        }
+        Self { stopping, ruling, uncounted }
     }
-    // More voters cannot make a refusal wrong.
-    if is_uncounted && ruling.safety() != Safety::Unsafe {
-        let why = case.earlier.raftz_failure.as_deref().unwrap_or("no server has listed its Raft groups");
-        ruling.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
-    }
-}
-
-fn is_ignored(stop: &Stop, key: &AssetKey, census: &Census) -> bool {
-    let accounts = [&*key.account].into_iter().chain(census.accounts.get(&key.account).map(String::as_str));
-    let mut rests =
-        accounts.flat_map(|account| stop.ignore.iter().filter_map(move |it| it.strip_prefix(account)));
-    rests.any(|rest| rest.is_empty() || rest.strip_prefix('/') == Some(&key.stream))
 }
 
 /// An asset without the servers that stop.
@@ -105,12 +96,15 @@ struct Left<'a> {
 }
 
 impl<'a> Left<'a> {
-    fn of(asset: &'a JudgedAsset<'a>, stopping: &BTreeSet<PeerId>) -> Self {
-        let (going, staying): (Vec<_>, Vec<_>) = asset
+    fn of(asset: &'a JudgedAsset<'a>, group: &GroupView, stopping: &BTreeSet<PeerId>) -> Self {
+        let (going, mut staying): (Vec<_>, Vec<_>) = asset
             .replicas
             .iter()
             .map(|(peer, own)| (*peer, *own))
             .partition(|(peer, _)| stopping.contains(peer));
+        for (_, own) in staying.iter_mut().filter(|(peer, _)| group.peer(*peer).is_some_and(is_out)) {
+            own.state = ReplicaState::Offline;
+        }
         let size = asset.replicas.len().max(asset.configured);
         let states = || staying.iter().map(|(_, own)| own.state);
         let is_whole = |state| matches!(state, ReplicaState::InSync | ReplicaState::Leaderless);
@@ -139,9 +133,10 @@ impl<'a> Left<'a> {
         let is_changing = match asset.change {
             // Its client deletes it.
             Some(Change::Deleted) if asset.key.consumer.is_some() => return None,
-            // The members that were asked first could not report it, and it has nothing to lose yet.
-            Some(Change::Created) if asset.sequence == 0 && size >= REPLICATED => return None,
-            Some(Change::Created) => asset.sequence > 0,
+            // It might as well have come just after the answer, and the members that were asked first could not
+            // report it. Where streams come and go, there is always such a one.
+            Some(Change::Created) if size >= REPLICATED && !self.is_being_filled() => return None,
+            Some(Change::Created) => self.is_being_filled(),
             Some(Change::Members | Change::Deleted) => true,
             None => false,
         };
@@ -163,7 +158,12 @@ impl<'a> Left<'a> {
         })
     }
 
-    fn describe(&self, case: &Case<'_>) -> AssetQuorum {
+    fn is_being_filled(&self) -> bool {
+        let most = self.staying.iter().map(|(_, own)| own.sequence).max().unwrap_or(0);
+        self.asset.sequence.saturating_sub(most) > NEW_BACKLOG_MAX
+    }
+
+    fn describe(&self, case: Case<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
         let flawed = self.staying.iter().filter(|(_, own)| own.state != ReplicaState::InSync);
@@ -172,18 +172,19 @@ impl<'a> Left<'a> {
         let because = because.into_iter().chain(membership).collect();
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
-            asset: AffectedAsset::new(asset.key, &case.earlier.accounts, size, online),
+            asset: AffectedAsset::new(asset.key, &case.lists.earlier.accounts, size, online),
             quorum: Quorum { group: case.group.key.clone(), in_sync, needed, because },
             loses_messages,
             broken: replication::Condition::of(asset).is_broken(),
         }
     }
 
-    fn why(&self, case: &Case<'_>, peer: PeerId, own: &JudgedReplica) -> String {
+    fn why(&self, case: Case<'_>, peer: PeerId, own: &JudgedReplica) -> String {
         let (name, key) = (case.group.label_of(peer), self.asset.key);
         let words = replica_in_words(&name, own.state);
-        let accounts = case.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
-        match (own.state, case.later.health.get(&(key.clone(), peer))) {
+        let accounts = case.lists.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
+        match (own.state, case.lists.later.health.get(&(key.clone(), peer))) {
+            (ReplicaState::Offline, _) => case.group.peer(peer).map_or(words, absence),
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }

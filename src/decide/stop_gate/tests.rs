@@ -2,8 +2,9 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::Safety::{Safe, Unknown, Unsafe};
+use super::fixture::{ask, ask_while};
 use super::*;
-use crate::observe::census::Reply;
+use crate::observe::census::{Census, Reply, Target};
 use crate::observe::census::fixture::World;
 use crate::rules::Rules;
 use crate::view::{self, History};
@@ -15,29 +16,6 @@ fn stop(servers: &[u8]) -> Stop {
 fn look(world: &mut World, history: &mut History) -> ClusterView {
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
     view::merge(&gathered, history, &Rules::default())
-}
-
-/// Asks as the command does. `meanwhile` is called after each census, with its index.
-fn ask_while(mut world: World, stop: &Stop, meanwhile: impl Fn(&mut World, usize)) -> Ruling {
-    let mut history = History::default();
-    let targets = match stop.groups(&look(&mut world, &mut history)) {
-        Ok(groups) => Target::all_of(groups[0]),
-        Err(why) => return Ruling::cannot_tell(why),
-    };
-    let mut censuses = [0, 1].map(|index| {
-        let census = world.census(Census::new(world.now), &targets);
-        meanwhile(&mut world, index);
-        census
-    });
-    let missing = unexplained(&censuses, &targets);
-    world.explain(&mut censuses[1], missing);
-    let (after, mut ruling) = (look(&mut world, &mut history), Ruling::default());
-    stop.judge(&after.groups[0], &censuses, &[], world.now, &mut ruling);
-    ruling
-}
-
-fn ask(world: &World, stop: &Stop) -> Ruling {
-    ask_while(world.clone(), stop, |_, _| {})
 }
 
 fn orders() -> World {
@@ -193,12 +171,20 @@ fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
 #[test]
 fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
     type Change = fn(&mut World);
-    let cases: [(&str, Change, Safety); 8] = [
+    let cases: [(&str, Change, Safety); 9] = [
         ("published to", |world| world.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
         ("deleted", |world| world.assets.clear(), Safe),
         ("half deleted", |world| world.change(3, "ORDERS", "", Value::Null), Unknown),
         ("a new consumer", |world| drop(world.assets.insert("ORDERS/c".into(), vec![1, 2, 3])), Safe),
-        ("a new stream with data", |world| drop(world.assets.insert("NEW".into(), vec![1, 2, 3])), Unknown),
+        ("a new stream", |world| drop(world.assets.insert("NEW".into(), vec![1, 2, 3])), Safe),
+        (
+            "restored on the server that would stop",
+            |world| {
+                world.assets.insert("NEW".into(), vec![1, 2, 3]);
+                world.store(2, "NEW", [1, 50_000, 50_000]);
+            },
+            Unknown,
+        ),
         ("moved by 2.15", |world| world.change(1, "ORDERS", "/cluster/desired", json!({})), Unknown),
         (
             "moved by 2.10",

@@ -13,7 +13,7 @@ use crate::shell::cli::values;
 use crate::shell::failure::Failure;
 use crate::shell::nats::stop_gate;
 use crate::shell::terminal::report::{self, Out};
-use crate::tools::asset_reports::StopReport;
+use crate::tools::stop_report::StopReport;
 
 pub(super) const HELP: &str = "\
 Examples:
@@ -24,11 +24,14 @@ Examples:
   metawatch ok-to-stop --any
 
 Exit codes:
-  0  the meta group, and every stream and durable consumer of three or more
-     replicas, keep a quorum in sync without these servers, and every memory
-     stream of two replicas a whole copy
+  0  the servers that stay run, hear each other, can store messages, keep a
+     quorum in sync for the meta group and every stream and durable consumer of
+     three or more replicas, and lack nothing that a stopping server holds
   2  they do not, or a running watcher has a critical alert about another server
   3  cannot tell
+
+The answer lists what was checked, and what could not be. It does not promise
+that a server will start again.
 
 It needs no watcher and changes nothing. It is no lock: two callers can each
 be told that their own server may stop.";

@@ -10,7 +10,7 @@ use crate::observe::gate_reports::GateReport;
 
 /// The largest report, in bytes. A longer message is none.
 const BYTES_MAX: usize = 32 << 10;
-/// How long the answer of the command waits for its report to leave.
+/// How long the answer of the command waits for its reports to leave.
 const FLUSH_MAX: Duration = Duration::from_millis(250);
 
 /// It needs no further permission, and watchers of 0.2.0 skip it as a part of the inventory's exchange.
@@ -18,11 +18,12 @@ fn subject(prefix: &str) -> String {
     format!("{prefix}.watcher.inventory-gate")
 }
 
-/// Sends a report if it can. The answer of the command does not depend on that.
-pub(super) async fn send(client: &Client, prefix: &str, report: &GateReport) {
-    let Ok(payload) = serde_json::to_vec(report) else { return };
+/// Sends the reports if it can. The answer of the command does not depend on that.
+pub(super) async fn send(client: &Client, prefix: &str, reports: &[GateReport]) {
     let sending = async {
-        client.publish(subject(prefix), payload.into()).await.ok()?;
+        for report in reports {
+            client.publish(subject(prefix), serde_json::to_vec(report).ok()?.into()).await.ok()?;
+        }
         client.flush().await.ok()
     };
     if !matches!(timeout(FLUSH_MAX, sending).await, Ok(Some(()))) {

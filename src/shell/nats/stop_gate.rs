@@ -1,38 +1,38 @@
-//! Gathers the evidence on whether servers may stop: an epoch, two censuses, and another epoch.
+//! Carries out the requests of the gate's [`Gathering`].
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::{sleep, sleep_until, timeout_at};
+use async_nats::Client;
+use futures_util::StreamExt;
+use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
-use crate::base::rules::Rules;
-use crate::decide::stop_gate::{Evidence, Ruling, Safety, Stop, may_miss_a_distant_member, unexplained};
-use crate::observe::census::{Census, Detail, Target};
-use crate::observe::epoch::Plan;
-use crate::observe::replication;
-use crate::observe::view::{self, ClusterView, History};
+use crate::base::name::Name;
+use crate::decide::stop_gate::{APART, Evidence, Gathering, Polls, Request, Ruling, Safety, Stop, Watcher};
+use crate::observe::census::Census;
+use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::ask_watcher::critical_alerts;
-use crate::shell::nats::collect::CollectorOptions;
+use crate::shell::nats::ask_watcher::{NoAnswer, critical_alerts};
+use crate::shell::nats::census::aside;
+use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{Retry, Roamer, connect};
+use crate::shell::nats::connect::{Link, Retry, Roamer, connect};
 use crate::shell::nats::poller::{Polled, Poller};
-use crate::shell::nats::{census, gate_reports};
+use crate::shell::nats::{census, gate_reports, request};
 
-/// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
-/// leader hears every running server in it.
-const APART: Duration = Duration::from_millis(1_100);
-/// The least time between the two, in which a distant follower gets what the last server has listed.
-const GAP_MIN: Duration = Duration::from_millis(300);
-/// How long to wait for a member that may be far away. A first epoch gives it only 300 ms.
-const DISTANT: Duration = Duration::from_millis(1_500);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How often a watcher is given a second to answer, in which the request is repeated. Its silence shuts the gate.
+const WATCHER_TRIES: usize = 3;
+/// How long a poll through one server waits for the others, and how long all such polls may take with their
+/// connections.
+const POLL_THROUGH: Duration = Duration::from_millis(1_500);
+const POLLS_THROUGH: Duration = Duration::from_secs(3);
 
 /// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each ruling that is not
-/// the last. The critical alerts of a watcher under `prefix` count, if one answers.
+/// the last. The critical alerts of a watcher under `prefix` count.
 pub(crate) async fn ask(
     config: &ConnectConfig,
     stop: &Stop,
@@ -66,11 +66,14 @@ fn may_pass(failure: &Failure) -> bool {
     matches!(failure.kind(), FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::NoReply)
 }
 
-/// Asks the servers once, for all of these stops.
-pub(crate) async fn gather(config: &ConnectConfig, stops: &[Stop]) -> Result<Evidence, Failure> {
-    let (mut gate, mut history) = (Gate::new(config, Clock::new()), History::default());
-    let view = gate.view(&mut history).await?;
-    gate.evidence(view, history, stops).await
+/// Asks the servers once, for all of these stops. `watcher` returns the critical alerts of the one that asks.
+pub(crate) async fn gather<W: Future<Output = Watcher>>(
+    config: &ConnectConfig,
+    clock: Clock,
+    stops: Vec<Stop>,
+    watcher: impl Fn() -> W,
+) -> Result<Evidence, Failure> {
+    Gate::new(config, clock).gather(stops, |_| watcher()).await
 }
 
 struct Gate {
@@ -98,79 +101,137 @@ impl Gate {
         Ok(self.connection.insert(connection))
     }
 
-    async fn poller(&mut self) -> Result<&mut Poller, Failure> {
-        Ok(&mut self.connection().await?.1)
+    async fn roamer(&mut self) -> Result<Roamer, Failure> {
+        Ok(self.connection().await?.0.clone())
+    }
+
+    /// Returns the connection for the lists. It goes to the server of the epochs, which reaches most others.
+    async fn lists<'a>(&mut self, link: &'a mut Option<Link>) -> Result<&'a mut Link, Failure> {
+        let open = match link.take() {
+            Some(open) => open,
+            None => {
+                let preferred = self.connection().await?.1.address();
+                connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?
+            }
+        };
+        Ok(link.insert(open))
     }
 
     async fn attempt(&mut self, stop: &Stop, prefix: &str) -> Result<Ruling, Failure> {
-        let mut history = History::default();
-        let view = self.view(&mut history).await?;
-        // The view has led to the server that reaches most others. The watcher is asked there, beside the censuses.
-        let link = self.connection().await?.0.clone();
-        let evidence = self.evidence(view, history, std::slice::from_ref(stop));
-        let (evidence, alerts) = tokio::join!(evidence, critical_alerts(&link, prefix));
-        let ruling = evidence?.judge(stop, &alerts.unwrap_or_default());
+        let clock = self.clock;
+        let evidence = self.gather(vec![stop.clone()], |link| ask_watcher(link, prefix, clock)).await?;
         if stop.any {
-            gate_reports::send(&link.client, prefix, &ruling.report(stop)).await;
+            gate_reports::send(&self.roamer().await?.client, prefix, &evidence.reports(stop)).await;
         }
-        Ok(ruling)
+        Ok(evidence.ruling(stop).answered_at(clock.now()))
     }
 
-    async fn evidence(
+    async fn gather<W: Future<Output = Watcher>>(
         &mut self,
-        view: ClusterView,
-        mut history: History,
-        stops: &[Stop],
+        stops: Vec<Stop>,
+        watcher: impl Fn(Roamer) -> W,
     ) -> Result<Evidence, Failure> {
-        let mut groups = BTreeMap::new();
-        for group in stops.iter().flat_map(|stop| stop.groups(&view).unwrap_or_default()) {
-            if let Entry::Vacant(entry) = groups.entry(group.key.clone()) {
-                let censuses = self.censuses(&Target::all_of(group)).await?;
-                // A server may have died after its reply, while the others were asked.
-                entry.insert((censuses, self.view(&mut history).await?));
+        let (clock, patience) = (self.clock, self.config.timeout);
+        let (mut gathering, mut link) = (Gathering::new(stops), None);
+        loop {
+            gathering = aside(move || {
+                gathering.advance(clock.now());
+                gathering
+            })
+            .await;
+            let Some(request) = gathering.request(clock.now()) else { break };
+            match request {
+                Request::Wait(until) => sleep_until(clock.instant(until)).await,
+                Request::Epoch(polls) => self.epoch(polls).await?,
+                Request::Lists(census, targets, detail) => {
+                    let empty = std::mem::replace(census, Census::new(clock.now()));
+                    *census = census::take(self.lists(&mut link).await?, empty, targets, detail, patience).await;
+                }
+                Request::Voters(census, targets) => {
+                    census::count_voters(self.lists(&mut link).await?, census, targets, patience).await;
+                }
+                Request::Explain(census, streams) => {
+                    census::explain(self.lists(&mut link).await?, census, streams, patience).await;
+                }
+                Request::Watcher(answer) => *answer = watcher(self.roamer().await?).await,
+                Request::Heartbeats(payloads) => {
+                    let client = self.roamer().await?.client;
+                    // If a request is lost, the routes show no heartbeat, and the answer is not OK.
+                    for payload in payloads {
+                        timeout(patience, client.publish(PING_STATSZ, payload.into())).await.ok();
+                    }
+                }
+                Request::PollThroughEach(routes, runs) => {
+                    let sent = clock.now();
+                    for (through, answering) in poll_through_each(&self.roamer().await?, runs).await {
+                        routes.add_poll(through, answering, sent);
+                    }
+                }
             }
         }
-        Ok(Evidence { view, groups })
+        gathering.finish().ok_or_else(|| Failure::new(FailureKind::NoReply, "no server has answered", "ask again"))
     }
 
-    async fn view(&mut self, history: &mut History) -> Result<ClusterView, Failure> {
-        let view = self.epoch(history, Duration::ZERO).await?;
-        if may_miss_a_distant_member(&view) { self.epoch(history, DISTANT).await } else { Ok(view) }
-    }
-
-    /// Runs an epoch that waits at least this long for the servers that missed the last one.
-    async fn epoch(&mut self, history: &mut History, least: Duration) -> Result<ClusterView, Failure> {
-        let poller = self.poller().await?;
-        let plan = |number, now, timeout| {
-            let plan = history.plan(number, now, timeout);
-            Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
+    async fn epoch(&mut self, polls: &mut Polls) -> Result<(), Failure> {
+        let poller = &mut self.connection().await?.1;
+        let plan = |number, now, timeout| polls.plan(number, now, timeout);
+        let Polled { gathered, trouble } = if polls.may_change_server() {
+            poller.next_at_best_server(plan).await
+        } else {
+            poller.next(plan).await
         };
-        let Polled { gathered, trouble } = poller.next_at_best_server(plan).await;
-        match trouble {
-            Some(trouble) => Err(poller.failure(trouble)),
-            None => Ok(view::merge(&gathered, history, &Rules::default())),
+        if let Some(trouble) = trouble {
+            return Err(poller.failure(trouble));
         }
+        polls.receive(&gathered);
+        Ok(())
     }
+}
 
-    async fn censuses(&mut self, targets: &[Target]) -> Result<[Census; 2], Failure> {
-        let (clock, timeout) = (self.clock, self.config.timeout);
-        let preferred = self.poller().await?.address();
-        let link = &mut connect(&ConnectConfig { preferred, ..self.config.clone() }, Retry::Once).await?;
-        let mut earlier =
-            census::take(link, Census::new(clock.now()), targets, Detail::Configurations, timeout).await;
-        let again = earlier.began.plus(APART).max(clock.now().plus(GAP_MIN));
-        census::count_voters(link, &mut earlier, targets, timeout).await;
-        // The answer is "cannot tell" already.
-        let targets = if earlier.failures.is_empty() { targets } else { &[] };
-        let (doubts, earlier) = census::aside(move || (replication::doubts(&earlier), earlier)).await;
-        sleep_until(clock.instant(again)).await;
-        let detail = doubts.unwrap_or(Detail::Streams);
-        let later = census::take(link, Census::new(clock.now()), targets, detail, timeout).await;
-        let mut both = census::compare(link, [earlier, later], targets, timeout).await;
-        if doubts.is_some() {
-            let missing = unexplained(&both, targets);
-            census::explain(link, &mut both[1], missing, timeout).await;
+async fn ask_watcher(link: Roamer, prefix: &str, clock: Clock) -> Watcher {
+    let subject = || format!("{prefix}.alerts");
+    for _ in 0..WATCHER_TRIES {
+        let asked = clock.now();
+        match critical_alerts(&link, prefix).await {
+            Ok(alerts) => return Watcher::Heard { alerts, asked },
+            Err(NoAnswer::NoWatcher) => return Watcher::Absent(subject()),
+            Err(NoAnswer::NoPermission) => return Watcher::Forbidden(subject()),
+            Err(NoAnswer::TimedOut) => {}
         }
-        Ok(both)
     }
+    Watcher::Silent
+}
+
+/// Polls through each of these runs that a known address leads to. Returns each with the runs that have answered.
+async fn poll_through_each(link: &Roamer, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
+    let (runs, polls) = (Arc::new(runs), Arc::new(Mutex::new(Vec::new())));
+    let results = Arc::clone(&polls);
+    let poll = move |client: Client| {
+        let (runs, polls) = (Arc::clone(&runs), Arc::clone(&polls));
+        async move {
+            let through = Name::new(&client.server_info().server_id);
+            if runs.contains(&through) {
+                let answering = answering(&client, &runs).await;
+                polls.lock().map(|mut polls| polls.push((through, answering))).ok();
+            }
+        }
+    };
+    let all = async { tokio::join!(poll(link.client.clone()), link.visit_others(poll.clone())) };
+    timeout(POLLS_THROUGH, all).await.ok();
+    results.lock().map(|mut polls| std::mem::take(&mut *polls)).unwrap_or_default()
+}
+
+async fn answering(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
+    let mut answering = BTreeSet::new();
+    let asking = async {
+        // The same form as the inbox of an epoch, which permissions allow.
+        let inbox = Some(format!("{}.detour.0", client.new_inbox()));
+        let mut replies = request::Request { inbox, ..request::Request::new(PING_JSZ, "") }.send(client).await.ok()?;
+        while !runs.is_subset(&answering) {
+            answering.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
+        }
+        Some(())
+    };
+    timeout(POLL_THROUGH, asking).await.ok();
+    answering
 }

@@ -7,7 +7,7 @@ use super::targets::check_message;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::impact;
-use crate::decide::stop_gate::{Ruling, Safety, Stop, unexplained};
+use crate::decide::stop_gate::{Request, Safety, Stop, fixture};
 use crate::observe::census::fixture::World;
 use crate::observe::census::{Census, Envelope, Gateways, Reply, Target};
 use crate::observe::gate_reports::GateReport;
@@ -15,8 +15,9 @@ use crate::observe::inventory::{Inventories, Survey};
 use crate::observe::view::{self, History};
 use crate::publish::history::{IncidentLog, Query};
 use crate::support::pipeline;
-use crate::tools::asset_reports::{ImpactList, StopReport};
+use crate::tools::asset_reports::ImpactList;
 use crate::tools::forward::{Forward, ForwardRules, ReceiverKind};
+use crate::tools::stop_report::StopReport;
 
 fn world() -> World {
     World::new(3, &[("R1", &[3]), ("R2", &[2, 3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])])
@@ -52,13 +53,19 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     });
     let is_listed = censuses[0].failures.is_empty();
     censuses[0].add_voters(&own[0], ["AKEY".into()], Envelope::read(input).map(|reply| vec![reply]));
-    for (target, key, _) in unexplained(&censuses, &own) {
-        Envelope::read(input).map(|reply| censuses[1].add_health(target.peer, key, reply)).ok();
-    }
     Envelope::<Gateways>::read(input).map(|reply| reply.has_gateway_to(&own[0].cluster)).ok();
 
-    let (stop, mut ruling) = (Stop { any: true, ..Stop::default() }, Ruling::default());
-    stop.judge(group, &censuses, &[], world.now, &mut ruling);
+    let (stop, mut lists) = (Stop { any: true, ..Stop::default() }, censuses.iter().cycle());
+    let evidence = fixture::gather(&mut world, &stop, |world, request| match request {
+        Request::Lists(census, ..) => *census = lists.next().expect("a census").clone(),
+        Request::Explain(census, streams) => {
+            for (target, key, _) in streams {
+                Envelope::read(input).map(|reply| census.add_health(target.peer, key, reply)).ok();
+            }
+        }
+        other => fixture::answer(world, other),
+    });
+    let ruling = evidence.ruling(&stop);
     assert!(is_listed || ruling.safety() == Safety::Unknown);
     let surveyed = Survey::new(group, None).finish(&censuses[0], &censuses[1]);
     let inventories = Inventories::from([(surveyed.group, surveyed.inventory)]);

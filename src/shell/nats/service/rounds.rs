@@ -18,8 +18,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
-use crate::decide::open_alert::OpenAlert;
-use crate::decide::stop_gate::{Ruling, Stop};
+use crate::decide::stop_gate::{Ruling, Stop, Watcher};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
 use crate::pipeline::{Outcome, Step};
@@ -31,7 +30,7 @@ use crate::shell::nats::census::aside;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::Roamer;
 use crate::shell::nats::{inventory, stop_gate};
-use crate::tools::asset_reports::StopReport;
+use crate::tools::stop_report::StopReport;
 
 /// How many requests may wait for a round.
 const WAITING_MAX: usize = 128;
@@ -159,6 +158,13 @@ impl Worker {
         }
     }
 
+    /// Returns the critical alerts after a new epoch. Those from before the lists would lack what has happened since.
+    async fn own_alerts(&self) -> Watcher {
+        let asked = self.clock.now();
+        let Some((outcome, table)) = self.epoch_after(asked, false).await else { return Watcher::Silent };
+        Watcher::Heard { alerts: open_alerts::critical(&Assessment::new(&outcome, &table)), asked }
+    }
+
     async fn round(&mut self, batch: Batch, (outcome, table): Epoch) {
         self.config.preferred = self.observing.address();
         let stop_of = |question: &Question| match question {
@@ -170,11 +176,14 @@ impl Worker {
         if stops.len() < batch.len() {
             reports = inventory::look(&self.config, &self.prefix, &outcome.step, &table).await;
         }
-        let alerts: Vec<OpenAlert> = open_alerts::critical(&Assessment::new(&outcome, &table));
         let evidence = match stops[..] {
             [] => Err(String::new()),
-            _ => stop_gate::gather(&self.config, &stops).await.map_err(|failure| failure.to_string()),
+            _ => {
+                let gathered = stop_gate::gather(&self.config, self.clock, stops, || self.own_alerts()).await;
+                gathered.map_err(|failure| failure.to_string())
+            }
         };
+        let clock = self.clock;
         let (names, view) = (self.names, outcome.step.view);
         let answer = move |question: &Question| -> Result<Bytes, Refusal> {
             match question {
@@ -186,7 +195,7 @@ impl Worker {
                 Question::Impact(selection) => question::impact(selection, &view, &reports, names),
                 Question::OkToStop(stop) => {
                     let ruling = match &evidence {
-                        Ok(evidence) => evidence.judge(stop, &alerts),
+                        Ok(evidence) => evidence.ruling(stop).answered_at(clock.now()),
                         Err(why) => Ruling::cannot_tell(why.clone()),
                     };
                     question::answer(&StopReport::new(stop, &ruling), names)
@@ -195,7 +204,8 @@ impl Worker {
         };
         // Judging thousands of streams must not hold up the epochs.
         aside(move || {
-            for (question, waiting) in batch {
+            // The evidence for the stops is ageing, so they come first.
+            for (question, waiting) in batch.into_iter().rev() {
                 let answer = answer(&question);
                 waiting.into_iter().for_each(|asked| asked.respond(answer.clone()));
             }

@@ -1,10 +1,8 @@
 //! The warning about a gate that stays closed.
 
 use super::*;
-use crate::decide::stop_gate::{Ruling, Stop};
-use crate::observe::census::{Census, Target};
+use crate::decide::stop_gate::{Stop, fixture};
 use crate::observe::gate_reports::GateReport;
-use crate::observe::view::{self, History};
 
 fn orders() -> World {
     World::new(3, &[("ORDERS", &[1, 2, 3])])
@@ -16,13 +14,9 @@ fn report(sequence: u64) -> GateReport {
 }
 
 fn report_on(stop: &Stop, sequence: u64) -> GateReport {
-    let (mut world, mut history, mut ruling) = (orders(), History::default(), Ruling::default());
+    let mut world = orders();
     world.store(3, "ORDERS", [1, sequence, sequence]);
-    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-    let view = view::merge(&gathered, &mut history, &Rules::default());
-    let censuses = [(); 2].map(|()| world.census(Census::new(world.now), &Target::all_of(&view.groups[0])));
-    stop.judge(&view.groups[0], &censuses, &[], world.now, &mut ruling);
-    ruling.report(stop)
+    fixture::gather(&mut world, stop, fixture::answer).reports(stop).remove(0)
 }
 
 /// Reports every 30 s for so many minutes, and returns the events.

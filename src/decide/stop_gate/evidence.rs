@@ -1,0 +1,199 @@
+//! All that was gathered, and the ruling that follows from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::assets::Assets;
+use super::lists::Lists;
+use super::members::{is_out, members, meta_quorum};
+use super::routes::{Connection, Routes, pairs};
+use super::ruling::{Cut, Ruling, Safety, Topic};
+use super::{REPLICATED, Stop, any};
+use crate::base::name::{Name, PeerId, join_some, printable};
+use crate::base::stamp::Stamp;
+use crate::decide::open_alert::{OpenAlert, forbidding};
+use crate::observe::census::{Census, Target};
+use crate::observe::gate_reports::GateReport;
+use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
+
+/// What came of the request for a watcher's critical alerts.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Watcher {
+    Heard {
+        alerts: Vec<OpenAlert>,
+        asked: Stamp,
+    },
+    /// Nobody subscribes to the request on this subject.
+    Absent(String),
+    /// The login may not send it.
+    Forbidden(String),
+    /// Somebody subscribes to it, and does not answer.
+    #[default]
+    Silent,
+}
+
+/// The evidence for one or more stops.
+#[derive(Debug)]
+pub(crate) struct Evidence {
+    /// The poll in which the names are looked up, and the one that followed all else.
+    pub(super) first: ClusterView,
+    pub(super) last: ClusterView,
+    pub(super) lists: BTreeMap<Name, Lists>,
+    /// What each stop means for the assets, by meta group. With `any`, there is an entry for each member.
+    pub(super) assets: BTreeMap<(Stop, Name), Vec<Assets>>,
+    pub(super) routes: Routes,
+    pub(super) watcher: Watcher,
+}
+
+impl Evidence {
+    /// Rules on one of the stops that it was gathered for. [`Ruling::answered_at`] completes the ruling.
+    pub(crate) fn ruling(&self, stop: &Stop) -> Ruling {
+        let groups = match stop.groups(&self.first) {
+            Ok(groups) => groups,
+            Err(why) => return Ruling::cannot_tell(why),
+        };
+        let mut ruling = Ruling::default();
+        groups.iter().for_each(|group| ruling.merge(self.of_group(stop, group)));
+        let lists: Vec<&Lists> = groups.iter().filter_map(|group| self.lists.get(&group.key)).collect();
+        let is_unmatched = |text: &&String| lists.iter().all(|lists| lists.is_whole() && !lists.has(text));
+        let unmatched = stop.ignore.iter().filter(is_unmatched);
+        ruling.notes.extend(unmatched.map(|text| format!("--ignore {} matches no stream", printable(text))));
+        ruling
+    }
+
+    /// Returns what the watchers are told of each meta group. One that is blocked says nothing about the others.
+    pub(crate) fn reports(&self, stop: &Stop) -> Vec<GateReport> {
+        let groups = stop.groups(&self.first).unwrap_or_default();
+        groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
+    }
+
+    fn of_group(&self, stop: &Stop, first: &GroupView) -> Ruling {
+        let key = &first.key;
+        let (Some(last), Some(lists), Some(alternatives)) =
+            (self.last.group(key), self.lists.get(key), self.assets.get(&(stop.clone(), key.clone())))
+        else {
+            return Ruling::cannot_tell(format!("the meta group {key} no longer answers"));
+        };
+        let mut ruling = Ruling::default();
+        for assets in alternatives {
+            let own = Case { evidence: self, first, last, lists, stopping: &assets.stopping }.judge(stop, assets);
+            if stop.any && own.safety() == Safety::Unsafe {
+                ruling.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
+            }
+            ruling.merge(own);
+        }
+        ruling
+    }
+}
+
+/// The stop of some members of one meta group.
+struct Case<'a> {
+    evidence: &'a Evidence,
+    first: &'a GroupView,
+    last: &'a GroupView,
+    lists: &'a Lists,
+    stopping: &'a BTreeSet<PeerId>,
+}
+
+impl Case<'_> {
+    fn judge(&self, stop: &Stop, assets: &Assets) -> Ruling {
+        let mut ruling = assets.ruling.clone();
+        ruling.meta.push(meta_quorum(self.last, self.stopping));
+        ruling.unknown.extend(self.blind_spots(stop.strict));
+        ruling.record(Topic::Servers, Ok(self.evidence.last.epoch.opened));
+        self.judge_routes(&mut ruling);
+        self.hear_watcher(&mut ruling);
+        // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
+        if let Some(why) = assets.uncounted.as_ref().filter(|_| !ruling.is_refused()) {
+            ruling.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
+        }
+        ruling
+    }
+
+    fn judge_routes(&self, ruling: &mut Ruling) {
+        let (mut since, mut unanswered, mut unseen) = (self.evidence.last.epoch.opened, vec![], vec![]);
+        for pair in pairs(self.last, self.stopping) {
+            let between = pair.map(PeerView::label);
+            match self.evidence.routes.between(pair) {
+                Connection::Works(asked) => since = since.min(asked),
+                Connection::Cut => ruling.cut.push(Cut { group: self.last.key.clone(), between }),
+                Connection::Unanswered => unanswered.push(between.join(" and ")),
+                Connection::Unseen => unseen.push(between.join(" and ")),
+            }
+        }
+        ruling.record(Topic::Routes, Ok(since));
+        if !unanswered.is_empty() {
+            let why = format!("the route between {} was not reported", join_some(unanswered));
+            ruling.unknown.extend((!ruling.is_refused()).then(|| why.clone()));
+            ruling.record(Topic::Routes, Err(why));
+        }
+        if !unseen.is_empty() {
+            let why = format!(
+                "no STATSZ shows the connection between {}, and no known address leads to either",
+                join_some(unseen)
+            );
+            ruling.record(Topic::Routes, Err(why));
+        }
+    }
+
+    fn hear_watcher(&self, ruling: &mut Ruling) {
+        let seen = match &self.evidence.watcher {
+            Watcher::Heard { alerts, asked } => {
+                ruling.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
+                Ok(*asked)
+            }
+            Watcher::Absent(subject) => Err(format!("no watcher listens on {subject}")),
+            Watcher::Forbidden(subject) => Err(format!("this login may not ask a watcher on {subject}")),
+            Watcher::Silent => {
+                let why = "a watcher, or another subscriber to its subjects, is there but does not answer";
+                ruling.unknown.extend((!ruling.is_refused()).then(|| why.to_owned()));
+                Err(why.to_owned())
+            }
+        };
+        ruling.record(Topic::Watcher, seen);
+    }
+
+    /// Returns what keeps us from seeing the group as it is. A server that nobody hears is not that: it is down.
+    fn blind_spots(&self, strict: bool) -> BTreeSet<String> {
+        let Self { evidence, first, last, lists, stopping } = *self;
+        let mut spots: BTreeSet<String> = lists.failures().cloned().collect();
+        let answering = Target::all_of(last);
+        let has_listed = |census: &Census| {
+            let listed = census.servers.iter().map(|(peer, server)| (peer, &server.run));
+            listed.eq(answering.iter().map(|target| (&target.peer, &target.run)))
+        };
+        // Its replicas were counted before it dropped out.
+        let has_left = |target: &Target| {
+            let is_out_in = |group: &GroupView| group.peer(target.peer).is_some_and(is_out);
+            !stopping.contains(&target.peer) && is_out_in(last) && !is_out_in(first)
+        };
+        let is_steady =
+            has_listed(&lists.earlier) && has_listed(&lists.later) && !answering.iter().any(has_left);
+        if spots.is_empty() && !is_steady {
+            spots.insert("a server stopped or began to answer meanwhile".to_owned());
+        }
+        if evidence.last.epoch.counts.conflicting > 0 {
+            spots.insert("servers give contradicting answers under one name".to_owned());
+        }
+        let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
+        let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();
+        let watched = evidence.last.epoch.opened.since(lists.earlier.began);
+        for peer in &silent {
+            let contact = peer.row.as_ref().filter(|row| !row.offline).and_then(|row| row.last_contact());
+            if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {
+                spots.insert(format!("{} is running, but gives no usable answer", peer.label()));
+            } else if strict && stopping.contains(&peer.id) {
+                spots.insert(format!("{} does not answer, so what it alone holds is not known", peer.label()));
+            }
+        }
+        let meta = meta_quorum(last, stopping);
+        if silent.len() >= REPLICATED && meta.holds() {
+            let count = silent.len();
+            spots.insert(format!("{count} servers do not answer, and may hold all replicas of a stream"));
+        }
+        let staying = answering.iter().filter(|target| !stopping.contains(&target.peer)).count();
+        if let Some(leader) = last.silent_leader.filter(|_| staying >= meta.needed) {
+            spots.insert(format!("the meta leader {} does not answer", last.label_of(leader)));
+        }
+        spots
+    }
+}

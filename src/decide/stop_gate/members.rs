@@ -1,0 +1,73 @@
+//! What one poll shows of the members of a meta group.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::ruling::Quorum;
+use crate::base::name::PeerId;
+use crate::observe::replication::{keeps_up, quorum};
+use crate::observe::view::{Answer, GroupView, PeerView, Route};
+
+/// Servers flag a peer by themselves only after this much silence. An earlier flag was announced by the peer.
+const SWEEP_MIN: Duration = Duration::from_secs(140);
+
+pub(super) fn members(group: &GroupView) -> impl Iterator<Item = &PeerView> {
+    group.peers.iter().filter(|peer| peer.member)
+}
+
+/// Whether a member that has not answered may only be far away: no leader shows that it is gone.
+pub(super) fn may_miss_a_distant_member(group: &GroupView) -> bool {
+    let may_run = |peer: &PeerView| {
+        peer.answer == Answer::None
+            && peer.row.as_ref().is_none_or(|row| !row.offline && keeps_up(row.active_ns, 0))
+    };
+    group.silent_leader.is_some() || members(group).any(may_run)
+}
+
+/// Whether the meta leader flags a peer as offline, or has stopped hearing it. Such a peer may still answer, and
+/// list replicas that look sound: it is in lame duck mode, or cannot write its meta log.
+pub(super) fn is_out(peer: &PeerView) -> bool {
+    peer.row.as_ref().is_some_and(|row| row.offline || (row.active_ns > 0 && !keeps_up(row.active_ns, 0)))
+}
+
+/// Whether the meta leader flags the peer because it has announced its stop.
+pub(super) fn has_announced_its_stop(peer: &PeerView) -> bool {
+    let row = peer.row.as_ref().filter(|row| row.offline && row.name.is_some());
+    row.is_some_and(|row| row.last_contact().is_none_or(|ago| ago < SWEEP_MIN))
+}
+
+/// Returns why a member takes no part, as a sentence.
+pub(super) fn absence(peer: &PeerView) -> String {
+    // In lame duck mode, older servers answer nothing, but keep their routes.
+    let runs = peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
+    let words = if runs && has_announced_its_stop(peer) {
+        "is in lame duck mode"
+    } else if peer.answer == Answer::Member {
+        "does not keep up with the meta leader"
+    } else {
+        "is offline"
+    };
+    format!("{} {words}", peer.label())
+}
+
+/// Returns what would be left of the meta group.
+pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Quorum {
+    let size = members(group).count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
+    let mut left = Quorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
+    let Some(leader) = group.authority.as_ref().filter(|leader| leader.complete && group.claimants.len() == 1)
+    else {
+        left.because.push("it has no undisputed leader that answers".to_owned());
+        return left;
+    };
+    for peer in members(group).filter(|peer| !stopping.contains(&peer.id)) {
+        let named = peer.name.as_ref().and_then(|name| group.named_leaders.get(name)?.as_ref());
+        let row = peer.row.as_ref().filter(|row| !row.offline && !row.offline_unreadable);
+        let follows = named == Some(&leader.name) && row.is_some_and(|row| keeps_up(row.active_ns, row.lag));
+        if peer.answer == Answer::Member && (follows || peer.id == leader.peer) {
+            left.in_sync += 1;
+        } else {
+            left.because.push(absence(peer));
+        }
+    }
+    left
+}

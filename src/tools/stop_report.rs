@@ -1,0 +1,169 @@
+//! The output of `metawatch ok-to-stop`.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::asset_reports::labelled;
+use crate::base::name::{join_some, printable, thousands};
+use crate::base::stamp::human_duration;
+use crate::decide::asset_words::assets_in_words;
+use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop, Topic};
+
+/// How many assets of each list are named in text.
+const NAMED_MAX: usize = 20;
+
+/// The answer to whether servers may stop.
+#[derive(Debug, Serialize)]
+pub(crate) struct StopReport<'a> {
+    v: u32,
+    verdict: Safety,
+    pub(crate) code: u8,
+    summary: String,
+    servers: &'a [String],
+    watcher_heard: bool,
+    #[serde(flatten)]
+    ruling: &'a Ruling,
+}
+
+impl<'a> StopReport<'a> {
+    pub(crate) fn new(stop: &'a Stop, ruling: &'a Ruling) -> Self {
+        let verdict = ruling.safety();
+        let servers = match (stop.any, verdict) {
+            (false, _) => printable(&stop.servers.join(", ")).into_owned(),
+            (true, Safety::Unsafe) if !ruling.may_not_stop.is_empty() => {
+                format!("any of {}", join_some(ruling.may_not_stop.clone()))
+            }
+            (true, _) => "any one server".to_owned(),
+        };
+        let (code, summary) = match verdict {
+            Safety::Safe => {
+                let losing =
+                    count(ruling.interrupted.iter().chain(&ruling.ignored).filter(|it| it.loses_messages));
+                let will = if stop.any { "can" } else { "will" };
+                let loss = losing.map(|streams| format!(", but {streams} in memory {will} lose messages"));
+                (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
+            }
+            Safety::Unsafe => {
+                let meta = (!ruling.meta.iter().all(Quorum::holds)).then(|| "the meta group".to_owned());
+                let blocking =
+                    |loses| count(ruling.blocking.iter().filter(move |it| it.loses_messages == loses));
+                let lacking =
+                    meta.into_iter().chain(blocking(false)).reduce(|meta, assets| meta + ", " + &assets);
+                let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
+                let loss = blocking(true).map(|streams| streams + " would lose messages");
+                let alert = ruling
+                    .alerts
+                    .first()
+                    .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
+                let cut = ruling.cut.first().map(|cut| cut.words());
+                let reasons: Vec<String> = [cut, quorum, loss, alert].into_iter().flatten().collect();
+                (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
+            }
+            Safety::Unknown => {
+                let changing =
+                    || count(&ruling.changing).map(|assets| format!("the members of {assets} are changing"));
+                let why = ruling.unknown.first().cloned().or_else(changing).unwrap_or_default();
+                (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
+            }
+        };
+        let watcher_heard = ruling.has_checked(Topic::Watcher);
+        Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, ruling }
+    }
+
+    /// Returns one line about what is being waited for.
+    pub(crate) fn progress(&self) -> String {
+        let first = self.ruling.blocking.first().filter(|_| self.verdict == Safety::Unsafe);
+        first.map_or_else(|| self.summary.clone(), |first| format!("{}; {}", self.summary, self.line(first)))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Ruling { meta, cut, alerts, blocking, interrupted, changing, unknown, ignored, .. } = self.ruling;
+        let mut lines = vec![self.summary.clone()];
+        lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
+        lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
+        lines.extend(cut.iter().take(NAMED_MAX).map(|cut| format!("  routes in {}: {}", cut.group, cut.words())));
+        lines.extend(
+            alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
+        );
+        let lists = [
+            ("Blocking", blocking),
+            ("Being created, scaled, moved or deleted", changing),
+            ("Unavailable during the stop, with one or two replicas", interrupted),
+            ("Ignored, and may fail during the stop", ignored),
+        ];
+        for (title, assets) in lists {
+            lines.extend(count(assets).map(|count| format!("\n{title}: {count}")));
+            let mut assets: Vec<&AssetQuorum> = assets.iter().collect();
+            assets.sort_by_key(|entry| (!entry.loses_messages, entry.asset.consumer.is_some()));
+            lines.extend(assets.iter().take(NAMED_MAX).map(|entry| format!("  {}", self.line(entry))));
+            if assets.len() > NAMED_MAX {
+                let more = thousands((assets.len() - NAMED_MAX) as u64);
+                lines.push(format!("  and {more} more; --format json lists all"));
+            }
+        }
+        if self.verdict == Safety::Unsafe && blocking.iter().any(|entry| entry.broken) {
+            let way_on = "Waiting may not mend this: see `metawatch explain META_107`. To go on without\n\
+                          a stream, which may then fail, add --ignore ACCOUNT[/STREAM].";
+            lines.push(format!("\n{way_on}"));
+        } else if self.verdict == Safety::Unsafe
+            && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
+        {
+            let way_on = "Give such a stream three replicas, or accept its loss: --ignore ACCOUNT/STREAM.";
+            lines.push(format!("\n{way_on}"));
+        }
+        for (title, entries) in self.evidence() {
+            lines.extend((!entries.is_empty()).then(|| format!("\n{title}:\n  {}", entries.join("\n  "))));
+        }
+        if self.verdict == Safety::Safe {
+            lines.push("\nThis is no lock: it holds for now, and only if no other server stops.".to_owned());
+        }
+        lines.join("\n") + "\n"
+    }
+
+    /// Returns what the answer rests on, what it lacks, and the notes.
+    fn evidence(&self) -> [(&str, Vec<String>); 3] {
+        let Ruling { checked, not_checked, differing, notes, .. } = self.ruling;
+        let age = |ms| human_duration(Duration::from_millis(ms));
+        let checked = checked.iter().map(|it| format!("{} ({} ago)", topic(it.what), age(it.age_ms)));
+        let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
+        let differences = differing.iter().take(NAMED_MAX).map(|it| {
+            let name = labelled(&it.asset, (self.ruling.meta.len() > 1).then_some(&it.group));
+            format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
+        });
+        [
+            ("Checked", checked.collect()),
+            ("Not checked", not_checked.collect()),
+            ("Notes", notes.iter().cloned().chain(differences).collect()),
+        ]
+    }
+
+    fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
+        let name = labelled(asset, (self.ruling.meta.len() > 1).then_some(&quorum.group));
+        let loss = if *loses_messages { "; it is in memory and LOSES ITS MESSAGES" } else { "" };
+        format!("{name}: {}{loss}", left(quorum))
+    }
+}
+
+fn topic(topic: Topic) -> &'static str {
+    match topic {
+        Topic::Servers => "which servers run",
+        Topic::Routes => "whether those that stay hear each other",
+        Topic::Replicas => "the replicas, and their room to store messages",
+        Topic::NewStreams => "new streams",
+        Topic::Voters => "the voters of the streams",
+        Topic::WriteErrors => "write errors",
+        Topic::Watcher => "the alerts of a watcher",
+    }
+}
+
+fn left(Quorum { in_sync, needed, because, .. }: &Quorum) -> String {
+    let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
+    format!("{in_sync} left in sync, {needed} needed{because}")
+}
+
+fn count<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>) -> Option<String> {
+    let (streams, consumers): (Vec<_>, Vec<_>) =
+        assets.into_iter().partition(|it| it.asset.consumer.is_none());
+    assets_in_words(streams.len() as u64, consumers.len() as u64)
+}
