@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use evidence::{Evidence, Watcher};
 pub(crate) use gathering::{APART, Gathering, Polls, Request};
-pub(crate) use routes::Routes;
 pub(crate) use ruling::{AssetQuorum, Quorum, Ruling, Safety, Topic};
 
 use crate::base::name::{Name, PeerId, join_some, printable};

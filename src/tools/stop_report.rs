@@ -82,7 +82,9 @@ impl<'a> StopReport<'a> {
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
-        lines.extend(cut.iter().take(NAMED_MAX).map(|cut| format!("  routes in {}: {}", cut.group, cut.words())));
+        lines.extend(
+            cut.iter().take(NAMED_MAX).map(|cut| format!("  routes in {}: {}", cut.group, cut.words())),
+        );
         lines.extend(
             alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),
         );

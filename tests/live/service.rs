@@ -1,6 +1,7 @@
 //! The micro service: the requests that a running watcher answers.
 
 pub(super) mod assets;
+mod gate;
 
 use std::time::Duration;
 

@@ -65,7 +65,8 @@ impl Assets {
         let failure = lists.failures().next();
         ruling.record(Topic::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
         if new_streams > 0 {
-            let why = format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
+            let why =
+                format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
             ruling.record(Topic::NewStreams, Err(why));
         }
         let raftz_failure = lists.earlier.raftz_failure.as_deref();

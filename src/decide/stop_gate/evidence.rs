@@ -75,7 +75,8 @@ impl Evidence {
         };
         let mut ruling = Ruling::default();
         for assets in alternatives {
-            let own = Case { evidence: self, first, last, lists, stopping: &assets.stopping }.judge(stop, assets);
+            let own =
+                Case { evidence: self, first, last, lists, stopping: &assets.stopping }.judge(stop, assets);
             if stop.any && own.safety() == Safety::Unsafe {
                 ruling.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
             }
@@ -182,7 +183,8 @@ impl Case<'_> {
             if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {
                 spots.insert(format!("{} is running, but gives no usable answer", peer.label()));
             } else if strict && stopping.contains(&peer.id) {
-                spots.insert(format!("{} does not answer, so what it alone holds is not known", peer.label()));
+                spots
+                    .insert(format!("{} does not answer, so what it alone holds is not known", peer.label()));
             }
         }
         let meta = meta_quorum(last, stopping);

@@ -24,7 +24,11 @@ pub(crate) fn answer(world: &mut World, request: Request<'_>) {
 }
 
 /// Gathers the evidence for a stop. `answer` carries out each request.
-pub(crate) fn gather(world: &mut World, stop: &Stop, mut answer: impl FnMut(&mut World, Request<'_>)) -> Evidence {
+pub(crate) fn gather(
+    world: &mut World,
+    stop: &Stop,
+    mut answer: impl FnMut(&mut World, Request<'_>),
+) -> Evidence {
     let mut gathering = Gathering::new(vec![stop.clone()]);
     loop {
         gathering.advance(world.now);

@@ -140,7 +140,19 @@ impl Gathering {
     pub(crate) fn new(stops: Vec<Stop>) -> Self {
         let (steps, polls, first, lists, assets, watcher) = Default::default();
         let (phase, heartbeats, has_polled_through, repeats) = (Some(Phase::FirstPoll), 0, false, 0);
-        Self { stops, phase, steps, polls, first, lists, assets, watcher, heartbeats, has_polled_through, repeats }
+        Self {
+            stops,
+            phase,
+            steps,
+            polls,
+            first,
+            lists,
+            assets,
+            watcher,
+            heartbeats,
+            has_polled_through,
+            repeats,
+        }
     }
 
     /// Decides on the next request. This work grows with the number of assets.
@@ -178,7 +190,9 @@ impl Gathering {
                 let lists = self.lists.get_mut(&group)?;
                 Request::Voters(&mut lists.earlier, &lists.targets)
             }
-            Step::Explain(group, streams) => Request::Explain(&mut self.lists.get_mut(&group)?.later, streams),
+            Step::Explain(group, streams) => {
+                Request::Explain(&mut self.lists.get_mut(&group)?.later, streams)
+            }
             Step::Watcher => Request::Watcher(&mut self.watcher),
             Step::Heartbeats(payloads) => Request::Heartbeats(payloads),
             Step::PollThroughEach(runs) => Request::PollThroughEach(&mut self.polls.routes, runs),
@@ -213,7 +227,8 @@ impl Gathering {
         for group in self.groups_of(&first) {
             let key = || group.key.clone();
             self.lists.insert(key(), Lists::new(Target::all_of(group), now));
-            self.steps.extend([Step::Lists(key(), Round::Earlier, Detail::Configurations), Step::Voters(key())]);
+            self.steps
+                .extend([Step::Lists(key(), Round::Earlier, Detail::Configurations), Step::Voters(key())]);
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
@@ -235,7 +250,8 @@ impl Gathering {
             let streams = lists.unexplained();
             self.steps.extend((!streams.is_empty()).then(|| Step::Explain(key.clone(), streams)));
             if lists.may_show_a_deletion() {
-                self.steps.extend([Step::Pause(DELETION), Step::Lists(key.clone(), Round::Last, Detail::Streams)]);
+                self.steps
+                    .extend([Step::Pause(DELETION), Step::Lists(key.clone(), Round::Last, Detail::Streams)]);
             }
         }
         Some(Phase::Assets)

@@ -39,7 +39,8 @@ pub(super) fn has_announced_its_stop(peer: &PeerView) -> bool {
 /// Returns why a member takes no part, as a sentence.
 pub(super) fn absence(peer: &PeerView) -> String {
     // In lame duck mode, older servers answer nothing, but keep their routes.
-    let runs = peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
+    let runs =
+        peer.answer != Answer::None || peer.symptoms.routes.values().any(|route| *route == Route::Held);
     let words = if runs && has_announced_its_stop(peer) {
         "is in lame duck mode"
     } else if peer.answer == Answer::Member {
@@ -54,7 +55,8 @@ pub(super) fn absence(peer: &PeerView) -> String {
 pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Quorum {
     let size = members(group).count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
     let mut left = Quorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
-    let Some(leader) = group.authority.as_ref().filter(|leader| leader.complete && group.claimants.len() == 1)
+    let Some(leader) =
+        group.authority.as_ref().filter(|leader| leader.complete && group.claimants.len() == 1)
     else {
         left.because.push("it has no undisputed leader that answers".to_owned());
         return left;

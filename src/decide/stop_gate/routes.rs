@@ -44,7 +44,8 @@ pub(super) enum Connection {
 
 /// Returns each pair of the members that take part and stay.
 pub(super) fn pairs<'a>(group: &'a GroupView, stopping: &BTreeSet<PeerId>) -> Vec<[&'a PeerView; 2]> {
-    let stays = |peer: &&PeerView| peer.answer == Answer::Member && !is_out(peer) && !stopping.contains(&peer.id);
+    let stays =
+        |peer: &&PeerView| peer.answer == Answer::Member && !is_out(peer) && !stopping.contains(&peer.id);
     let mut staying: Vec<&PeerView> = members(group).filter(stays).collect();
     staying.sort_by_key(|peer| &peer.name);
     let later = |(place, one): (usize, &&'a PeerView)| {
@@ -67,7 +68,8 @@ impl Routes {
     pub(super) fn add_epoch(&mut self, epoch: &EpochData) {
         for report in &epoch.statsz {
             let run = &report.server.id;
-            let Some((before, asked)) = self.reports.insert(run.clone(), (report.clone(), epoch.opened)) else {
+            let Some((before, asked)) = self.reports.insert(run.clone(), (report.clone(), epoch.opened))
+            else {
                 continue;
             };
             for route in &report.routes {
@@ -107,7 +109,9 @@ impl Routes {
         match polled {
             [Some(None), _] | [_, Some(None)] => Connection::Cut,
             [Some(Some(sent)), _] | [_, Some(Some(sent))] => Connection::Works(sent),
-            [None, None] if self.lacks_gateway(one, other) || self.lacks_gateway(other, one) => Connection::Cut,
+            [None, None] if self.lacks_gateway(one, other) || self.lacks_gateway(other, one) => {
+                Connection::Cut
+            }
             [None, None] => Connection::Unseen,
         }
     }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use super::Safety::{Safe, Unknown, Unsafe};
 use super::fixture::{ask, ask_while};
 use super::*;
-use crate::observe::census::{Census, Reply, Target};
 use crate::observe::census::fixture::World;
+use crate::observe::census::{Census, Reply, Target};
 use crate::rules::Rules;
 use crate::view::{self, History};
 
@@ -163,6 +163,8 @@ fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
     for text in ["AP", "APP/", "APP/LA", "APP/LAB2", "LAB", "APP/LAB/c"] {
         assert_eq!(ignoring(&world, text).safety(), Unsafe, "{text}");
     }
+    let notes = ["APP/LAB2", "APP/LAB3"].map(|text| ignoring(&world, text).notes.concat());
+    assert_eq!(notes, ["", "--ignore APP/LAB3 matches no stream"]);
     // There HEALTHZ could reset a Raft node.
     let ruling = ask(&World { version: "2.11.4", ..world }, &stop(&[2]));
     assert_eq!(ruling.blocking[0].quorum.because, ["s3 has not created its replica"]);
@@ -201,6 +203,21 @@ fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
     }
     let after_its_reply = |world: &mut World, census| world.dead.extend((census == 1).then_some(3));
     assert_eq!(ask_while(orders(), &stop(&[2]), after_its_reply).safety(), Unknown);
+}
+
+#[test]
+fn streams_that_come_and_go_do_not_block() {
+    let deleted_in_steps = |world: &mut World, census| match census {
+        0 => world.change(3, "ORDERS", "", Value::Null),
+        _ => world.assets.clear(),
+    };
+    assert_eq!(ask_while(orders(), &stop(&[2]), deleted_in_steps).safety(), Safe);
+    let created = |world: &mut World, _| {
+        world.assets.insert("NEW".into(), vec![1, 2, 3]);
+        world.change(3, "NEW", "", Value::Null);
+    };
+    let ruling = ask_while(orders(), &stop(&[2]), created);
+    assert!(ruling.safety() == Safe && ruling.not_checked.iter().any(|it| it.what == Topic::NewStreams));
 }
 
 #[test]

@@ -145,7 +145,8 @@ impl Gate {
                 Request::Epoch(polls) => self.epoch(polls).await?,
                 Request::Lists(census, targets, detail) => {
                     let empty = std::mem::replace(census, Census::new(clock.now()));
-                    *census = census::take(self.lists(&mut link).await?, empty, targets, detail, patience).await;
+                    *census =
+                        census::take(self.lists(&mut link).await?, empty, targets, detail, patience).await;
                 }
                 Request::Voters(census, targets) => {
                     census::count_voters(self.lists(&mut link).await?, census, targets, patience).await;
@@ -169,7 +170,9 @@ impl Gate {
                 }
             }
         }
-        gathering.finish().ok_or_else(|| Failure::new(FailureKind::NoReply, "no server has answered", "ask again"))
+        gathering
+            .finish()
+            .ok_or_else(|| Failure::new(FailureKind::NoReply, "no server has answered", "ask again"))
     }
 
     async fn epoch(&mut self, polls: &mut Polls) -> Result<(), Failure> {
@@ -226,7 +229,8 @@ async fn answering(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
     let asking = async {
         // The same form as the inbox of an epoch, which permissions allow.
         let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-        let mut replies = request::Request { inbox, ..request::Request::new(PING_JSZ, "") }.send(client).await.ok()?;
+        let mut replies =
+            request::Request { inbox, ..request::Request::new(PING_JSZ, "") }.send(client).await.ok()?;
         while !runs.is_subset(&answering) {
             answering.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
         }

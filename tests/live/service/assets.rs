@@ -38,7 +38,7 @@ async fn until(client: &Client, subject: &str, body: Value, fits: impl Fn(&Value
 }
 
 /// Returns the JSON of a command.
-async fn command(url: &str, words: &str) -> Value {
+pub(super) async fn command(url: &str, words: &str) -> Value {
     let words = format!("{words} --user admin --password admin --server {url} --format json");
     let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
     serde_json::from_slice(&output.stdout).unwrap()

@@ -1,0 +1,122 @@
+//! What an OK of the gate rests on: routes, a watcher's answer, and room to store messages.
+
+use std::path::Path;
+use std::time::Duration;
+
+use metawatch::event::heartbeat::Status;
+use serde_json::{Value, json};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use super::assets::command;
+use crate::cluster::application::{Application, assets, names};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG, Layout, Mode, tested_version};
+use crate::live::three;
+use crate::support::skipped;
+
+async fn allowed(url: &str, words: &str) -> Value {
+    let answer = command(url, &format!("ok-to-stop {words} --wait 90s")).await;
+    assert_eq!(answer["code"], 0, "{answer:#}");
+    answer
+}
+
+/// Asks until the answer fits. It must not be OK meanwhile.
+async fn never_ok_until(url: &str, words: &str, fits: impl Fn(&Value) -> bool) -> Value {
+    let mut answer = Value::Null;
+    let asking = async {
+        while !fits(&answer) {
+            answer = command(url, &format!("ok-to-stop {words}")).await;
+            assert_ne!(answer["code"], 0, "{answer:#}");
+        }
+    };
+    assert!(timeout(LONG, asking).await.is_ok(), "{answer:#}");
+    answer
+}
+
+#[tokio::test]
+async fn two_servers_whose_packets_are_dropped_need_the_third() {
+    let cluster = Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
+    let leader = cluster.leader().await.unwrap().unwrap();
+    let (url, ends) = (cluster.url(&leader), Vec::from_iter(cluster.names().into_iter().filter(|it| *it != leader)));
+    let answer = allowed(&url, &leader).await;
+    assert!(answer["checked"].to_string().contains("routes"), "{answer:#}");
+    cluster.routes(&ends[0], Mode::Hold);
+    cluster.routes(&leader, Mode::Pass);
+    never_ok_until(&url, &leader, |answer| answer["cut"][0]["between"] == json!(ends)).await;
+    allowed(&url, &ends[0]).await;
+}
+
+#[tokio::test]
+async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
+    let cluster = three().await;
+    let url = cluster.url("s1");
+    assert_eq!(allowed(&url, "s2").await["watcher_heard"], false);
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
+    let script = page.split("```").find(|block| block.contains("nats req metawatch.ok-to-stop")).unwrap();
+    let passes = async |servers: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script["sh".len()..].replace(r#""s2""#, servers)]).kill_on_drop(true);
+        shell.envs([("NATS_URL", &*url), ("NATS_USER", "admin"), ("NATS_PASSWORD", "admin")]);
+        shell.output().await.unwrap().status.success()
+    };
+    assert!(!passes(r#""s2""#).await, "nobody has answered");
+
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let watcher = Sidecar::start(&cluster, Path::new(env!("CARGO_BIN_EXE_metawatch")), "one", &url, &[]).unwrap();
+    watch.expect_status(Status::Ok).await;
+    assert_eq!(allowed(&url, "s2").await["watcher_heard"], true);
+    let has = async |program| Command::new(program).arg("--version").output().await.is_ok();
+    if has("nats").await && has("jq").await {
+        let until_it_passes = async {
+            while !passes(r#""s2""#).await {
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        timeout(LONG, until_it_passes).await.unwrap();
+        assert!(!passes(r#""s1","s2""#).await);
+    } else {
+        skipped("the nats CLI is not on the PATH, or jq");
+    }
+    watcher.signal("STOP").unwrap();
+    let answer = never_ok_until(&url, "s2", |answer| answer["summary"].to_string().contains("a watcher")).await;
+    assert_eq!((&answer["code"], &answer["watcher_heard"]), (&json!(3), &json!(false)));
+}
+
+#[tokio::test]
+async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
+    let cluster = three().await;
+    let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
+    app.create(&assets(&[(3, 1)]), "memory").await.unwrap();
+    let create = async |config: Value| {
+        let subject = format!("$JS.API.STREAM.CREATE.{}", config["name"].as_str().unwrap());
+        app.insist(&subject, &config).await.unwrap()["cluster"]["leader"].as_str().unwrap().to_owned()
+    };
+    let blocks = async |words: String, name: &str| {
+        never_ok_until(&url, &words, |answer| answer["code"] == 2 && names(&answer["blocking"]).contains(name)).await
+    };
+
+    let host = create(json!({"name": "ORIGIN", "storage": "memory"})).await;
+    app.insist("ORIGIN", &json!({})).await.unwrap();
+    app.insist("$JS.API.STREAM.PURGE.ORIGIN", &json!({})).await.unwrap();
+    allowed(&url, &format!("{host} --keep-messages")).await;
+    create(json!({"name": "MIRROR", "num_replicas": 3, "mirror": {"name": "ORIGIN"}})).await;
+    blocks(format!("{host} --keep-messages"), "ORIGIN").await;
+
+    let week = 7 * 86_400 * 1_000_000_000_u64;
+    let config = json!({"name": "named", "ack_policy": "explicit", "num_replicas": 1, "inactive_threshold": week});
+    let request = json!({"stream_name": "R3_0", "config": config});
+    let named = app.insist("$JS.API.CONSUMER.CREATE.R3_0.named", &request).await.unwrap();
+    blocks(format!("{} --strict", named["cluster"]["leader"].as_str().unwrap()), "R3_0/named").await;
+
+    let full = create(json!({"name": "BIG", "storage": "memory"})).await;
+    let fill = async {
+        while app.ask("BIG", "x".repeat(1_000_000), LONG).await.is_ok() {}
+    };
+    timeout(LONG, fill).await.unwrap();
+    let other = cluster.names().into_iter().find(|name| *name != full).unwrap();
+    let answer = blocks(other, "R3_0").await;
+    assert!(answer["blocking"].to_string().contains(&format!("{full} is at its storage limit")), "{answer:#}");
+    allowed(&url, &full).await;
+}

@@ -1,0 +1,187 @@
+//! The gate, with the true state of a simulated system as its judge. `--nocapture` shows the figures.
+
+mod cases;
+mod driver;
+mod system;
+mod truth;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::seeds;
+use crate::decide::stop_gate::Stop;
+use crate::support::Random;
+use system::{ASKED, Cut, Domain, Failure, Server, Stream, System, Watcher, name};
+use truth::{Excuses, GRACE};
+
+struct Dice(Random);
+
+impl Dice {
+    fn below(&mut self, limit: usize) -> usize {
+        usize::try_from(self.0.next() % limit as u64).unwrap()
+    }
+
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.below(values.len())]
+    }
+
+    fn some_of(&mut self, size: usize, count: usize) -> Vec<usize> {
+        let mut all: Vec<usize> = (0..size).collect();
+        let mut some: Vec<usize> = (0..count).map(|_| all.remove(self.below(all.len()))).collect();
+        some.sort_unstable();
+        some
+    }
+
+    /// Returns a time long before the question, just before it, or during the gathering.
+    fn time(&mut self) -> u64 {
+        let (from, span) =
+            self.pick(&[(ASKED - 60_000, 50_000), (ASKED - 3_000, 3_000), (ASKED, 5_000), (ASKED, 5_000)]);
+        from + self.below(span) as u64
+    }
+}
+
+fn healthy_domain(dice: &mut Dice) -> Domain {
+    let size = dice.pick(&[3, 3, 5]);
+    let mut streams = Vec::new();
+    for number in 0..=dice.below(3) {
+        let replicas = if number == 0 { 3 } else { dice.pick(&[1, 2, 3, size]) };
+        streams.push(Stream {
+            name: format!("S{number}"),
+            members: dice.some_of(size, replicas),
+            in_memory: dice.below(3) == 0,
+            rate: dice.pick(&[0, 20, 600, 600]),
+            is_bucket: dice.below(2) == 0,
+            ..Stream::default()
+        });
+    }
+    if dice.below(4) == 0 {
+        // Two a second, each for 4 s.
+        let first = ASKED - 4_000 - dice.below(500) as u64;
+        streams.extend((0..30).map(|number| Stream {
+            name: format!("TMP{number}"),
+            members: dice.some_of(size, 3),
+            rate: 20,
+            life: Some([first + number * 500, first + number * 500 + 4_000]),
+            ..Stream::default()
+        }));
+    }
+    Domain { servers: vec![Server::default(); size], streams, ..Domain::default() }
+}
+
+fn healthy(seed: u64, dice: &mut Dice) -> System {
+    System {
+        now: ASKED,
+        domains: (0..dice.pick(&[1, 1, 2, 5])).map(|_| healthy_domain(dice)).collect(),
+        entry: dice.below(3),
+        watcher: dice.pick(&[Watcher::Absent, Watcher::Forbidden, Watcher::Answers, Watcher::Answers]),
+        crash_loop: None,
+        may_ask_statsz: dice.below(4) > 0,
+        knows_addresses: dice.below(2) == 0,
+        lost_percent: 0,
+        list_time: dice.pick(&[3, 30, 300]),
+        seed,
+        draws: 0,
+    }
+}
+
+fn add_fault(system: &mut System, dice: &mut Dice) {
+    let number = if dice.below(2) == 0 { 0 } else { dice.below(system.domains.len()) };
+    let domain = &mut system.domains[number];
+    let (size, stream) = (domain.servers.len(), &mut domain.streams[0]);
+    let (server, member) = (&mut domain.servers[dice.below(size)], dice.pick(&stream.members));
+    match dice.below(12) {
+        0..=2 => {
+            let failure = dice.pick(&[Failure::Crash, Failure::Freeze, Failure::LameDuck, Failure::Restart]);
+            server.failure = Some((failure, dice.time()));
+        }
+        3 | 4 => {
+            let ends = dice.some_of(size, 2).try_into().unwrap();
+            domain.cut = Some(Cut { ends, since: dice.time(), drops_packets: dice.below(2) == 0 });
+        }
+        5 | 6 => stream.hole = Some((member, 20 + dice.below(300) as u64)),
+        7 => stream.behind = Some(member),
+        8 if dice.below(2) == 0 => server.is_full = true,
+        8 => server.cannot_write = true,
+        9 | 10 => {
+            system.crash_loop = Some(dice.below(3));
+            system.watcher = dice.pick(&[Watcher::Answers, Watcher::Hangs]);
+        }
+        _ => system.lost_percent = dice.pick(&[2, 10]),
+    }
+}
+
+/// Returns a question, and each set of servers that an OK would allow to stop.
+fn question(dice: &mut Dice, most: usize) -> (Stop, Vec<Vec<usize>>) {
+    let group = (dice.below(4) == 0).then(|| "d0".to_owned());
+    if dice.below(3) == 0 {
+        return (Stop { any: true, group, ..Stop::default() }, (0..5).map(|server| vec![server]).collect());
+    }
+    let count = dice.pick(&[1, 1, 1, 1, most]);
+    let servers = dice.some_of(3, count);
+    (Stop { servers: servers.iter().copied().map(name).collect(), group, ..Stop::default() }, vec![servers])
+}
+
+fn entry<'a>(answer: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
+    answer[list].as_array()?.iter().find(|entry| entry["what"] == topic)
+}
+
+/// Holds an answer to what it says about its own evidence.
+fn excuses(answer: &Value, now: u64) -> Excuses {
+    let age = entry(answer, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
+    let is_unchecked = |topic| entry(answer, "not_checked", topic).is_some();
+    let routes_until = if is_unchecked("routes") { 0 } else { now - age.max(GRACE) };
+    Excuses { routes_until, write_errors: is_unchecked("write_errors") }
+}
+
+#[test]
+fn the_truth_contradicts_no_ok() {
+    // For each kind of fault, how often it made a stop unsafe, and how often the answer was OK all the same.
+    let mut kinds = BTreeMap::<&str, [u64; 2]>::new();
+    let (mut codes, mut wrong) = (BTreeMap::<u64, u64>::new(), Vec::new());
+    for seed in seeds(600, 3_000) {
+        let dice = &mut Dice(Random::new(seed));
+        let mut system = healthy(seed, dice);
+        (0..dice.pick(&[1, 1, 2, 3])).for_each(|_| add_fault(&mut system, dice));
+        let (stop, allowed) = question(dice, 2);
+        let answer = driver::ask(&mut system, &stop);
+        let (code, excuses) = (answer["code"].as_u64().unwrap(), excuses(&answer, system.now));
+        let domains = if stop.group.is_some() { 1 } else { system.domains.len() };
+        let stops = (0..domains).flat_map(|domain| allowed.iter().map(move |servers| (domain, servers)));
+        let dangers: BTreeSet<&str> =
+            stops.flat_map(|(domain, servers)| truth::dangers(&system, domain, servers, excuses)).collect();
+        *codes.entry(code).or_default() += 1;
+        for danger in &dangers {
+            let [unsafe_stops, allowed] = kinds.entry(danger).or_default();
+            (*unsafe_stops, *allowed) = (*unsafe_stops + 1, *allowed + u64::from(code == 0));
+        }
+        if code == 0 && !dangers.is_empty() {
+            wrong.push(format!(
+                "FIRST_SEED={seed}: {dangers:?} at {}\n{stop:?}\n{system:?}\n{answer}",
+                system.now
+            ));
+        }
+    }
+    println!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them: {kinds:#?}");
+    assert!(wrong.is_empty(), "{} false OKs; the first:\n{}", wrong.len(), wrong[0]);
+    let is_a_full_run = seeds(600, 3_000).count() >= 600;
+    assert!(
+        !is_a_full_run || (kinds.len() >= 12 && codes[&0] >= 60),
+        "the faults have become too few or too many"
+    );
+}
+
+#[test]
+fn a_healthy_system_gets_an_ok_that_says_what_was_checked() {
+    for seed in seeds(100, 500) {
+        let dice = &mut Dice(Random::new(seed));
+        let mut system = healthy(seed, dice);
+        let answer = driver::ask(&mut system, &question(dice, 1).0);
+        assert_eq!(answer["code"], 0, "FIRST_SEED={seed}: {answer:#}");
+        let is_heard = system.watcher == Watcher::Answers;
+        assert_eq!(answer["watcher_heard"], is_heard, "FIRST_SEED={seed}");
+        assert_eq!(entry(&answer, "not_checked", "watcher").is_none(), is_heard, "FIRST_SEED={seed}");
+        let can_see = system.may_ask_statsz || (system.knows_addresses && system.domains.len() == 1);
+        assert!(!can_see || entry(&answer, "checked", "routes").is_some(), "FIRST_SEED={seed}: {answer:#}");
+    }
+}

@@ -1,0 +1,97 @@
+//! Carries out the requests of the real gate in the simulated system.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::system::{self, System, name};
+use crate::base::name::Name;
+use crate::decide::stop_gate::{Evidence, Gathering, Request, Ruling, Stop, Watcher};
+use crate::tools::stop_report::StopReport;
+
+/// Returns the answer as `--format json` prints it.
+pub(super) fn ask(system: &mut System, stop: &Stop) -> Value {
+    let ruling = evidence(system, stop).map(|evidence| evidence.ruling(stop).answered_at(system.stamp()));
+    let ruling = ruling.unwrap_or_else(|| Ruling::cannot_tell("no reply".to_owned()));
+    json!(StopReport::new(stop, &ruling))
+}
+
+pub(super) fn evidence(system: &mut System, stop: &Stop) -> Option<Evidence> {
+    let mut gathering = Gathering::new(vec![stop.clone()]);
+    loop {
+        gathering.advance(system.stamp());
+        match gathering.request(system.stamp()) {
+            Some(request) => answer(system, request)?,
+            None => return gathering.finish(),
+        }
+    }
+}
+
+fn answer(system: &mut System, request: Request<'_>) -> Option<()> {
+    match request {
+        Request::Wait(until) => system.wait_until(until),
+        Request::Epoch(polls) => {
+            let epoch = system.epoch(|number, now, timeout| polls.plan(number, now, timeout))?;
+            polls.receive(&epoch);
+        }
+        Request::Lists(census, targets, _) => {
+            for target in targets {
+                census.add(target, system.list(target));
+                system.now += system.list_time;
+            }
+        }
+        // The simulated Raft groups have no stale voters, and a missing replica blocks without a reason, too.
+        Request::Voters(..) | Request::Explain(..) => system.now += 5,
+        Request::Watcher(watcher) => {
+            let asked = system.stamp();
+            *watcher = match system.watcher {
+                system::Watcher::Absent => Watcher::Absent(String::new()),
+                system::Watcher::Forbidden => Watcher::Forbidden(String::new()),
+                system::Watcher::Answers => {
+                    Watcher::Heard { alerts: serde_json::from_value(system.alerts()).unwrap(), asked }
+                }
+                system::Watcher::Hangs => Watcher::Silent,
+            };
+            system.now += if system.watcher == system::Watcher::Hangs { 3_000 } else { 2 };
+        }
+        Request::Heartbeats(payloads) => payloads.iter().for_each(|payload| heartbeat(system, payload)),
+        Request::PollThroughEach(routes, runs) => {
+            let sent = system.stamp();
+            let mut is_late = false;
+            for through in 0..system.domains[0].servers.len() {
+                let is_known = system.knows_addresses || through == system.entry;
+                if is_known && system.domains[0].servers[through].answers(system.now) {
+                    let answering = poll(system, through);
+                    is_late |= !runs.is_subset(&answering);
+                    routes.add_poll(Name::new(&system.run((0, through))), answering, sent);
+                }
+            }
+            system.now += if is_late { 1_500 } else { 20 };
+        }
+    }
+    Some(())
+}
+
+fn heartbeat(system: &mut System, payload: &str) {
+    let filter: Value = serde_json::from_str(payload).unwrap();
+    for place @ (domain, server) in system.places() {
+        let is_meant = filter["server_name"] == name(server) && filter["domain"] == format!("d{domain}");
+        if is_meant && system.reaches(system.entry, place) && !system.is_lost() {
+            let (own, now) = (&mut system.domains[domain], system.now);
+            for other in 0..own.servers.len() {
+                let arrives = own.connects(server, other, now);
+                *own.heartbeats.entry([other, server]).or_default() += u64::from(arrives);
+            }
+        }
+    }
+}
+
+fn poll(system: &mut System, through: usize) -> BTreeSet<Name> {
+    let mut answering = BTreeSet::new();
+    for place in system.places() {
+        if system.reaches(through, place) && !system.is_lost() {
+            answering.insert(Name::new(&system.run(place)));
+        }
+    }
+    answering
+}

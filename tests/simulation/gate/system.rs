@@ -1,0 +1,318 @@
+//! A system of several domains whose true state is known at every moment, and the replies of its servers. Times
+//! are in milliseconds, and the gate is asked at [`ASKED`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::observe::census::{Reply, Target};
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
+use crate::support::Random;
+
+pub(super) const ASKED: u64 = 1_000_000;
+/// Followers name a leader that has failed for this long.
+const ELECTION: u64 = 5_000;
+/// How long a server takes to restart, and its streams in memory to be copied again.
+const RESTART: u64 = 300;
+const REFILL: u64 = 8_000;
+/// How many messages a stream has when the gate is asked.
+const MESSAGES: u64 = 700;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    Crash,
+    /// Its routes stay open.
+    Freeze,
+    /// It goes on answering, and the leader flags it.
+    LameDuck,
+    Restart,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Server {
+    pub(super) failure: Option<(Failure, u64)>,
+    /// Whether it is at its limit for files.
+    pub(super) is_full: bool,
+    pub(super) cannot_write: bool,
+}
+
+/// A cut between two servers. One that drops packets leaves the route listed.
+#[derive(Clone, Debug)]
+pub(super) struct Cut {
+    pub(super) ends: [usize; 2],
+    pub(super) since: u64,
+    pub(super) drops_packets: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stream {
+    pub(super) name: String,
+    pub(super) members: Vec<usize>,
+    pub(super) in_memory: bool,
+    /// Messages a second. In a bucket they overwrite one key.
+    pub(super) rate: u64,
+    pub(super) is_bucket: bool,
+    /// A member that lacks so many old messages.
+    pub(super) hole: Option<(usize, u64)>,
+    /// A member that has stored nothing for a while.
+    pub(super) behind: Option<usize>,
+    /// When a short-lived stream is created and deleted.
+    pub(super) life: Option<[u64; 2]>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Domain {
+    pub(super) servers: Vec<Server>,
+    pub(super) cut: Option<Cut>,
+    pub(super) streams: Vec<Stream>,
+    /// How many heartbeats a server has received from another at the gate's request.
+    pub(super) heartbeats: BTreeMap<[usize; 2], u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Watcher {
+    Absent,
+    Forbidden,
+    Answers,
+    Hangs,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct System {
+    pub(super) now: u64,
+    /// The gate connects to the first domain. All domains have servers of the same names.
+    pub(super) domains: Vec<Domain>,
+    pub(super) entry: usize,
+    pub(super) watcher: Watcher,
+    /// A server of the first domain that crashes again and again, which only a watcher knows.
+    pub(super) crash_loop: Option<usize>,
+    pub(super) may_ask_statsz: bool,
+    pub(super) knows_addresses: bool,
+    pub(super) lost_percent: u64,
+    /// How long a server takes to list its streams.
+    pub(super) list_time: u64,
+    pub(super) seed: u64,
+    pub(super) draws: u64,
+}
+
+/// A domain and a server in it.
+pub(super) type Place = (usize, usize);
+
+pub(super) fn name(server: usize) -> String {
+    format!("s{}", server + 1)
+}
+
+fn wall(time: u64) -> String {
+    let since_1970 = Duration::from_secs(1_800_000_000) + Duration::from_millis(time);
+    humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + since_1970).to_string()
+}
+
+impl Server {
+    fn has(&self, failure: Failure, time: u64) -> bool {
+        self.failure.is_some_and(|(own, since)| own == failure && since <= time)
+    }
+
+    pub(super) fn answers(&self, time: u64) -> bool {
+        let restarts = self.has(Failure::Restart, time) && !self.has(Failure::Restart, time - RESTART);
+        !self.has(Failure::Crash, time) && !self.has(Failure::Freeze, time) && !restarts
+    }
+
+    pub(super) fn takes_part(&self, time: u64) -> bool {
+        self.answers(time) && !self.has(Failure::LameDuck, time)
+    }
+
+    /// Whether its streams in memory are empty after a restart.
+    pub(super) fn is_refilling(&self, time: u64) -> bool {
+        self.has(Failure::Restart, time) && !self.has(Failure::Restart, time - REFILL)
+    }
+}
+
+impl Domain {
+    /// Returns since when two servers have been cut from each other.
+    fn cut_since(&self, one: usize, other: usize, time: u64) -> Option<u64> {
+        let cut = self.cut.as_ref().filter(|cut| cut.ends == [one.min(other), one.max(other)]);
+        cut.map(|cut| cut.since).filter(|since| *since <= time)
+    }
+
+    pub(super) fn connects(&self, one: usize, other: usize, time: u64) -> bool {
+        self.cut_since(one, other, time).is_none()
+    }
+
+    /// Returns the leader that these members name: one that all of them hear, if there is one.
+    fn leader(&self, members: &[usize], time: u64) -> Option<usize> {
+        let then = time - ELECTION;
+        let running: Vec<usize> =
+            members.iter().copied().filter(|it| self.servers[*it].takes_part(then)).collect();
+        let heard = |one: &usize| running.iter().filter(|other| self.connects(*one, **other, then)).count();
+        running.iter().copied().max_by_key(heard).filter(|leader| heard(leader) > members.len() / 2)
+    }
+
+    /// Returns what a server reports of a Raft group.
+    fn group(&self, server: usize, members: &[usize], time: u64) -> Value {
+        let row = |other: &usize| {
+            let peer = &self.servers[*other];
+            let failed = peer.failure.map(|(_, since)| since).filter(|_| !peer.takes_part(time));
+            let silent = failed.or(self.cut_since(server, *other, time)).map_or(0, |since| time - since);
+            json!({"name": name(*other), "peer": PeerId::of_server(&name(*other)), "current": silent < 10_000,
+                "offline": peer.has(Failure::LameDuck, time), "active": (silent + 300) * 1_000_000})
+        };
+        let rows: Vec<Value> = members.iter().filter(|other| **other != server).map(row).collect();
+        let leader = self.leader(members, time).map(name);
+        json!({"leader": leader, "peer": leader.as_deref().map(PeerId::of_server), "replicas": rows,
+            "cluster_size": members.len()})
+    }
+
+    /// Returns the streams that a server has. Each server creates and deletes one a little later than the last.
+    fn streams_of(&self, server: usize, time: u64) -> impl Iterator<Item = &Stream> {
+        let time = time - 10 * server as u64;
+        let exists = move |stream: &&Stream| stream.life.is_none_or(|[from, to]| (from..to).contains(&time));
+        self.streams.iter().filter(move |stream| stream.members.contains(&server)).filter(exists)
+    }
+
+    fn stream(&self, server: usize, stream: &Stream, time: u64) -> Value {
+        let created = stream.life.map_or(0, |[from, _]| from);
+        let applied = if stream.behind == Some(server) { ASKED - 30_000 } else { time - server as u64 };
+        let written = applied.saturating_sub(created) * stream.rate / 1_000;
+        let last = if stream.life.is_some() { written } else { MESSAGES + written };
+        let last = last - u64::from(stream.behind == Some(server));
+        let hole = stream.hole.filter(|(member, _)| *member == server).map_or(0, |(_, count)| count);
+        let messages = if stream.is_bucket { MESSAGES.min(last) } else { last } - hole;
+        let is_empty = stream.in_memory && self.servers[server].is_refilling(time);
+        let [last, messages] = if is_empty { [0, 0] } else { [last, messages] };
+        let mut cluster = self.group(server, &stream.members, time);
+        cluster["raft_group"] = json!((stream.members.len() > 1).then_some(&stream.name));
+        json!({"name": stream.name, "created": wall(created), "cluster": cluster,
+            "state": {"first_seq": last.min(1), "first_ts": wall(created), "last_seq": last, "messages": messages},
+            "config": {"num_replicas": stream.members.len(), "retention": "limits",
+                "storage": if stream.in_memory { "memory" } else { "file" },
+                "max_msgs_per_subject": if stream.is_bucket { 1 } else { -1 }}})
+    }
+
+    fn routes(&self, server: usize, time: u64) -> Value {
+        let all: Vec<usize> = (0..self.servers.len()).collect();
+        let route = |other: usize| {
+            let (peer, cut) = (&self.servers[other], self.cut_since(server, other, time));
+            let is_open = (peer.answers(time) || peer.has(Failure::Freeze, time))
+                && (cut.is_none() || self.cut.as_ref().is_some_and(|cut| cut.drops_packets));
+            // Only the routes of the meta leader carry anything unasked.
+            let is_busy = self.leader(&all, ASKED).is_some_and(|leader| [server, other].contains(&leader));
+            let until = cut.or(peer.failure.map(|(_, since)| since)).unwrap_or(time).min(time);
+            let heartbeats = self.heartbeats.get(&[server, other]).copied().unwrap_or(0);
+            let received = heartbeats + if is_busy { until / 1_000 } else { 100 };
+            (is_open && other != server).then(|| json!({"name": name(other), "received": {"msgs": received}}))
+        };
+        all.iter().copied().filter_map(route).collect()
+    }
+}
+
+impl System {
+    pub(super) fn stamp(&self) -> Stamp {
+        let ns = i64::try_from(self.now * 1_000_000).unwrap();
+        Stamp::new(ns, 1_800_000_000_000_000_000 + ns)
+    }
+
+    pub(super) fn wait_until(&mut self, until: Stamp) {
+        self.now = self.now.max(until.steady_ns().unsigned_abs().div_ceil(1_000_000));
+    }
+
+    pub(super) fn is_lost(&mut self) -> bool {
+        self.draws += 1;
+        Random::new(self.seed << 20 | self.draws).next() % 100 < self.lost_percent
+    }
+
+    pub(super) fn places(&self) -> Vec<Place> {
+        let of = |(domain, own): (usize, &Domain)| (0..own.servers.len()).map(move |server| (domain, server));
+        self.domains.iter().enumerate().flat_map(of).collect()
+    }
+
+    pub(super) fn run(&self, (domain, server): Place) -> String {
+        let is_new = self.domains[domain].servers[server].has(Failure::Restart, self.now);
+        format!("N{domain}X{server}{}", if is_new { "R" } else { "" })
+    }
+
+    /// Whether a request through a server of the first domain gets there. A leaf link ends at the first server of
+    /// its domain that runs.
+    pub(super) fn reaches(&self, through: usize, (domain, server): Place) -> bool {
+        let (own, now) = (&self.domains[domain], self.now);
+        let link = own.servers.iter().position(|it| it.answers(now));
+        let entry = if domain == 0 { Some(through) } else { link };
+        self.domains[0].servers[through].answers(now)
+            && own.servers[server].answers(now)
+            && entry.is_some_and(|entry| own.connects(entry, server, now))
+    }
+
+    /// Returns the server of a target, if its reply arrives.
+    pub(super) fn answerer(&mut self, target: &Target) -> Option<Place> {
+        let place = self.places().into_iter().find(|place| self.run(*place) == target.run.as_str())?;
+        (self.reaches(self.entry, place) && !self.is_lost()).then_some(place)
+    }
+
+    pub(super) fn envelope(&self, place @ (domain, server): Place) -> Value {
+        json!({"server": {"name": name(server), "id": self.run(place), "cluster": format!("c{domain}"),
+            "domain": format!("d{domain}"), "ver": "2.15.3", "jetstream": true, "seq": self.now}})
+    }
+
+    fn jsz(&self, place @ (domain, server): Place, with_streams: bool) -> Value {
+        let (own, now) = (&self.domains[domain], self.now);
+        let streams = || own.streams_of(server, now);
+        let all: Vec<usize> = (0..own.servers.len()).collect();
+        let mut reply = self.envelope(place);
+        reply["data"] = json!({"now": wall(now), "streams": streams().count(), "consumers": 0, "total": 1,
+            "storage": if own.servers[server].is_full { 1_000_100 } else { 100 }, "memory": 100,
+            "config": {"max_storage": 1_000_000, "max_memory": 1_000_000},
+            "meta_cluster": own.group(server, &all, now)});
+        if with_streams {
+            let streams: Value = streams().map(|stream| own.stream(server, stream, now)).collect();
+            reply["data"]["account_details"] =
+                json!([{"id": "APP", "name": "APP", "stream_detail": streams}]);
+        }
+        reply
+    }
+
+    /// Returns a server's list of its streams, at this moment.
+    pub(super) fn list(&mut self, target: &Target) -> Result<Reply, String> {
+        let place = self.answerer(target).ok_or("no reply")?;
+        Reply::read(self.jsz(place, true).to_string().as_bytes())
+    }
+
+    /// Carries out an epoch; `None` if nobody answers.
+    pub(super) fn epoch(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Option<EpochData> {
+        let mut plan = plan(self.now, self.stamp(), Duration::from_secs(5));
+        plan.ask_statsz &= self.may_ask_statsz;
+        let (number, mut epoch) = (plan.number, Epoch::open(plan.clone(), self.stamp()));
+        self.now += 2;
+        for place @ (domain, server) in self.places() {
+            if !self.reaches(self.entry, place) {
+                continue;
+            }
+            if !self.is_lost() {
+                let payload = self.jsz(place, false).to_string();
+                epoch.receive(self.stamp(), EpochInput::Jsz { epoch: number, payload: payload.as_bytes() });
+            }
+            let is_meant = plan.statsz_domains.is_empty()
+                || plan.statsz_domains.iter().any(|it| it.as_str() == format!("d{domain}"));
+            if plan.ask_statsz && is_meant && !self.is_lost() {
+                let mut reply = self.envelope(place);
+                reply["statsz"] = json!({"routes": self.domains[domain].routes(server, self.now)});
+                let payload = reply.to_string();
+                epoch
+                    .receive(self.stamp(), EpochInput::Statsz { epoch: number, payload: payload.as_bytes() });
+            }
+        }
+        self.wait_until(epoch.wake_at());
+        let ended = epoch.ended(self.stamp()).unwrap();
+        Some(epoch.close(self.stamp(), ended)).filter(|epoch| epoch.heard > 0)
+    }
+
+    /// Returns the reply of a watcher on `metawatch.alerts`.
+    pub(super) fn alerts(&self) -> Value {
+        let alert = |server| {
+            json!({"check": "META_103", "group": "d0", "name": "_", "state": "firing", "severity": "critical",
+                "since": "", "peers": [PeerId::of_server(&name(server))]})
+        };
+        self.crash_loop.into_iter().map(alert).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! Whether a stop is safe, from the true state of the system. It shares no code with the gate.
+
+use std::collections::BTreeSet;
+
+use super::system::{ASKED, Domain, Stream, System, Watcher};
+
+/// The gate need not know of a failure that is younger than this.
+pub(super) const GRACE: u64 = 2_000;
+
+/// What an OK promises nothing about, by its own words.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Excuses {
+    /// The time up to which it knows of cuts.
+    pub(super) routes_until: u64,
+    pub(super) write_errors: bool,
+}
+
+/// Returns the kinds of fault that make it unsafe to stop these servers of a domain now.
+pub(super) fn dangers(
+    system: &System,
+    domain: usize,
+    stopping: &[usize],
+    excuses: Excuses,
+) -> BTreeSet<&'static str> {
+    let mut dangers = BTreeSet::new();
+    let case = Case { domain: &system.domains[domain], stopping, time: system.now - GRACE, excuses };
+    let all: Vec<usize> = (0..case.domain.servers.len()).collect();
+    dangers.extend(case.lacks_quorum(&all, |_| None));
+    for stream in case.domain.streams.iter().filter(|stream| stream.life.is_none()) {
+        let flaw = |server| case.flaw(stream, server).or_else(|| case.cannot_store(stream, server));
+        // Nothing is lost by stopping replicas that store nothing, and the restart is their cure.
+        let going = || stream.members.iter().filter(|server| stopping.contains(server));
+        let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
+        if stream.members.len() >= 3 && !is_a_repair {
+            dangers.extend(case.lacks_quorum(&stream.members, flaw));
+        }
+        dangers.extend(case.takes_the_last_copy(stream).then_some("the last whole copy"));
+    }
+    let objects = domain == 0 && system.crash_loop.is_some_and(|server| !stopping.contains(&server));
+    match system.watcher {
+        Watcher::Hangs => dangers.extend(["a hung watcher"]),
+        Watcher::Answers if objects => dangers.extend(["a crash loop"]),
+        Watcher::Answers | Watcher::Absent | Watcher::Forbidden => {}
+    }
+    dangers
+}
+
+struct Case<'a> {
+    domain: &'a Domain,
+    stopping: &'a [usize],
+    time: u64,
+    excuses: Excuses,
+}
+
+impl Case<'_> {
+    fn absence(&self, server: usize) -> Option<&'static str> {
+        let own = &self.domain.servers[server];
+        let is_back = own.takes_part(self.time + GRACE);
+        (!own.takes_part(self.time) && !is_back).then(|| self.failure(server))
+    }
+
+    fn failure(&self, server: usize) -> &'static str {
+        let is_recent = self.domain.servers[server].failure.is_some_and(|(_, since)| since >= ASKED);
+        if is_recent { "a death during the gathering" } else { "an earlier death" }
+    }
+
+    fn flaw(&self, stream: &Stream, server: usize) -> Option<&'static str> {
+        if stream.hole.is_some_and(|(member, _)| member == server) {
+            Some(if stream.rate > 0 { "a hole in a busy stream" } else { "a hole in an idle stream" })
+        } else if stream.behind == Some(server) {
+            Some("a replica that is behind")
+        } else {
+            let own = &self.domain.servers[server];
+            let is_empty = own.is_refilling(self.time) && own.is_refilling(self.time + GRACE);
+            (stream.in_memory && is_empty).then(|| self.failure(server))
+        }
+    }
+
+    fn cannot_store(&self, stream: &Stream, server: usize) -> Option<&'static str> {
+        let own = &self.domain.servers[server];
+        let full = own.is_full.then_some("a full server");
+        let broken = (own.cannot_write && !self.excuses.write_errors).then_some("a write error");
+        full.or(broken).filter(|_| !stream.in_memory)
+    }
+
+    /// Returns why no majority of these members would stay that is sound, and in which all hear each other.
+    fn lacks_quorum(
+        &self,
+        members: &[usize],
+        flaw: impl Fn(usize) -> Option<&'static str>,
+    ) -> Vec<&'static str> {
+        let staying = || members.iter().copied().filter(|server| !self.stopping.contains(server));
+        let fault = |server| self.absence(server).or_else(|| flaw(server));
+        let sound: Vec<usize> = staying().filter(|server| fault(*server).is_none()).collect();
+        let connects = |one: &usize| {
+            sound.iter().all(|other| self.domain.connects(*one, *other, self.excuses.routes_until))
+        };
+        // A domain has one cut at most, which costs one of its ends.
+        let is_cut = !sound.iter().all(connects);
+        if sound.len() - usize::from(is_cut) > members.len() / 2 {
+            return Vec::new();
+        }
+        let faults: Vec<_> = staying().filter_map(fault).chain(is_cut.then_some("a cut route")).collect();
+        if faults.is_empty() { vec!["too many stops"] } else { faults }
+    }
+
+    fn takes_the_last_copy(&self, stream: &Stream) -> bool {
+        let is_whole = |server: &&usize| self.absence(**server).or(self.flaw(stream, **server)).is_none();
+        let (going, staying): (Vec<usize>, Vec<usize>) =
+            stream.members.iter().partition(|server| self.stopping.contains(server));
+        let is_at_stake = stream.in_memory && !staying.is_empty() && going.iter().any(|it| is_whole(&it));
+        is_at_stake && !staying.iter().any(|it| is_whole(&it))
+    }
+}
