@@ -86,6 +86,8 @@ pub(crate) fn forbidding<'a>(
     let forbids = |alert: &&OpenAlert| {
         let peers = alert.peers();
         match &alert.peer {
+            // Each server that cannot write needs a restart, and they get it one by one.
+            None if alert.check == "META_107" => peers.is_disjoint(stopping),
             None => peers.is_empty() || !peers.is_subset(stopping),
             // Disks tend to fill on all servers at once, and one of them must be the first to get a larger one.
             Some(_) if is_a_repair && alert.check != code::META_001 => false,
@@ -139,6 +141,7 @@ mod tests {
             ("META_103+s5 META_001/s5", "5"),
             ("META_103+s1+s2", ""),
             ("META_103", ""),
+            ("META_107+s1+s2", "12"),
             ("META_002", ""),
             ("META_001/s5", "12345"),
             ("META_001/s2", "2"),

@@ -91,7 +91,7 @@ impl<'a> StopReport<'a> {
         let lists = [
             ("Blocking", blocking),
             ("Being created, scaled, moved or deleted", changing),
-            ("Unavailable during the stop, with one or two replicas", interrupted),
+            ("Unavailable during the stop", interrupted),
             ("Ignored, and may fail during the stop", ignored),
         ];
         for (title, assets) in lists {

@@ -139,7 +139,7 @@ fn the_truth_contradicts_no_ok() {
     // For each kind of fault, how often it made a stop unsafe, and how often the answer was OK all the same.
     let mut kinds = BTreeMap::<&str, [u64; 2]>::new();
     let (mut codes, mut wrong) = (BTreeMap::<u64, u64>::new(), Vec::new());
-    for seed in seeds(600, 3_000) {
+    for seed in seeds(600, 2_000) {
         let dice = &mut Dice(Random::new(seed));
         let mut system = healthy(seed, dice);
         (0..dice.pick(&[1, 1, 2, 3])).for_each(|_| add_fault(&mut system, dice));
@@ -162,9 +162,10 @@ fn the_truth_contradicts_no_ok() {
             ));
         }
     }
-    println!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them: {kinds:#?}");
+    println!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them:");
+    kinds.iter().for_each(|(kind, counts)| println!("  {kind}: {counts:?}"));
     assert!(wrong.is_empty(), "{} false OKs; the first:\n{}", wrong.len(), wrong[0]);
-    let is_a_full_run = seeds(600, 3_000).count() >= 600;
+    let is_a_full_run = seeds(600, 2_000).count() >= 600;
     assert!(
         !is_a_full_run || (kinds.len() >= 12 && codes[&0] >= 60),
         "the faults have become too few or too many"

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use super::lists::Lists;
 use super::members::{absence, is_out};
-use super::ruling::{AssetQuorum, Quorum, Ruling, Topic};
+use super::ruling::{AssetQuorum, Differing, Quorum, Ruling, Topic};
 use super::{REPLICATED, Stop};
 use crate::base::name::{PeerId, printable};
-use crate::decide::asset_words::{counted, membership_in_words, replica_in_words};
+use crate::decide::asset_words::{
+    counted, membership_in_words, replica_in_words, unchecked_in_words, with_error,
+};
 use crate::decide::impact::AffectedAsset;
 use crate::observe::census::{Health, Raftz};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
@@ -49,6 +51,11 @@ impl Assets {
             let is_ignored = stop.ignore.iter().any(|text| lists.is_named(asset.key, text));
             let counts = left.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
+            if let Some(excuse) = asset.excuse.filter(|_| counts) {
+                let AssetQuorum { mut asset, quorum, .. } = left.describe(case);
+                asset.reason = Some(excuse.words().to_owned());
+                ruling.differing.push(Differing { asset, group: quorum.group });
+            }
             let list = match left.list(stop) {
                 Some(List::Blocking | List::Changing) if is_ignored => &mut ruling.ignored,
                 Some(List::Blocking) => &mut ruling.blocking,
@@ -77,6 +84,11 @@ impl Assets {
         if failure.is_none() {
             let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
             ruling.record(Topic::Voters, unseen.map_or(Ok(listed), Err));
+            ruling.record(Topic::WriteErrors, Ok(listed));
+            let unchecked = lists.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
+            for why in unchecked_in_words(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
+                ruling.record(Topic::WriteErrors, Err(why));
+            }
         }
         Self { stopping, ruling, uncounted }
     }
@@ -94,6 +106,9 @@ struct Left<'a> {
     loses_messages: bool,
     /// Whether only a replica with holes stays, which may then be elected.
     takes_the_only_whole: bool,
+    /// Whether only replicas stop that cannot store messages, and nothing else is wrong. A restart is their cure,
+    /// and of several one must be the first.
+    is_a_repair: bool,
 }
 
 impl<'a> Left<'a> {
@@ -108,15 +123,23 @@ impl<'a> Left<'a> {
         }
         let size = asset.replicas.len().max(asset.configured);
         let states = || staying.iter().map(|(_, own)| own.state);
-        let is_whole = |state| matches!(state, ReplicaState::InSync | ReplicaState::Leaderless);
-        let has_copy = states().any(is_whole);
+        let is_whole = |own: &JudgedReplica| {
+            [ReplicaState::InSync, ReplicaState::Leaderless, ReplicaState::Full].contains(&own.state)
+                && own.sequence >= asset.target
+        };
+        let has_copy = staying.iter().any(|(_, own)| is_whole(own));
         // A copy that is still empty can go: that may be the cure.
         let holds_some = going.iter().any(|(_, own)| own.sequence > 0 || own.state == ReplicaState::InSync);
-        // A consumer that outlives the sequence of its stream skips the messages that reuse it.
-        let is_at_stake = asset.has_messages || (asset.sequence > 0 && !staying.is_empty());
+        // A consumer, a mirror or a source that outlives the sequence of a stream skips the messages that reuse it.
+        let is_outlived = !staying.is_empty() || asset.is_origin;
+        let is_at_stake = asset.has_messages || (asset.sequence > 0 && is_outlived);
         let takes_the_only_whole = !has_copy
             && states().any(|state| state == ReplicaState::Holes)
-            && going.iter().any(|(_, own)| is_whole(own.state));
+            && going.iter().any(|(_, own)| is_whole(own));
+        let cannot_store = |own: &JudgedReplica| own.state == ReplicaState::Full || own.state.cannot_write();
+        let is_a_repair = !going.is_empty()
+            && going.iter().all(|(_, own)| cannot_store(own))
+            && staying.iter().all(|(_, own)| cannot_store(own) || is_whole(own));
         Self {
             asset,
             is_touched: !going.is_empty(),
@@ -125,6 +148,7 @@ impl<'a> Left<'a> {
             needed: quorum(size.max(asset.voters)),
             loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
             takes_the_only_whole,
+            is_a_repair,
             staying,
         }
     }
@@ -142,7 +166,12 @@ impl<'a> Left<'a> {
             None => false,
         };
         if size >= REPLICATED && !is_changing {
-            return (self.in_sync < self.needed).then_some(List::Blocking);
+            let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
+            return (self.in_sync < self.needed).then_some(if may_go {
+                List::Interrupted
+            } else {
+                List::Blocking
+            });
         }
         // The loss of a stream whose every replica is told to stop is the caller's choice.
         let must_keep = stop.keep_messages || asset.replicas.len() - self.staying.len() < size;
@@ -176,7 +205,8 @@ impl<'a> Left<'a> {
             asset: AffectedAsset::new(asset.key, &case.lists.earlier.accounts, size, online),
             quorum: Quorum { group: case.group.key.clone(), in_sync, needed, because },
             loses_messages,
-            broken: replication::Condition::of(asset).is_broken(),
+            broken: replication::Condition::of(asset).is_broken()
+                || asset.members(|state| state == ReplicaState::Full).next().is_some(),
         }
     }
 
@@ -202,7 +232,7 @@ impl<'a> Left<'a> {
                 };
                 format!("{words}{}{said}", off.unwrap_or_default())
             }
-            _ => words,
+            _ => with_error(words, self.asset.errors.get(&peer)),
         }
     }
 }

@@ -6,7 +6,7 @@ use super::assets::Assets;
 use super::lists::Lists;
 use super::members::{is_out, members, meta_quorum};
 use super::routes::{Connection, Routes, pairs};
-use super::ruling::{Cut, Ruling, Safety, Topic};
+use super::ruling::{Cut, Quorum, Ruling, Safety, Topic};
 use super::{REPLICATED, Stop, any};
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::base::stamp::Stamp;
@@ -98,7 +98,7 @@ struct Case<'a> {
 impl Case<'_> {
     fn judge(&self, stop: &Stop, assets: &Assets) -> Ruling {
         let mut ruling = assets.ruling.clone();
-        ruling.meta.push(meta_quorum(self.last, self.stopping));
+        ruling.meta.push(self.meta());
         ruling.unknown.extend(self.blind_spots(stop.strict));
         ruling.record(Topic::Servers, Ok(self.evidence.last.epoch.opened));
         self.judge_routes(&mut ruling);
@@ -108,6 +108,17 @@ impl Case<'_> {
             ruling.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
         }
         ruling
+    }
+
+    fn meta(&self) -> Quorum {
+        let mut left = meta_quorum(self.last, self.stopping);
+        let leader = self.last.authority.as_ref().filter(|leader| !self.stopping.contains(&leader.peer));
+        if let Some((leader, error)) = leader.and_then(|it| Some((it, self.lists.meta_write_error(it.peer)?)))
+        {
+            left.in_sync = 0;
+            left.because.push(format!("its leader {} cannot write ({error})", leader.name));
+        }
+        left
     }
 
     fn judge_routes(&self, ruling: &mut Ruling) {

@@ -18,8 +18,9 @@ pub(crate) fn answer(world: &mut World, request: Request<'_>) {
         Request::PollThroughEach(routes, runs) => {
             runs.iter().for_each(|run| routes.add_poll(run.clone(), runs.clone(), world.now));
         }
-        // The world adds the voters to each census.
-        Request::Voters(..) | Request::Heartbeats(_) => {}
+        Request::Sample(census, targets, scope) => census.add_sample(world.sample(&scope, targets)),
+        // The world adds the voters to each census, and has no write errors.
+        Request::Voters(..) | Request::Health(..) | Request::SystemGroups(..) | Request::Heartbeats(_) => {}
     }
 }
 

@@ -16,7 +16,7 @@ use super::ruling::LAST_POLL_AGE_MAX;
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::observe::census::{AssetKey, Census, Detail, Target};
+use crate::observe::census::{AssetKey, Census, Detail, Scope, Target};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
@@ -48,6 +48,12 @@ pub(crate) enum Request<'a> {
     Lists(&'a mut Census, &'a [Target], Detail),
     /// Their Raft groups.
     Voters(&'a mut Census, &'a [Target]),
+    /// Their health checks.
+    Health(&'a mut Census, &'a [Target]),
+    /// The Raft groups of one server's system account.
+    SystemGroups(&'a mut Census, Target),
+    /// The counts of some streams, from several servers at the same moment.
+    Sample(&'a mut Census, &'a [Target], Scope),
     /// Why a server does not list a stream. Each stream comes with whether it is replicated.
     Explain(&'a mut Census, Vec<(Target, AssetKey, bool)>),
     /// The critical alerts of a running watcher.
@@ -66,6 +72,9 @@ enum Step {
     Epoch(Duration),
     Lists(Name, Round, Detail),
     Voters(Name),
+    Health(Name),
+    SystemGroups(Name, Target),
+    Sample(Name, Scope),
     Explain(Name, Vec<(Target, AssetKey, bool)>),
     Watcher,
     Heartbeats(Vec<String>),
@@ -78,7 +87,9 @@ enum Phase {
     FirstPoll,
     SecondPoll,
     EarlierLists,
+    Health,
     LaterLists,
+    Samples,
     Explanations,
     Assets,
     LastPoll,
@@ -165,7 +176,9 @@ impl Gathering {
                 }
                 Phase::SecondPoll => self.poll_again(),
                 Phase::EarlierLists => self.list_once(now),
+                Phase::Health => self.check_health(),
                 Phase::LaterLists => self.list_again(now),
+                Phase::Samples => self.sample(),
                 Phase::Explanations => self.explain(),
                 Phase::Assets => self.judge_assets(),
                 Phase::LastPoll => self.close(now),
@@ -189,6 +202,17 @@ impl Gathering {
             Step::Voters(group) => {
                 let lists = self.lists.get_mut(&group)?;
                 Request::Voters(&mut lists.earlier, &lists.targets)
+            }
+            Step::Health(group) => {
+                let lists = self.lists.get_mut(&group)?;
+                Request::Health(&mut lists.earlier, &lists.targets)
+            }
+            Step::SystemGroups(group, target) => {
+                Request::SystemGroups(&mut self.lists.get_mut(&group)?.earlier, target)
+            }
+            Step::Sample(group, scope) => {
+                let lists = self.lists.get_mut(&group)?;
+                Request::Sample(&mut lists.later, &lists.targets, scope)
             }
             Step::Explain(group, streams) => {
                 Request::Explain(&mut self.lists.get_mut(&group)?.later, streams)
@@ -232,17 +256,35 @@ impl Gathering {
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
-        (!self.lists.is_empty()).then_some(Phase::LaterLists)
+        (!self.lists.is_empty()).then_some(Phase::Health)
+    }
+
+    fn check_health(&mut self) -> Option<Phase> {
+        // After a failure, the answer about that group is "cannot tell" already.
+        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
+            self.steps.push_back(Step::Health(key.clone()));
+            let leader = self.first.as_ref()?.group(key)?.authority.as_ref();
+            let hiding = leader.and_then(|leader| lists.may_hide_a_write_error(leader.peer));
+            self.steps.extend(hiding.map(|leader| Step::SystemGroups(key.clone(), leader.clone())));
+        }
+        Some(Phase::LaterLists)
     }
 
     fn list_again(&mut self, now: Stamp) -> Option<Phase> {
-        // After a failure, the answer about that group is "cannot tell" already.
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
             let detail = replication::doubts(&lists.earlier).unwrap_or(Detail::Streams);
             let again = lists.earlier.began.plus(APART).max(now.plus(GAP_MIN));
             self.steps.extend([Step::WaitUntil(again), Step::Lists(key.clone(), Round::Later, detail)]);
         }
-        Some(Phase::Explanations)
+        Some(Phase::Samples)
+    }
+
+    fn sample(&mut self) -> Option<Phase> {
+        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
+            let scope = replication::sample_wanted(&lists.earlier, &lists.later);
+            self.steps.extend(scope.map(|scope| Step::Sample(key.clone(), scope)));
+        }
+        Some(if self.steps.is_empty() { Phase::Explanations } else { Phase::Samples })
     }
 
     fn explain(&mut self) -> Option<Phase> {

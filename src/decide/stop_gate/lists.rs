@@ -1,9 +1,11 @@
 //! What the members of one meta group have listed, and what else they must be asked about that.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::name::PeerId;
 use crate::base::stamp::{Stamp, between};
-use crate::observe::census::{AssetKey, Census, Target};
+use crate::observe::census::{AssetKey, Census, Fault, Raftz, Target};
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
 /// For how many missing replicas the servers are asked why.
@@ -51,6 +53,22 @@ impl Lists {
 
     pub(super) fn is_whole(&self) -> bool {
         self.failures().next().is_none()
+    }
+
+    /// Returns this server if only `RAFTZ` can show that it cannot write its meta log.
+    pub(super) fn may_hide_a_write_error(&self, server: PeerId) -> Option<&Target> {
+        let target = self.targets.iter().find(|target| target.peer == server)?;
+        let can_ask = target.raftz() != Raftz::Absent && self.earlier.raftz_failure.is_none();
+        (can_ask && target.hides_write_errors()).then_some(target)
+    }
+
+    /// Returns the error of a server that cannot write its meta log. Before 2.14, a leader goes on leading then.
+    pub(super) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
+        let system = AssetKey { account: "".into(), stream: "".into(), consumer: None };
+        match self.earlier.faults.of(server, &system, Some("_meta_"))? {
+            Fault::WriteError(error) => Some(error),
+            Fault::Stopped => None,
+        }
     }
 
     /// Judges the assets that still exist.

@@ -33,7 +33,7 @@ pub(crate) struct Ruling {
     pub(crate) alerts: Vec<OpenAlert>,
     /// The assets that forbid the stop.
     pub(crate) blocking: Vec<AssetQuorum>,
-    /// The assets of one or two replicas that are unavailable during the stop, unless they block.
+    /// The assets that are unavailable during the stop and do not block, as with one or two replicas.
     pub(crate) interrupted: Vec<AssetQuorum>,
     /// The assets on these servers whose members are changing, so that they cannot be judged.
     pub(crate) changing: Vec<AssetQuorum>,
@@ -73,7 +73,7 @@ pub(crate) struct AssetQuorum {
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: Quorum,
-    /// Whether it is a stream in memory of which no whole copy would be left.
+    /// Whether it is a stream in memory that would lose its messages, or its sequence.
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
     pub(crate) broken: bool,

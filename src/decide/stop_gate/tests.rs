@@ -5,7 +5,7 @@ use super::Safety::{Safe, Unknown, Unsafe};
 use super::fixture::{ask, ask_while};
 use super::*;
 use crate::observe::census::fixture::World;
-use crate::observe::census::{Census, Reply, Target};
+use crate::observe::census::{Census, Envelope, Reply, Target};
 use crate::rules::Rules;
 use crate::view::{self, History};
 
@@ -108,6 +108,12 @@ fn a_memory_stream_keeps_a_whole_copy() {
     assert_eq!((answers(&one, &[1]), answers(&one, &[2])), ([Safe, Unsafe], [Safe; 2]));
     one.store(1, "S", [1001, 1000, 0]);
     assert_eq!(answers(&one, &[1]), [Safe; 2]);
+    let mut origin = one.clone();
+    origin.assets.insert("COPY".into(), vec![2, 3, 4]);
+    origin.change_all("COPY", "/config/sources", json!([{"name": "S"}]));
+    assert_eq!(answers(&origin, &[1]), [Safe, Unsafe]);
+    origin.store(1, "S", [0, 0, 0]);
+    assert_eq!(answers(&origin, &[1]), [Safe; 2]);
     let in_use = ask_while(one, &keeping(&[1]), |world, _| world.store(1, "S", [1002, 1001, 0]));
     assert_eq!(in_use.safety(), Unsafe);
 }
@@ -203,6 +209,27 @@ fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
     }
     let after_its_reply = |world: &mut World, census| world.dead.extend((census == 1).then_some(3));
     assert_eq!(ask_while(orders(), &stop(&[2]), after_its_reply).safety(), Unknown);
+}
+
+#[test]
+fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
+    let ask = |server| {
+        let mut world = World { version: "2.12.8", ..orders() };
+        let evidence = fixture::gather(&mut world, &stop(&[server]), |world, request| match request {
+            Request::SystemGroups(census, leader) => {
+                let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": {"Err": 30}}}});
+                let reply = json!({"server": {"id": leader.run}, "data": groups}).to_string();
+                census.add_voters(&leader, ["".into()], Envelope::read(reply.as_bytes()).map(|it| vec![it]));
+            }
+            other => fixture::answer(world, other),
+        });
+        evidence.ruling(&stop(&[server]))
+    };
+    assert_eq!((ask(1).safety(), ask(2).safety()), (Safe, Unsafe));
+    assert_eq!(
+        ask(2).meta[0].because,
+        ["its leader s1 cannot write (node write error: read-only file system)"]
+    );
 }
 
 #[test]

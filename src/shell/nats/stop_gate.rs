@@ -10,7 +10,7 @@ use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
 use crate::base::name::Name;
 use crate::decide::stop_gate::{APART, Evidence, Gathering, Polls, Request, Ruling, Safety, Stop, Watcher};
-use crate::observe::census::Census;
+use crate::observe::census::{Census, Target};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
@@ -20,7 +20,7 @@ use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Link, Retry, Roamer, connect};
 use crate::shell::nats::poller::{Polled, Poller};
-use crate::shell::nats::{census, gate_reports, request};
+use crate::shell::nats::{census, gate_reports, health, request};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -151,6 +151,17 @@ impl Gate {
                 Request::Voters(census, targets) => {
                     census::count_voters(self.lists(&mut link).await?, census, targets, patience).await;
                 }
+                Request::Health(census, targets) => {
+                    check_health(&self.lists(&mut link).await?.roamer(), census, targets, patience).await;
+                }
+                Request::SystemGroups(census, target) => {
+                    census::add_system_groups(self.lists(&mut link).await?, census, &target, patience).await;
+                }
+                Request::Sample(census, targets, scope) => {
+                    census.add_sample(
+                        census::sample(self.lists(&mut link).await?, &scope, targets, patience).await,
+                    );
+                }
                 Request::Explain(census, streams) => {
                     census::explain(self.lists(&mut link).await?, census, streams, patience).await;
                 }
@@ -188,6 +199,14 @@ impl Gate {
         }
         polls.receive(&gathered);
         Ok(())
+    }
+}
+
+/// A login may lack the permission for good, which the answer names. A lost reply is a failure like that of a list.
+async fn check_health(link: &Roamer, census: &mut Census, targets: &[Target], patience: Duration) {
+    if timeout(patience, health::add_to(link, census, targets, patience * 2)).await.is_err() {
+        let limit = humantime::format_duration(patience);
+        census.failures.push(format!("a server did not answer its health check within {limit} (--timeout)"));
     }
 }
 

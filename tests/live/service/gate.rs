@@ -37,9 +37,11 @@ async fn never_ok_until(url: &str, words: &str, fits: impl Fn(&Value) -> bool) -
 
 #[tokio::test]
 async fn two_servers_whose_packets_are_dropped_need_the_third() {
-    let cluster = Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
+    let cluster =
+        Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
     let leader = cluster.leader().await.unwrap().unwrap();
-    let (url, ends) = (cluster.url(&leader), Vec::from_iter(cluster.names().into_iter().filter(|it| *it != leader)));
+    let (url, ends) =
+        (cluster.url(&leader), Vec::from_iter(cluster.names().into_iter().filter(|it| *it != leader)));
     let answer = allowed(&url, &leader).await;
     assert!(answer["checked"].to_string().contains("routes"), "{answer:#}");
     cluster.routes(&ends[0], Mode::Hold);
@@ -64,7 +66,8 @@ async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
     assert!(!passes(r#""s2""#).await, "nobody has answered");
 
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let watcher = Sidecar::start(&cluster, Path::new(env!("CARGO_BIN_EXE_metawatch")), "one", &url, &[]).unwrap();
+    let watcher =
+        Sidecar::start(&cluster, Path::new(env!("CARGO_BIN_EXE_metawatch")), "one", &url, &[]).unwrap();
     watch.expect_status(Status::Ok).await;
     assert_eq!(allowed(&url, "s2").await["watcher_heard"], true);
     let has = async |program| Command::new(program).arg("--version").output().await.is_ok();
@@ -80,7 +83,8 @@ async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
         skipped("the nats CLI is not on the PATH, or jq");
     }
     watcher.signal("STOP").unwrap();
-    let answer = never_ok_until(&url, "s2", |answer| answer["summary"].to_string().contains("a watcher")).await;
+    let answer =
+        never_ok_until(&url, "s2", |answer| answer["summary"].to_string().contains("a watcher")).await;
     assert_eq!((&answer["code"], &answer["watcher_heard"]), (&json!(3), &json!(false)));
 }
 
@@ -94,7 +98,10 @@ async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
         app.insist(&subject, &config).await.unwrap()["cluster"]["leader"].as_str().unwrap().to_owned()
     };
     let blocks = async |words: String, name: &str| {
-        never_ok_until(&url, &words, |answer| answer["code"] == 2 && names(&answer["blocking"]).contains(name)).await
+        never_ok_until(&url, &words, |answer| {
+            answer["code"] == 2 && names(&answer["blocking"]).contains(name)
+        })
+        .await
     };
 
     let host = create(json!({"name": "ORIGIN", "storage": "memory"})).await;
@@ -105,18 +112,20 @@ async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
     blocks(format!("{host} --keep-messages"), "ORIGIN").await;
 
     let week = 7 * 86_400 * 1_000_000_000_u64;
-    let config = json!({"name": "named", "ack_policy": "explicit", "num_replicas": 1, "inactive_threshold": week});
+    let config =
+        json!({"name": "named", "ack_policy": "explicit", "num_replicas": 1, "inactive_threshold": week});
     let request = json!({"stream_name": "R3_0", "config": config});
     let named = app.insist("$JS.API.CONSUMER.CREATE.R3_0.named", &request).await.unwrap();
     blocks(format!("{} --strict", named["cluster"]["leader"].as_str().unwrap()), "R3_0/named").await;
 
     let full = create(json!({"name": "BIG", "storage": "memory"})).await;
-    let fill = async {
-        while app.ask("BIG", "x".repeat(1_000_000), LONG).await.is_ok() {}
-    };
+    let fill = async { while app.ask("BIG", "x".repeat(1_000_000), LONG).await.is_ok() {} };
     timeout(LONG, fill).await.unwrap();
     let other = cluster.names().into_iter().find(|name| *name != full).unwrap();
     let answer = blocks(other, "R3_0").await;
-    assert!(answer["blocking"].to_string().contains(&format!("{full} is at its storage limit")), "{answer:#}");
+    assert!(
+        answer["blocking"].to_string().contains(&format!("{full} is at its storage limit")),
+        "{answer:#}"
+    );
     allowed(&url, &full).await;
 }

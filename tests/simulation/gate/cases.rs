@@ -96,3 +96,27 @@ fn a_watcher_that_hangs_is_not_taken_for_none() {
         );
     }
 }
+
+#[test]
+fn replicas_that_cannot_store_are_no_part_of_a_quorum_and_may_be_restarted_one_by_one() {
+    let faults = [
+        (Server { is_full: true, ..Server::default() }, "s1 is at its storage limit"),
+        (
+            Server { cannot_write: true, ..Server::default() },
+            "s1 cannot write its replica (stream write error: no space)",
+        ),
+    ];
+    for (fault, why) in faults {
+        let mut system = system(1);
+        let codes = |system: &System| {
+            ["s1", "s2", "s3"].map(|name| ask(&mut system.clone(), &stop(name))["code"].take())
+        };
+        system.domains[0].servers[0] = fault.clone();
+        assert_eq!(codes(&system), [0, 2, 2], "{why}");
+        assert_eq!(ask(&mut system.clone(), &stop("s2"))["blocking"][0]["because"], json!([why]));
+        system.domains[0].servers[1] = fault;
+        assert_eq!(codes(&system), [0, 0, 2], "{why}");
+        system.domains[0].streams[0].in_memory = true;
+        assert_eq!(codes(&system), [0, 0, 0], "{why}");
+    }
+}

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::system::{self, System, name};
+use super::system::{self, Stream, System, name};
 use crate::base::name::Name;
 use crate::decide::stop_gate::{Evidence, Gathering, Request, Ruling, Stop, Watcher};
+use crate::observe::census::{Census, HealthCheck, Sample, Target};
 use crate::tools::stop_report::StopReport;
 
 /// Returns the answer as `--format json` prints it.
@@ -41,7 +42,19 @@ fn answer(system: &mut System, request: Request<'_>) -> Option<()> {
             }
         }
         // The simulated Raft groups have no stale voters, and a missing replica blocks without a reason, too.
-        Request::Voters(..) | Request::Explain(..) => system.now += 5,
+        Request::Voters(..) | Request::SystemGroups(..) | Request::Explain(..) => system.now += 5,
+        Request::Health(census, targets) => {
+            targets.iter().for_each(|target| check_health(system, census, target))
+        }
+        Request::Sample(census, targets, scope) => {
+            system.now += 50;
+            let mut sample = Sample::default();
+            for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
+                sample.add(target, system.list(target));
+            }
+            system.now += system.list_time;
+            census.add_sample(sample);
+        }
         Request::Watcher(watcher) => {
             let asked = system.stamp();
             *watcher = match system.watcher {
@@ -70,6 +83,19 @@ fn answer(system: &mut System, request: Request<'_>) -> Option<()> {
         }
     }
     Some(())
+}
+
+fn check_health(system: &mut System, census: &mut Census, target: &Target) {
+    let Some(place @ (domain, server)) = system.answerer(target) else {
+        return census.failures.push("no health check".to_owned());
+    };
+    let (own, mut reply) = (&system.domains[domain], system.envelope(place));
+    let is_broken =
+        |it: &&Stream| own.servers[server].cannot_write && !it.in_memory && it.members.contains(&server);
+    let error = |stream: &Stream| json!({"type": "STREAM", "account": "APP", "stream": stream.name, "error": "stream write error: no space"});
+    let errors: Vec<Value> = own.streams.iter().filter(is_broken).map(error).collect();
+    reply["data"] = json!({"status": if errors.is_empty() { "ok" } else { "error" }, "errors": errors});
+    census.faults.add_check(target.peer, HealthCheck::read(reply.to_string().as_bytes(), &target.run));
 }
 
 fn heartbeat(system: &mut System, payload: &str) {

@@ -27,11 +27,12 @@ pub(super) fn dangers(
     let all: Vec<usize> = (0..case.domain.servers.len()).collect();
     dangers.extend(case.lacks_quorum(&all, |_| None));
     for stream in case.domain.streams.iter().filter(|stream| stream.life.is_none()) {
-        let flaw = |server| case.flaw(stream, server).or_else(|| case.cannot_store(stream, server));
-        // Nothing is lost by stopping replicas that store nothing, and the restart is their cure.
+        // Of several replicas that cannot store messages, one must be the first to get its restart.
         let going = || stream.members.iter().filter(|server| stopping.contains(server));
         let is_a_repair = going().count() > 0 && going().all(|it| case.cannot_store(stream, *it).is_some());
-        if stream.members.len() >= 3 && !is_a_repair {
+        let flaw =
+            |server| case.flaw(stream, server).or(case.cannot_store(stream, server).filter(|_| !is_a_repair));
+        if stream.members.len() >= 3 {
             dangers.extend(case.lacks_quorum(&stream.members, flaw));
         }
         dangers.extend(case.takes_the_last_copy(stream).then_some("the last whole copy"));
