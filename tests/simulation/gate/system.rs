@@ -13,8 +13,9 @@ use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::support::Random;
 
 pub(super) const ASKED: u64 = 1_000_000;
-/// Followers name a leader that has failed for this long.
+/// Followers name a leader that has failed for this long. One in lame duck mode hands over sooner.
 const ELECTION: u64 = 5_000;
+const HANDOVER: u64 = 600;
 /// How long a server takes to restart, and its streams in memory to be copied again.
 const RESTART: u64 = 300;
 const REFILL: u64 = 8_000;
@@ -144,8 +145,8 @@ impl Domain {
     /// Returns the leader that these members name: one that all of them hear, if there is one.
     fn leader(&self, members: &[usize], time: u64) -> Option<usize> {
         let then = time - ELECTION;
-        let running: Vec<usize> =
-            members.iter().copied().filter(|it| self.servers[*it].takes_part(then)).collect();
+        let runs = |it: &Server| it.takes_part(then) && !it.has(Failure::LameDuck, time - HANDOVER);
+        let running: Vec<usize> = members.iter().copied().filter(|it| runs(&self.servers[*it])).collect();
         let heard = |one: &usize| running.iter().filter(|other| self.connects(*one, **other, then)).count();
         running.iter().copied().max_by_key(heard).filter(|leader| heard(leader) > members.len() / 2)
     }
