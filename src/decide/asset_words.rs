@@ -31,6 +31,7 @@ pub(super) fn replica_in_words(server: &str, state: ReplicaState) -> String {
         ReplicaState::NoRaftNode => "runs no Raft node for it",
         ReplicaState::WriteFailed => "cannot write its replica",
         ReplicaState::Stopped => "has stopped its Raft node for it, as after a failed write",
+        ReplicaState::Full => "is at its storage limit",
         ReplicaState::Behind => "is behind",
         ReplicaState::Holes => "lacks messages that another replica has",
         ReplicaState::Lagging => "does not keep up with the leader",

@@ -65,8 +65,16 @@ pub(crate) struct Reporter {
     /// Whether it knows a meta leader. If not, it may not have created all that is assigned to it yet.
     pub(crate) led: bool,
     pub(crate) raftz: Raftz,
+    pub(crate) full: Full,
     /// The accounts for which it runs JetStream; `None` if it was not asked.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
+}
+
+/// The storage limits that a server has reached. It then refuses messages for every stream of that kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Full {
+    pub(super) files: bool,
+    pub(super) memory: bool,
 }
 
 /// What a server says about one stream that it does not list.
@@ -178,7 +186,8 @@ impl AssetKey {
 
 impl Census {
     pub(crate) fn new(began: Stamp) -> Self {
-        let (servers, failures, assets, accounts, voters, health, faults, samples, origins) = Default::default();
+        let (servers, failures, assets, accounts, voters, health, faults, samples, origins) =
+            Default::default();
         Self {
             began,
             servers,

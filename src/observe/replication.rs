@@ -55,6 +55,8 @@ pub(crate) enum ReplicaState {
     WriteFailed,
     /// Its Raft node has stopped. That is all that servers before 2.14 show of a write error.
     Stopped,
+    /// Its server is at its limit for this kind of storage. It may be behind, too.
+    Full,
     /// Its last sequence is below what another one had earlier. A leader shows no lag for that.
     Behind,
     /// It has the last sequence, but not all messages before it. No server repairs that.
@@ -155,7 +157,12 @@ impl ReplicaState {
     pub(crate) fn votes(self) -> bool {
         match self {
             Self::InSync | Self::Behind | Self::Holes | Self::Leaderless | Self::Lagging => true,
-            Self::Offline | Self::Missing | Self::NoRaftNode | Self::WriteFailed | Self::Stopped => false,
+            Self::Offline
+            | Self::Missing
+            | Self::NoRaftNode
+            | Self::WriteFailed
+            | Self::Stopped
+            | Self::Full => false,
         }
     }
 
@@ -278,7 +285,21 @@ impl<'a> Evidence<'a> {
             }
             Some(_) => (ReplicaState::Lagging, 0),
         };
-        JudgedReplica { state, sequence: own.sequence, lacks }
+        // Holes outlast a full server, so they stay in sight.
+        let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
+        JudgedReplica {
+            state: if is_full { ReplicaState::Full } else { state },
+            sequence: own.sequence,
+            lacks,
+        }
+    }
+
+    /// A consumer stores no messages, and the storage of a stream is not known without its configuration.
+    fn is_full(&self, peer: PeerId) -> bool {
+        let (config, server) = (self.before.config, self.latest.servers.get(&peer));
+        let is_at_limit =
+            server.is_some_and(|it| if config.in_memory { it.full.memory } else { it.full.files });
+        is_at_limit && self.key.consumer.is_none() && config.replicas > 0
     }
 
     /// Before 2.14, a leader that cannot write refuses every message and goes on leading, so no other is elected.

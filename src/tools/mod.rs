@@ -4,3 +4,4 @@ pub(crate) mod asset_reports;
 pub mod doctor;
 pub mod forward;
 pub mod recording;
+pub(crate) mod stop_report;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{
-    Asset, AssetKey, Census, Config, Counts, Health, Reader, Replica, Reporter, Retention, Row, Target,
+    Asset, AssetKey, Census, Config, Counts, Full, Health, Reader, Replica, Reporter, Retention, Row, Target,
 };
 use crate::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::stamp::parse_wall_ns;
@@ -59,6 +59,15 @@ pub(crate) struct List {
     meta_cluster: Option<Meta>,
     #[serde(default)]
     account_details: Vec<Account>,
+    storage: Option<u64>,
+    memory: Option<u64>,
+    config: Option<Limits>,
+}
+
+#[derive(Deserialize)]
+struct Limits {
+    max_storage: Option<i64>,
+    max_memory: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -268,6 +277,14 @@ impl Reader {
 }
 
 impl List {
+    fn full(&self) -> Full {
+        let Some(Limits { max_storage, max_memory }) = self.config else { return Full::default() };
+        let has_reached = |used: Option<u64>, limit: Option<i64>| {
+            used.zip(limit).is_some_and(|(used, limit)| limit > 0 && used >= limit.unsigned_abs())
+        };
+        Full { files: has_reached(self.storage, max_storage), memory: has_reached(self.memory, max_memory) }
+    }
+
     fn whole(self) -> Result<Self, String> {
         if self.meta_cluster.is_none() {
             return Err("it has left the meta group".to_owned());
@@ -291,6 +308,7 @@ impl Census {
         let reporter = Reporter {
             run: target.run.clone(),
             totals: (list.streams, list.consumers),
+            full: list.full(),
             led: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
             raftz: target.raftz(),
             accounts: Some(list.account_details.iter().map(|account| account.id.clone()).collect()),

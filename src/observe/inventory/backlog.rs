@@ -26,8 +26,10 @@ impl Backlog {
     /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader nothing
     /// catches up.
     pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {
+        let is_behind =
+            |state, lacks| state == ReplicaState::Behind || (state == ReplicaState::Full && lacks > 0);
         let behind =
-            stream.replicas.iter().filter(|(_, own)| own.state == ReplicaState::Behind && !stream.is_stuck);
+            stream.replicas.iter().filter(|(_, own)| is_behind(own.state, own.lacks) && !stream.is_stuck);
         for (peer, replica) in behind {
             let backlog = backlogs.entry(*peer).or_default();
             backlog.streams += 1;

@@ -39,7 +39,7 @@ impl Survey {
         let reporter = |target: Target| {
             let led = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
             let (run, raftz) = (target.run.clone(), target.raftz());
-            (target, Reporter { run, totals: (0, 0), led, raftz, accounts: None })
+            (target, Reporter { run, totals: (0, 0), led, raftz, full: Default::default(), accounts: None })
         };
         let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);
         let members = group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id);

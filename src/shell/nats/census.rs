@@ -129,6 +129,18 @@ pub(crate) async fn count_voters(
     }
 }
 
+/// Adds the Raft groups of a server's system account, which the empty name stands for.
+pub(crate) async fn add_system_groups(
+    link: &mut Link,
+    census: &mut Census,
+    target: &Target,
+    patience: Duration,
+) {
+    let payloads = vec![target.voters_request("")];
+    let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, patience).await;
+    census.add_voters(target, ["".into()], replies);
+}
+
 /// Adds what servers say about streams that they do not list, where they can be asked without harm. Each stream
 /// comes with whether it is replicated.
 pub(crate) async fn explain(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_nats::connection::State as ClientState;
 use async_nats::{Client, ServerAddr};
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -161,6 +161,14 @@ impl Roamer {
                 return Some(server);
             }
         }
+    }
+
+    /// Runs `visit` with a client of each other server that a known address leads to.
+    pub(crate) async fn visit_others<F>(&self, visit: impl Fn(Client) -> F + Clone + Send + 'static)
+    where
+        F: Future<Output = ()> + Send,
+    {
+        self.find(move |there| visit(there).map(|()| false)).await;
     }
 
     /// Moves to another server that `is_better`, given a client of it. Returns whether there was one.
