@@ -41,3 +41,16 @@ fn released_runs_open_whole() {
     let runs = read_and_written::<SavedRuns>(file);
     assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
 }
+
+#[test]
+fn the_files_of_release_0_3_0_open_whole() {
+    let log = read_and_written::<IncidentLog>(include_str!(
+        "../../tests/data/releases/ceade69/run.state.incidents"
+    ));
+    assert!(log["incidents"].as_object().is_some_and(|incidents| incidents.len() >= 2), "{log}");
+    let file = include_str!("../../tests/data/releases/ceade69/run.state.inventory");
+    assert!(read_and_written::<Inventories>(file).to_string().contains("billing"));
+    let runs =
+        read_and_written::<SavedRuns>(include_str!("../../tests/data/releases/ceade69/run.state.runs"));
+    assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
+}

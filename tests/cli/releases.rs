@@ -149,13 +149,16 @@ fn list_the_surface_of_commands() {
 
 #[test]
 fn stored_and_replayed_events_fit_the_released_schema_and_the_current_one() {
-    let released = std::fs::read_to_string(path("releases/7cbc2ad/schema.json")).unwrap();
+    let released = ["7cbc2ad", "ceade69"]
+        .map(|release| std::fs::read_to_string(path(&format!("releases/{release}/schema.json"))).unwrap());
     let replayed = super::run(&["replay", "-", "--format", "json", "--quiet"], &pause("7cbc2ad")).out;
     let mut all: Vec<Value> = replayed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(!all.is_empty());
-    let (_, stored) = open::<ReplicatedState>("releases/7cbc2ad/run.state");
-    all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
-    for schema in [released, super::run(&["schema"], "").out] {
+    for release in ["7cbc2ad", "ceade69"] {
+        let (_, stored) = open::<ReplicatedState>(&format!("releases/{release}/run.state"));
+        all.extend(stored["waiting"].as_array().unwrap().iter().cloned());
+    }
+    for schema in released.into_iter().chain([super::run(&["schema"], "").out]) {
         let schema = crate::core::contract::Schema::new(&schema);
         all.iter().for_each(|message| assert_eq!(schema.violation(&message["event"]), None));
     }

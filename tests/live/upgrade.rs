@@ -142,16 +142,24 @@ async fn released_subjects_fields_routes_and_metrics_remain() {
 #[tokio::test]
 async fn a_watcher_starts_with_the_released_state_and_the_files_beside_it() {
     let cluster = three().await;
+    for release in ["7cbc2ad", "ceade69"] {
+        start_with_files_of(release, &cluster).await;
+    }
+}
+
+async fn start_with_files_of(release: &str, cluster: &Cluster) {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let names = ["run.state", "run.state.incidents", "run.state.inventory", "run.state.runs"];
     for name in names {
-        std::fs::copy(path(&format!("releases/7cbc2ad/{name}")), folder.path().join(name)).unwrap();
+        std::fs::copy(path(&format!("releases/{release}/{name}")), folder.path().join(name)).unwrap();
     }
     let state = folder.path().join(names[0]).display().to_string();
     let watcher =
-        Sidecar::start(&cluster, Path::new(NEW), "a", &cluster.urls(), &["--state", &state]).unwrap();
-    watch.expect_status(Status::Ok).await;
+        Sidecar::start(cluster, Path::new(NEW), release, &cluster.urls(), &["--state", &state]).unwrap();
+    watch
+        .expect_heartbeat("all is well", |beat| beat.status == Status::Ok && beat.monitor.name == release)
+        .await;
     let log = watcher.log();
     assert!(!log.contains("cannot read") && !log.contains("aside"), "{log}");
     for entry in std::fs::read_dir(folder.path()).unwrap() {
