@@ -195,7 +195,9 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     }
     let second = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     cluster.kill(&second).unwrap();
-    let leaderless = format!("/api/v1/query?query={}", filled("metawatch_meta_online"));
+    // If that was the watcher's own server, it first sees nobody. Then the number of online peers is unknown, too.
+    let leaderless = "metawatch_meta_online and metawatch_meta_answering == 1";
+    let leaderless = format!("/api/v1/query?query={}", filled(leaderless));
     until(prometheus.address, &leaderless, "no leader", |_, body| body.contains("NaN")).await;
     assert_eq!(prometheus.dashboard().await["Failures left"], ["-1"]);
     cluster.boot(&second).unwrap();
