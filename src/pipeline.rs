@@ -10,6 +10,7 @@ use crate::alert::{
 use crate::base::code;
 use crate::cadence::Cadence;
 use crate::check::{self, CauseKind, Check, Finding, Judgements, KnownAlerts, Verdict};
+use crate::decide::health_questions::HealthQuestions;
 use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
@@ -17,6 +18,7 @@ use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
 use crate::name::Name;
 use crate::observe::gate_reports::Gates;
 use crate::observe::view::{RemarkKind, Remarks, Scope};
+use crate::observe::wire::has_raftz;
 use crate::replicated_state::ReplicatedState;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
@@ -70,6 +72,7 @@ pub struct Pipeline {
     rejected_entries: u64,
     /// When members were last asked again whether they still see a leader that we cannot hear.
     leaders_asked_at: Option<Stamp>,
+    health_questions: HealthQuestions,
 }
 
 /// The result of one epoch. Every output is made from it.
@@ -145,6 +148,7 @@ impl Pipeline {
             holds_recoveries: false,
             rejected_entries: 0,
             leaders_asked_at: None,
+            health_questions: HealthQuestions::default(),
         }
     }
 
@@ -468,6 +472,31 @@ impl Pipeline {
         (!follow_up.questions.is_empty()).then_some(follow_up)
     }
 
+    /// Returns the questions about the servers' own health that are due. A standby asks them too, so that it knows
+    /// of a write error when it takes over.
+    pub(crate) fn health_questions(&mut self, step: &Step) -> Option<FollowUp> {
+        let questions = self.health_questions.due(&step.view, &step.findings);
+        (!questions.is_empty()).then(|| {
+            let answering =
+                step.view.servers.iter().filter(|server| has_raftz(server.version.as_str())).count();
+            FollowUp { questions, answering, ..FollowUp::default() }
+        })
+    }
+
+    /// Returns what a watcher asks after a step: first about its alerts, otherwise about the servers' health.
+    pub(crate) fn next_questions(&mut self, step: &Step) -> Option<FollowUp> {
+        self.follow_ups(step).or_else(|| self.health_questions(step))
+    }
+
+    /// Takes in what servers say about their own health. Returns whether that may change the next epoch.
+    pub(crate) fn take_meta_health(&mut self, replies: &Replies) -> bool {
+        let mut has_news = false;
+        for (server, report) in replies.meta_health() {
+            has_news |= self.history.apply_health_report(server, report);
+        }
+        has_news
+    }
+
     /// Asks the members of a group whose leader we cannot hear whether they still see it. They may lose it
     /// later, and no other reply shows that.
     fn ask_about_hidden_leaders(&mut self, step: &Step, follow_up: &mut FollowUp) {
@@ -501,10 +530,11 @@ impl Pipeline {
         step: &Step,
         now: Stamp,
     ) -> Vec<Outgoing> {
+        self.learned = self.take_meta_health(replies);
+        self.health_questions.answered(&follow_up.questions, replies, self.learned);
         if self.standby {
             return Vec::new();
         }
-        self.learned = false;
         for key in &follow_up.groups {
             if let Some(group) = step.view.group(key)
                 && let Some((expected, unseen)) = diagnosis::of_the_group(group, replies)

@@ -18,6 +18,7 @@ mod churn;
 mod cluster;
 mod core;
 mod delivery;
+mod disks;
 mod elections;
 mod epoch;
 mod faults;
@@ -72,6 +73,8 @@ commands:
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
+  disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
+           about 5 minutes
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -88,7 +91,7 @@ commands:
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults`, `pages` and `stops` make only those whose name holds this
+  --fault TEXT   `faults`, `pages`, `disks` and `stops` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, flaps, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
@@ -271,6 +274,9 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     }
     if arguments.command == "pages" {
         return pages::run(arguments.rounds, &arguments.fault).await;
+    }
+    if arguments.command == "disks" {
+        return disks::run(arguments.version.as_deref(), &arguments.fault).await;
     }
     if arguments.command == "upgrade" {
         return upgrade::run(arguments.grace).await;

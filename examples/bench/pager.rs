@@ -24,6 +24,7 @@ const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
 pub(crate) struct Page {
     pub(crate) at: Instant,
     pub(crate) labels: Value,
+    pub(crate) summary: String,
 }
 
 /// Both end when this value is dropped.
@@ -102,5 +103,11 @@ async fn receive(stream: TcpStream) -> io::Result<Vec<Page>> {
     stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").await?;
     let body: Value = serde_json::from_slice(&body)?;
     let firing = body["alerts"].as_array().into_iter().flatten().filter(|alert| alert["status"] == "firing");
-    Ok(firing.map(|alert| Page { at: Instant::now(), labels: alert["labels"].clone() }).collect())
+    Ok(firing
+        .map(|alert| Page {
+            at: Instant::now(),
+            labels: alert["labels"].clone(),
+            summary: alert["annotations"]["summary"].as_str().unwrap_or_default().to_owned(),
+        })
+        .collect())
 }

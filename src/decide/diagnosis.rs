@@ -3,8 +3,8 @@
 //!
 //! If the cause of an alert leaves a question open, [`questions`] asks a server for its own `HEALTHZ`, or the
 //! group for `RAFTZ`. [`conclude`] turns the replies into a few short sentences. [`of_the_group`] returns
-//! what they say about the group as a whole, which the next epoch may use. No alert waits for a reply, and no
-//! reply ends an alert.
+//! what they say about the group as a whole, and `Replies::meta_health` what each server says about itself. The
+//! next epoch may use both. No alert waits for a reply, and no reply ends an alert by itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::base::rules::LEADERLESS_MIN;
 use crate::check::{CauseKind, Finding, Witness};
 use crate::name::{Name, PeerId, join_some};
 use crate::stamp::human_duration;
-use crate::view::{Answer, GroupView, PeerView, label};
+use crate::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};
 use crate::wire::health::{Health, Raft, Role, decode_healthz, decode_raftz};
 use crate::wire::{Server, version};
 
@@ -38,6 +38,9 @@ const SEEN_LATELY: Duration = Duration::from_secs(3);
 /// The `HEALTHZ` request that changes nothing in any version. Before 2.11.5 one without options can delete and
 /// reset the Raft node of a stream or consumer (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
 pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
+
+/// The server's error follows these words in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
+const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
 
 /// What a server answered to a request after the alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -137,6 +140,15 @@ impl Question {
         }
     }
 
+    /// Returns the question that is sent on this subject.
+    pub(crate) fn of_subject(subject: &str) -> Option<Self> {
+        match subject.strip_prefix("$SYS.REQ.SERVER.")?.split_once('.')? {
+            ("PING", "RAFTZ") => Some(Self::Raft),
+            (server, "HEALTHZ") => Some(Self::Health(Name::new(server))),
+            _ => None,
+        }
+    }
+
     /// Returns the payload of the request.
     pub fn payload(&self) -> &'static str {
         match self {
@@ -196,7 +208,7 @@ pub fn questions(finding: &Finding, group: &GroupView, firing: bool) -> Vec<Ques
 }
 
 /// Returns the question to the peer itself, if it answers and its id is valid in a subject.
-fn health_of(peer: &PeerView) -> Option<Question> {
+pub(super) fn health_of(peer: &PeerView) -> Option<Question> {
     let id = peer.server_id.as_str();
     let token = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
@@ -207,6 +219,8 @@ fn health_of(peer: &PeerView) -> Option<Question> {
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
     health: Vec<Health>,
+    /// The replies of other servers than the one that was asked. They were reached at their own addresses.
+    direct: Vec<Health>,
     raft: Vec<Raft>,
     /// How many replies could not be read.
     pub rejected: u64,
@@ -216,12 +230,42 @@ impl Replies {
     /// Takes in one reply.
     pub fn receive(&mut self, question: &Question, payload: &[u8]) {
         let heard = match question {
-            Question::Health(_) => decode_healthz(payload).map(|health| self.health.push(health)),
+            Question::Health(asked) => decode_healthz(payload).map(|health| {
+                if health.server.id == *asked { self.health.push(health) } else { self.direct.push(health) }
+            }),
             Question::Raft => decode_raftz(payload).map(|raft| self.raft.extend(raft)),
         };
         if heard.is_err() {
             self.rejected += 1;
         }
+    }
+
+    pub(crate) fn has_raft(&self) -> bool {
+        !self.raft.is_empty()
+    }
+
+    /// Returns what each server says about its own meta Raft node.
+    pub(crate) fn meta_health(&self) -> impl Iterator<Item = (&Server, HealthReport)> {
+        let report = |server: &Server, request, write_error, is_out| HealthReport {
+            run: server.id.clone(),
+            request,
+            write_error,
+            is_out,
+        };
+        let direct = self
+            .direct
+            .iter()
+            .map(move |Health { server, .. }| (server, report(server, HealthRequest::Direct, None, false)));
+        let healthz = self.health.iter().map(move |Health { server, error }| {
+            let error = error.as_deref().unwrap_or_default();
+            let write_error = error.strip_prefix(META_WRITE_ERROR).map(str::to_owned);
+            let is_out = DiagnosisKind::of_health(error).is_some();
+            (server, report(server, HealthRequest::Healthz, write_error, is_out))
+        });
+        let raftz = self.raft.iter().map(move |raft @ Raft { server, wal_error, .. }| {
+            (server, report(server, HealthRequest::Raftz, wal_error.clone(), !sees_its_leader(raft)))
+        });
+        direct.chain(healthz).chain(raftz)
     }
 }
 
@@ -244,10 +288,8 @@ pub fn conclude(
         let says = match error {
             Some(error) => error.clone(),
             // A server without JetStream in its configuration reports no error (measured, 2.12 and 2.15).
-            None if disabled => {
-                "its own health check finds no problem: its configuration has no JetStream".to_owned()
-            }
-            None => "its own health check finds no problem".to_owned(),
+            None if disabled => "its health check passes, so its configuration has no JetStream".to_owned(),
+            None => "its health check passes, but was not asked about streams".to_owned(),
         };
         let kind = match error {
             Some(error) => DiagnosisKind::of_health(error),

@@ -7,6 +7,7 @@ pub mod cadence;
 mod catch_up;
 pub mod check;
 pub mod diagnosis;
+pub(crate) mod health_questions;
 pub(crate) mod impact;
 pub(crate) mod open_alert;
 pub(crate) mod stop_gate;

@@ -26,8 +26,8 @@ pub use advisory::{Advisory, AdvisoryKind, ELECTIONS, SUBJECTS as ADVISORIES, de
 pub use fields::FLAWS_MAX;
 pub use statsz::{RouteTo, Statsz};
 pub use template::{Changes, Template, Templates};
-pub(crate) use version::answers_in_lame_duck_mode;
 pub use version::{Version, decides_alone, version};
+pub(crate) use version::{answers_in_lame_duck_mode, has_raftz, hides_write_error_from_healthz};
 
 use serde::{Deserialize, Serialize};
 

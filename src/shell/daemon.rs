@@ -126,6 +126,7 @@ pub(crate) async fn watch(
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
     let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
     link.spawn(crate::shell::nats::failover::return_home);
+    let follow_ups = FollowUpTask::on(link.roamer());
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -145,7 +146,7 @@ pub(crate) async fn watch(
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
-        follow_ups: FollowUpTask::new(client.clone()).recorded_in(answers),
+        follow_ups: follow_ups.recorded_in(answers),
         gate_reports: GateReports::subscribe(&client, &prefix).await,
         annex_files,
         inventory,

@@ -12,7 +12,7 @@ use crate::decide::alert::AlertTable;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{Outcome, Pipeline, Settings, Step};
-use crate::present::report::settled::{ELECTION, More, Settled};
+use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
@@ -32,7 +32,8 @@ const ROUNDS_MAX: usize = 2;
 pub enum ObserveUntil<'a> {
     /// One epoch.
     Once,
-    /// Until every verdict is final: at once if all is well, otherwise after 2.5 s, or 11 s without a leader.
+    /// Until every verdict is final: at once if all is well, otherwise after 2.5 s, 11 s without a leader, or
+    /// 22 s if the leader does not hear a peer that answers.
     UntilSettled {
         /// Called once, with the reason, if it takes longer.
         progress: &'a mut dyn FnMut(&str),
@@ -229,20 +230,28 @@ impl<'a> Look<'a> {
                 None if gathered.number == 1 && is_enough(&gathered, self.pipeline.settings()) => break,
                 None => self.judge(&gathered),
             }
+            let mut has_health_news = false;
             let (Some(Outcome { step, .. }), ObserveUntil::UntilSettled { progress }) =
                 (&self.last, &mut self.how)
             else {
                 break;
             };
+            if let Some((link, follow_up)) = self.link.clone().zip(self.pipeline.health_questions(step)) {
+                let mut task = FollowUpTask::on(link);
+                task.ask(follow_up);
+                let (follow_up, replies) = task.answered().await;
+                self.pipeline.answer(&follow_up, &replies, step, self.clock.now());
+                has_health_news = self.pipeline.has_learned();
+            }
             let surveys = self.epochs == 1 && self.pipeline.survey_next();
             match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
-                More::No if surveys => continue,
+                More::No if surveys || has_health_news => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;
                     let why =
                         if more == More::ForALeader { "no leader yet" } else { "a peer may be offline" };
-                    let limit = ELECTION.min(self.deadline).as_secs_f32();
+                    let limit = certain_within(step).min(self.deadline).as_secs_f32();
                     progress(&format!("{why}: watching for up to {limit} s to be sure"));
                 }
                 More::Yes | More::ForALeader | More::ForCertainty => {}

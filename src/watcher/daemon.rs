@@ -397,7 +397,7 @@ impl Daemon {
             effects.extend(self.heartbeat(&step.heartbeat, now));
         }
         if !self.asking
-            && let Some(follow_up) = self.pipeline.follow_ups(step)
+            && let Some(follow_up) = self.pipeline.next_questions(step)
         {
             self.asking = true;
             effects.push(Effect::Ask(follow_up));

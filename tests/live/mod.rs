@@ -9,6 +9,7 @@ mod consumers;
 mod delivery;
 mod demo;
 mod diagnosis;
+mod disks;
 mod doctor;
 mod faults;
 mod forward;

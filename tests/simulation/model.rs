@@ -250,6 +250,20 @@ fn row(peer: &str, said: Said) -> Value {
     row
 }
 
+/// Returns a reply to `HEALTHZ`.
+pub(crate) fn healthz(server: &Server, error: Option<&str>) -> String {
+    let data = error
+        .map_or_else(|| json!({"status": "ok"}), |error| json!({"status": "unavailable", "error": error}));
+    json!({"server": envelope(server), "data": data}).to_string()
+}
+
+/// Returns the reply to `RAFTZ` of a server before 2.14 whose disk has become read-only.
+pub(crate) fn raftz_with_write_error(server: &Server) -> String {
+    let error = json!({"Op": "write", "Path": "/data/_meta_/msgs/1.blk", "Err": 30});
+    let group = json!({"state": "FOLLOWER", "wal_error": error});
+    json!({"server": envelope(server), "data": {"SYS": {"_meta_": group}}}).to_string()
+}
+
 /// Returns the beginning of all replies of a server.
 fn envelope(server: &Server) -> Value {
     let mut envelope = json!({
@@ -284,7 +298,7 @@ pub(crate) fn announcement(server: &Server, kind: &str) -> (String, String) {
     (format!("$SYS.SERVER.{}.{kind}", run_id(server)), payload)
 }
 
-fn run_id(server: &Server) -> String {
+pub(crate) fn run_id(server: &Server) -> String {
     format!("N{}{}{}", server.name, server.cluster, server.run)
 }
 

@@ -11,7 +11,7 @@ use metawatch::check::{CHECKS, Severity};
 use metawatch::diagnosis::{Question, Replies};
 use metawatch::epoch::{Epoch, EpochInput};
 use metawatch::event::{AlertEvent, Outgoing};
-use metawatch::pipeline::{Pipeline, Step};
+use metawatch::pipeline::{FollowUp, Pipeline, Step};
 use metawatch::rules::{Basis, Rules};
 use metawatch::stamp::Stamp;
 use metawatch::view::HistoryTimes;
@@ -98,6 +98,8 @@ pub(crate) fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened
     let ended = epoch.ended(closed.plus(Duration::from_secs(60))).expect("an end");
     let statsz = asked.then_some(statsz);
     let interval = pipeline.settings().rules.interval.as_millis();
+    let answers = script.health.iter().map(|(question, reply)| (question.subject(), opened, reply.clone()));
+    let events: Vec<_> = events.into_iter().chain(answers).collect();
     let recorded = json!({"v": 1, "epoch": number, "opened": opened.to_string(), "ended": ended,
         "connected_to": script.connected_to,
         "elapsed_ms": ELAPSED.as_millis(), "interval_ms": interval, "replies": raw(&jsz),
@@ -184,7 +186,7 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
     let mut pipeline: Option<Pipeline> = None;
     let start = Stamp::new(0, BEGIN_NS);
     let (mut at, mut number) = (Duration::ZERO, 0);
-    let mut played = Played::default();
+    let (mut played, mut last) = (Played::default(), None);
     for (index, line) in text.lines().enumerate() {
         let said = line.split('→').next().unwrap_or_default().trim_end();
         let fail = |why: String| -> ! { panic!("{}:{}: {why}", file.display(), index + 1) };
@@ -214,16 +216,21 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
             }
             assert_eq!(pipeline.adopt(state, start.plus(at)), (Vec::new(), 0), "what was saved is believed");
         }
-        let mut reported = Vec::new();
+        let mut replies = Replies::default();
+        script.health.iter().for_each(|(question, reply)| replies.receive(question, reply.as_bytes()));
+        let answer = |last: &Step| pipeline.answer(&FollowUp::default(), &replies, last, start.plus(at));
+        let mut reported = last.as_ref().map(answer).unwrap_or_default();
         for _ in 0..epochs {
             at += step;
             number += 1;
             script.world.epoch = number;
-            let (step, recorded) = play(&script, pipeline, number, start.plus(at));
+            let (mut step, recorded) = play(&script, pipeline, number, start.plus(at));
             played.recording.push_str(&recorded);
             played.besides.extend(diagnosed(pipeline, &step, start.plus(at + ELAPSED)));
-            reported.extend(step.events);
+            reported.append(&mut step.events);
+            last = Some(step);
             script.announced.clear();
+            script.health.clear();
         }
         let words: Vec<String> = reported.iter().map(|outgoing| written(file, outgoing)).collect();
         let words = if words.is_empty() { "nothing".to_owned() } else { words.join("; ") };

@@ -8,7 +8,7 @@ use super::store::{
 };
 use super::{Advice, GroupCase, PeerCase, for_disagreement, for_group, list, peer, raft, run, say};
 use crate::base::name::Name;
-use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation};
+use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 
@@ -59,6 +59,23 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
             run("list what blocks, and mend it", "metawatch ok-to-stop --any"),
             say("if a restart is the cure, restart only the faulty server, by hand"),
         ],
+        Situation::CannotWrite => for_write_error(&name),
+        Situation::WithoutRoutes => vec![
+            say(format!(
+                "read in the log of {name} why its routes fail: the password or the certificate of the cluster \
+                 port, the name of the cluster, a firewall"
+            )),
+            say(format!("correct that and reload {name}; until then, its clients have no JetStream")),
+        ],
+        // Its own "not current" would advise to wait, but the leader has waited long enough.
+        Situation::CutOffFromLeader if judgement.verdict == Verdict::Fault || !is_diagnosed => vec![
+            say(format!(
+                "look for \"Critical write error\" in the log of {name}: if it is there, repair its disk and \
+                 restart it"
+            )),
+            say(format!("if not, check the network between {name} and the leader")),
+            raft(),
+        ],
         _ if is_diagnosed => by_cause(),
         Situation::CrashLoop => for_crash_loop(),
         Situation::LameDuck => vec![
@@ -89,10 +106,6 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
             [look].into_iter().chain(by_cause()).collect()
         }
         Situation::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
-        Situation::CutOffFromLeader => vec![
-            say(format!("{name} runs and answers metawatch: check the network between it and the leader")),
-            raft(),
-        ],
         Situation::Busy => vec![
             say(format!("check the load of {name}, and its log for slow consumers on routes")),
             say(format!("if it is idle, check the network between {name} and metawatch's server")),
@@ -101,11 +114,22 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
             vec![say("find out who else answers under the name of the leader"), list()]
         }
         Situation::Plain(_)
+        | Situation::CutOffFromLeader
         | Situation::OutOfSight
         | Situation::Overloaded
         | Situation::GroupOutOfSight
         | Situation::LeaderOverloaded => by_cause(),
     }
+}
+
+fn for_write_error(name: &str) -> Vec<Advice> {
+    vec![
+        say(format!("repair the disk of {name}: it may be full, read-only or failing")),
+        say(format!(
+            "then restart {name}, which does not try to write again by itself; that empties its one-replica \
+             memory streams"
+        )),
+    ]
 }
 
 fn for_blackout() -> Vec<Advice> {

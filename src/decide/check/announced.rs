@@ -18,7 +18,9 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 /// the peer's last answer, or the peer is coming back and no longer shows what had happened.
 pub(super) fn keep_announced(findings: &mut [Judgement], group: &GroupView, context: &Context<'_>) {
     for finding in findings {
-        let Some(kind) = finding.cause() else { continue };
+        // A server's own word is no guess.
+        let is_certain = finding.situation == Some(Situation::CannotWrite);
+        let Some(kind) = finding.cause().filter(|_| !is_certain) else { continue };
         let known = (context.known.announced)(finding).filter(|known| *known != kind);
         let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| {
             (says_little(kind) && knows_less(peer, kind, context.now))
@@ -30,6 +32,7 @@ pub(super) fn keep_announced(findings: &mut [Judgement], group: &GroupView, cont
             problem.words = None;
             because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
         });
+        finding.occurrence = None;
         finding.explain(Situation::of_reported(known, peer), because);
     }
 }

@@ -4,7 +4,7 @@
 //! announced stop, minutes late after a crash, and never set in some failures (nats-server 2.9 to 2.15,
 //! `server/events.go`: set by SHUTDOWN and LAMEDUCK events, otherwise after 150 s of silence, checked every
 //! 90 s; measured 142 to 239 s). So this check also uses other evidence ([`super::Witness`]): two independent
-//! witnesses that agree are a fault too.
+//! witnesses that agree are a fault too. So is a peer that answers, but cannot write or is not heard by its leader.
 //!
 //! [`facts`] applies the thresholds, [`table`] gives the verdict, and [`causes`] explains it.
 
@@ -49,10 +49,21 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             let since = Some(since.unwrap_or(context.opened));
             finding.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
             finding.explain(situation, because);
-            // The exit at the end of lame duck mode is news, although the cause stays.
-            finding.occurrence = (situation.kind() == CauseKind::Stopping)
-                .then_some(u64::from(situation == Situation::LameDuck));
+            finding.occurrence = phase(situation);
         }
         findings.push(finding);
+    }
+}
+
+/// Numbers the situations between which each change is news, even if the public cause stays or was announced
+/// before: the exit at the end of lame duck mode, or the crash of a server that ran without routes.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are news only once in an incident")]
+fn phase(situation: Situation) -> Option<u64> {
+    match situation {
+        Situation::Plain(CauseKind::Stopping | CauseKind::Crashed) => Some(0),
+        Situation::LameDuck => Some(1),
+        Situation::WithoutRoutes => Some(2),
+        Situation::CannotWrite => Some(3),
+        _ => None,
     }
 }

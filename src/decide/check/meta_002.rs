@@ -3,8 +3,11 @@
 //! This is normal for some seconds around an election, and for one poll when a frozen leader thaws
 //! (measured). If it lasts longer, there is a partition, or the group has split.
 
+use std::collections::BTreeSet;
+
 use super::{Check, Context, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict, Witness};
 use crate::base::code;
+use crate::base::name::Name;
 use crate::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
 use crate::view::GroupView;
 
@@ -21,13 +24,14 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
-    let lasting = group.disagreement.filter(|streak| {
+    let disagreement = group.disagreement.filter(|_| !is_only_of_offline_peers(group, findings));
+    let lasting = disagreement.filter(|streak| {
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
     let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
     // If only a minority answers, it may be one side of the disagreement. That does not end an open alert.
     let is_one_side = group.quorum_gone() && context.is_open(&finding);
-    let agreed = group.authority.is_some() && group.disagreement.is_none() && !is_one_side;
+    let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
     finding.verdict = match (lasting, agreed) {
         (Some(_), _) => Verdict::Fault,
         (None, true) => Verdict::Clear,
@@ -48,4 +52,21 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         finding.explain(Situation::LeaderDisputed, named.collect());
     }
     findings.push(finding);
+}
+
+/// Whether only offline peers name another leader, and none of them leads anybody. A server whose Raft node has
+/// stopped names its last leader for ever, even itself. META_001 reports that server.
+fn is_only_of_offline_peers(group: &GroupView, findings: &[Judgement]) -> bool {
+    let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
+    let faults =
+        findings.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);
+    let offline: BTreeSet<&Name> =
+        faults.filter_map(|found| group.peer(found.peer?)?.name.as_ref()).collect();
+    let named = group.named_leaders.iter().filter_map(|(member, named)| Some((member, named.as_ref()?)));
+    let mut others = named.filter(|(_, named)| *named != leader).peekable();
+    others.peek().is_some()
+        && others.all(|(member, named)| {
+            let follows_a_rival = member != named && group.claimants.contains(named);
+            offline.contains(member) && !follows_a_rival
+        })
 }

@@ -21,6 +21,10 @@ pub(crate) enum Situation {
     Busy,
     /// The peer answers us, but the leader has lost contact with it.
     CutOffFromLeader,
+    /// The peer says that it cannot write its meta log.
+    CannotWrite,
+    /// The peer answers at its own address, but no other server has a route to it.
+    WithoutRoutes,
     /// Servers with new names answer in the place of the peer.
     Renamed,
     /// One or more servers restart again and again.
@@ -54,11 +58,15 @@ pub(crate) enum Situation {
 }
 
 impl Situation {
+    /// The name of the rule, and of the part in the runbook, for a peer that cannot write. No released cause fits.
+    pub(crate) const CANNOT_WRITE: &str = "cannot_write";
+
     /// Returns the cause that events carry.
     pub(crate) fn kind(self) -> CauseKind {
         match self {
             Self::Plain(kind) => kind,
             Self::ListDisputed
+            | Self::CannotWrite
             | Self::LeaderDisputed
             | Self::AssetsBroken
             | Self::ReplicasCannotWrite
@@ -69,13 +77,20 @@ impl Situation {
             Self::OutOfSight => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
             Self::Busy => CauseKind::MonitoringStuck,
-            Self::CutOffFromLeader | Self::GroupOutOfSight | Self::RouteMissing => CauseKind::PartlyCutOff,
+            Self::CutOffFromLeader | Self::WithoutRoutes | Self::GroupOutOfSight | Self::RouteMissing => {
+                CauseKind::PartlyCutOff
+            }
             Self::Renamed => CauseKind::Renamed,
             Self::MajorityUnreachable => CauseKind::TooFewMembers,
             Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,
             Self::MemoryFilling => CauseKind::StorageFilling,
             Self::AllWereDown => CauseKind::Restarted,
         }
+    }
+
+    /// Returns the name of its part in the runbook.
+    pub(crate) fn topic(self) -> String {
+        if self == Self::CannotWrite { Self::CANNOT_WRITE.to_owned() } else { self.kind().to_string() }
     }
 
     /// Returns the situation of an offline peer of which only the public cause is known, as from another watcher.

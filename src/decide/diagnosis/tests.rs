@@ -206,7 +206,7 @@ fn a_server_without_jetstream_is_asked_itself_at_the_first_suspicion() {
     let mut replies = Replies::default();
     replies.receive(&well.0, well.1.as_bytes());
     let says = conclude(Some(PeerId::of_server("s3")), None, &step.view.groups[0], &replies).remove(0).says;
-    assert_eq!(says, "its own health check finds no problem: its configuration has no JetStream");
+    assert_eq!(says, "its health check passes, so its configuration has no JetStream");
     // Later events keep the diagnosis.
     let mut fires = None;
     for away in 1..20 {

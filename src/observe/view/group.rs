@@ -201,6 +201,8 @@ impl Merge<'_> {
         let is_recent = |(_, at): &(PeerId, Stamp)| self.gathered.closed.since(*at) <= DISPUTED_FOR;
         group.two_leader_answers = disputed.or(group.two_leader_answers.filter(is_recent));
         self.track_restarts_and_routes(&view, group);
+        group.unheard_peers.update(&view, self.gathered.opened);
+        group.meta_health.update(&view, self.gathered.closed);
         let mut gone = forget_absent(group, &view.peers);
         gone.extend(forget_surplus(group, &view.peers));
         (view, gone)

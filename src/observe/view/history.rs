@@ -16,15 +16,18 @@ use super::changes::Changes;
 use super::contact::Tenure;
 use super::load::{RunHistory, StorageHistory};
 use super::mesh::Mesh;
+use super::meta_health::{HealthReport, MetaHealths};
 use super::restarts::Restarts;
 use super::stores::Stores;
 use super::trackers::Trackers;
+use super::unheard::UnheardPeers;
 use super::{Streak, UnagreedRemoval};
 use crate::epoch::{Ended, EpochData, Respondent, ServerKey};
 use crate::name::{Name, PeerId};
 use crate::rare::Rare;
 use crate::rules::Rules;
 use crate::stamp::Stamp;
+use crate::wire::Server;
 pub(crate) use runs::SavedRuns;
 pub(crate) use saved::is_possible_size;
 pub use saved::{AlertedGroup, SavedHistory, read_leniently};
@@ -142,6 +145,8 @@ pub(super) struct GroupHistory {
     pub(super) changes: Changes,
     pub(super) restarts: Restarts,
     pub(super) mesh: Mesh,
+    pub(super) unheard_peers: UnheardPeers,
+    pub(super) meta_health: MetaHealths,
     /// The last leader under whose name different answers came, and when.
     pub(super) two_leader_answers: Option<(PeerId, Stamp)>,
     pub(super) first_heard: Option<Stamp>,
@@ -175,6 +180,7 @@ impl GroupHistory {
             held.streak.since = held.streak.until;
         }
         self.mesh.after_gap();
+        self.unheard_peers = UnheardPeers::default();
         self.without_list.clear();
         for peer in self.peers.values_mut().filter(|peer| !peer.trackers.is_default()) {
             peer.trackers.change(Trackers::after_gap);
@@ -249,6 +255,18 @@ impl History {
             (group.has_list, group.knows_all) = (true, true);
         }
         unseen || strangers
+    }
+
+    /// Takes in what a server says about its own health. Returns whether this may change what the next epoch
+    /// shows.
+    pub(crate) fn apply_health_report(&mut self, server: &Server, report: HealthReport) -> bool {
+        let Some(key) = self.group_of(&ServerKey::of(server)).cloned() else { return false };
+        let (Some(group), Some((_, now))) = (self.groups.get_mut(&key), self.openings.back()) else {
+            return false;
+        };
+        let is_silent =
+            group.peers.get(&server.peer).is_some_and(|peer| peer.trackers.silence.streak().is_some());
+        group.meta_health.receive(server.peer, report, is_silent, *now)
     }
 
     /// Whether servers have reported gateway connections to this cluster.

@@ -235,12 +235,29 @@ impl RaftData {
             term: self.term,
             ever_had_leader: self.ever_had_leader,
             observer: self.observer,
-            // Go encodes most errors as an empty object.
-            wal_error: self.wal_error.map(|error| bounded(error.as_str().unwrap_or_default())),
+            wal_error: self.wal_error.map(|error| bounded(&error_in_words(&error))),
             unreadable_peers: u32::try_from(all - peers.len()).unwrap_or(u32::MAX),
             peers,
         }
     }
+}
+
+/// Go encodes an error of the file system by its fields, with the number that the operating system gave, and most
+/// other errors as an empty object. These numbers are the same on Linux, macOS and the BSDs.
+fn error_in_words(error: &Value) -> String {
+    let (Some(operation), Some(path)) = (error["Op"].as_str(), error["Path"].as_str()) else {
+        return error.as_str().unwrap_or_default().to_owned();
+    };
+    let reason = match error["Err"].as_u64() {
+        Some(5) => ": input/output error".to_owned(),
+        Some(13) => ": permission denied".to_owned(),
+        Some(27) => ": file too large".to_owned(),
+        Some(28) => ": no space left on device".to_owned(),
+        Some(30) => ": read-only file system".to_owned(),
+        Some(number) => format!(": error {number}"),
+        None => String::new(),
+    };
+    format!("{operation} {path}{reason}")
 }
 
 /// Parses a duration in the format of Go, such as `1m2.5s`; `None` for anything else and for values that mean

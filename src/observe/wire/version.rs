@@ -40,3 +40,14 @@ pub(crate) fn answers_in_lame_duck_mode(text: &str) -> bool {
         release => release > (2, 15),
     })
 }
+
+/// Whether a server of this version answers `RAFTZ`.
+pub(crate) fn has_raftz(text: &str) -> bool {
+    version(text).is_none_or(|(major, minor, patch, _)| (major, minor, patch) >= (2, 10, 26))
+}
+
+/// Whether only `RAFTZ` shows that a server of this version cannot write its meta log. From 2.14 on, `HEALTHZ`
+/// names the error and the Raft node stops (nats-server `server/raft.go`, `setWriteErrLocked`).
+pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
+    has_raftz(text) && version(text).is_some_and(|(major, minor, ..)| (major, minor) < (2, 14))
+}

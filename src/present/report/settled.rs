@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::base::code;
-use crate::check::{Finding, Verdict};
+use crate::check::{self, Finding, Verdict};
 use crate::pipeline::Step;
-use crate::rules::{CLAIM_SETTLES_MAX, LEADERLESS_MIN};
+use crate::rules::{CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, LOST_CONTACT_ALONE_FACTOR};
 use crate::stamp::Stamp;
-use crate::view::{Answer, Streak};
+use crate::view::{Answer, Contact, Streak};
 
 /// A verdict that is still open after this long, and after enough epochs, stays open. A silence counts sooner
 /// than this.
@@ -62,12 +62,33 @@ impl Settled {
         let led = closed.since(*self.led_since.get_or_insert(opened));
         if led < SETTLED || epochs < EPOCHS_MIN {
             More::Yes
-        } else if led < ELECTION && step.findings.iter().any(|finding| settles(step, finding)) {
+        } else if led < certain_within(step) && step.findings.iter().any(|finding| settles(step, finding)) {
             More::ForCertainty
         } else {
             More::No
         }
     }
+}
+
+/// Returns how long a check waits for a suspicion to become certain. Without its own word, a peer that answers is
+/// offline only after twice the time for a lost contact.
+pub(crate) fn certain_within(step: &Step) -> Duration {
+    let is_open = |finding: &&Finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect);
+    let mut open = check::peers_of(&step.findings).filter(is_open);
+    if open.any(|finding| answers_unheard(step, finding)) {
+        ELECTION * LOST_CONTACT_ALONE_FACTOR
+    } else {
+        ELECTION
+    }
+}
+
+/// Whether the finding is about a peer that answers, and that a leader with a majority has not heard lately.
+fn answers_unheard(step: &Step, finding: &Finding) -> bool {
+    let group = step.view.group(&finding.group).filter(|group| group.has_majority());
+    finding.peer.and_then(|id| group?.peer(id)).is_some_and(|peer| {
+        let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
+        answers && (matches!(peer.contact, Contact::Away(_)) || peer.leader_heard > Some(HEARD_LATELY))
+    })
 }
 
 /// Whether a suspicion can become certain: the leader needs to be without contact to the peer, or its list
@@ -80,6 +101,7 @@ fn settles(step: &Step, finding: &Finding) -> bool {
     let group = step.view.group(&finding.group);
     let peer = finding.peer.and_then(|id| group?.peer(id));
     peer.is_some_and(|peer| match finding.verdict {
+        Verdict::Unknown | Verdict::Suspect if answers_unheard(step, finding) => true,
         Verdict::Unknown => peer.symptoms.unlisted.is_some() || peer.contradicts_its_flag(),
         Verdict::Suspect => {
             let takes_no_part = matches!(peer.answer, Answer::None | Answer::Disabled);

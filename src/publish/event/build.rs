@@ -13,7 +13,7 @@ use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, Circumstances};
 use crate::decide::alert::Transition;
-use crate::decide::check::{self, Check, Finding, Impact, Judgement};
+use crate::decide::check::{self, Check, Finding, Impact, Judgement, Situation};
 use crate::decide::impact::{AssetImpact, AssetReports};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
@@ -70,7 +70,7 @@ pub(crate) fn build(
     };
     let mut details = Details::of_assets(transition, peer, assets);
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
-    let cause = reported.and_then(|finding| finding.cause()).map(|cause| cause.to_string());
+    let cause = reported.and_then(|finding| finding.situation).map(Situation::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
     let words = words_of(transition, finding, check, group, impact, now);
     let summary = summarize(transition, words, &system_label(system_name, group, peer), peer, &mut details);

@@ -90,6 +90,11 @@ pub(super) fn of_peer(
                 (false, false) => (what.clone(), what),
             };
             let confirmed = if is_confirmed { ", now reported by the servers too" } else { "" };
+            // A leader that cannot write may stop listing its peers. It still answers, so that number would mislead.
+            let cannot_write =
+                finding.is_some_and(|finding| finding.situation == Some(Situation::CannotWrite));
+            let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
+            let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
             return Words::with_peers(headline, &(in_full + confirmed), group, impact);
         }
         State::Suspected => suspected(name, finding),

@@ -10,7 +10,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::alert::{Alert, State};
 use crate::base::code;
-use crate::check::{CauseKind, Severity, by_code};
+use crate::check::{CauseKind, Severity, Situation, by_code};
 use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{LIST_MAX, Outgoing};
@@ -167,7 +167,9 @@ impl Record {
                 described_by: if state == State::Resolved || runs_again { 0 } else { seq },
                 severity,
                 fired: state == State::Firing || severity == Severity::Critical,
-                cause: word(&json["cause"]["kind"]).filter(|cause| cause != "unknown"),
+                cause: word(&json["cause"]["kind"])
+                    .filter(|cause| cause != "unknown")
+                    .or_else(|| word(&json["rule"]).filter(|rule| rule == Situation::CANNOT_WRITE)),
                 rule: word(&json["rule"]),
                 summary: event.summary.clone(),
                 answering,

@@ -1,7 +1,8 @@
 //! Sends further questions to the servers while the epochs go on: a few at once, each with a limit on time,
 //! number and size of the replies.
 //!
-//! A refusal, a missing endpoint and silence are all the same here: no answer. That does no harm.
+//! A refusal, a missing endpoint and silence are all the same here: no answer. That does no harm. If no route leads
+//! to the server that a question is for, it is sent to each known address instead.
 
 use std::time::Duration;
 
@@ -11,7 +12,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::connect::Roamer;
 use super::request::Request;
+use crate::base::name::Name;
 use crate::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
 use crate::shell::clock::Clock;
@@ -53,6 +56,8 @@ impl AnswerLog {
 #[derive(Debug)]
 pub struct FollowUpTask {
     client: Client,
+    /// The link of the client, if it is known.
+    link: Option<Roamer>,
     follow_up: Option<FollowUp>,
     replies: Replies,
     /// One task per question. Dropping this ends them.
@@ -67,12 +72,19 @@ impl FollowUpTask {
     pub fn new(client: Client) -> Self {
         Self {
             client,
+            link: None,
             follow_up: None,
             replies: Replies::default(),
             asking: JoinSet::new(),
             raw: Vec::new(),
             log: None,
         }
+    }
+
+    /// Creates a task that asks over this link, and can reach a server without routes at its own address.
+    pub(crate) fn on(link: Roamer) -> Self {
+        let client = link.client.clone();
+        Self { link: Some(link), ..Self::new(client) }
     }
 
     /// Also gives all replies to a recording.
@@ -92,8 +104,9 @@ impl FollowUpTask {
         self.raw.clear();
         for question in &follow_up.questions {
             let (client, question, answering) = (self.client.clone(), question.clone(), follow_up.answering);
+            let link = self.link.clone();
             self.asking.spawn(async move {
-                let replies = put(&client, &question, answering).await;
+                let replies = put(&client, link.as_ref(), &question, answering).await;
                 (question, replies)
             });
         }
@@ -125,7 +138,7 @@ impl FollowUpTask {
     }
 }
 
-async fn put(client: &Client, question: &Question, answering: usize) -> Answers {
+async fn put(client: &Client, link: Option<&Roamer>, question: &Question, answering: usize) -> Answers {
     let wanted = match question {
         Question::Health(_) => 1,
         Question::Raft => answering.clamp(1, REPLIES_MAX),
@@ -136,6 +149,15 @@ async fn put(client: &Client, question: &Question, answering: usize) -> Answers 
         if let Some(payload) = heard.replies.first().and_then(|reply| question.second_payload(reply)) {
             heard.replies.clear();
             exchange(client, question, payload, wanted, &mut heard).await;
+        } else if let (Some(link), Question::Health(_), []) = (link, question, &heard.replies[..]) {
+            ask_directly(link, &mut heard).await;
+        }
+    };
+    let asking = async {
+        tokio::select! {
+            biased;
+            () = refusal(link, question.subject()) => {}
+            () = asking => {}
         }
     };
     // Replies that arrived in time count, even if others are missing.
@@ -143,6 +165,40 @@ async fn put(client: &Client, question: &Question, answering: usize) -> Answers 
         tracing::debug!(?question, replies = heard.replies.len(), "not everybody answered in time");
     }
     heard
+}
+
+/// Returns when the server refuses a request on this subject, which would otherwise end by its timeout.
+async fn refusal(link: Option<&Roamer>, subject: String) {
+    if let Some(mut refusals) = link.map(Roamer::refusals) {
+        while let Ok(refused) = refusals.recv().await {
+            if refused == subject {
+                return;
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// Asks the server at each other known address about itself. Its name and its run are in the reply.
+async fn ask_directly(link: &Roamer, heard: &mut Answers) {
+    let (sender, mut received) = mpsc::channel(REPLIES_MAX);
+    let visiting = link.visit_others(move |there| {
+        let sender = sender.clone();
+        async move {
+            let question = Question::Health(Name::new(&there.server_info().server_id));
+            let mut heard = Answers::default();
+            exchange(&there, &question, question.payload(), 1, &mut heard).await;
+            sender.try_send(heard).ok();
+        }
+    });
+    // An address at which nothing answers must not cost the replies from the others.
+    let collecting = async {
+        while let Some(Answers { replies, too_large }) = received.recv().await {
+            heard.replies.extend(replies);
+            heard.too_large += too_large;
+        }
+    };
+    tokio::join!(visiting, collecting);
 }
 
 async fn exchange(

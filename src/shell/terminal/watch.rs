@@ -74,9 +74,10 @@ impl Observer {
         link.tend();
         config.is_admin = is_admin(&link.client).await;
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
+        let follow_ups = FollowUpTask::on(link.roamer());
         let poller = Poller::new(link, &config, clock, options).await;
         let mut observer = Self {
-            follow_ups: FollowUpTask::new(poller.collector.client().clone()),
+            follow_ups,
             poller,
             pipeline: Pipeline::new(settings),
             chosen,
@@ -149,7 +150,7 @@ impl Observer {
             // If a known group is missing now, the status shows that nobody answers for it.
             self.chosen.learn(step).ok();
             if self.follow_ups.is_free()
-                && let Some(follow_up) = self.pipeline.follow_ups(step)
+                && let Some(follow_up) = self.pipeline.next_questions(step)
             {
                 self.follow_ups.ask(follow_up);
             }

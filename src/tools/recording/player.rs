@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Item, RecordedEpoch, RecordingClock};
-use crate::diagnosis::Replies;
+use crate::diagnosis::{Question, Replies};
 use crate::event::Outgoing;
 use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
 use crate::stamp::{Stamp, parse_wall_ns};
@@ -258,14 +259,16 @@ impl Player {
 
     fn answer(&mut self, epoch: &RecordedEpoch<'_>) -> Option<Vec<Outgoing>> {
         let first = epoch.events.iter().find(|event| event.is_answer())?;
-        let Asking { follow_up, last, .. } = self.asking.take()?;
-        let mut replies = Replies::default();
-        for question in &follow_up.questions {
-            let subject = question.subject();
-            for answer in epoch.events.iter().filter(|event| event.subject == subject) {
-                replies.receive(question, answer.payload.get().as_bytes());
-            }
+        let (mut replies, mut questions) = (Replies::default(), BTreeSet::new());
+        for answer in &epoch.events {
+            let Some(question) = Question::of_subject(&answer.subject) else { continue };
+            replies.receive(&question, answer.payload.get().as_bytes());
+            questions.insert(question);
         }
+        // The watcher has also asked about the servers' health, at times of its own.
+        self.pipeline.take_meta_health(&replies);
+        let Asking { follow_up, last, .. } =
+            self.asking.take_if(|asking| !asking.follow_up.questions.is_disjoint(&questions))?;
         let closed = last.view.epoch.closed;
         let at = parse_wall_ns(&first.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, closed));
         Some(self.pipeline.answer(

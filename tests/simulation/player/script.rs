@@ -3,7 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::simulation::model::{Answers, Group, Said, Server, World, server};
+use metawatch::diagnosis::Question;
+use metawatch::name::{Name, PeerId};
+
+use crate::simulation::model::{
+    Answers, Group, Said, Server, World, healthz, raftz_with_write_error, run_id, server,
+};
 
 /// What happens to an epoch as a whole.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -25,6 +30,8 @@ pub(crate) struct Script {
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) around: Around,
     pub(crate) announced: Vec<(Server, String, bool)>,
+    /// The replies about their own health that servers have sent since the last epoch.
+    pub(crate) health: Vec<(Question, String)>,
     pub(crate) statsz: bool,
     /// The server that metawatch is connected to; empty if the script does not say.
     pub(crate) connected_to: String,
@@ -75,6 +82,7 @@ impl Script {
     pub(crate) fn this_epoch_only(&mut self) {
         self.around = Around::Usual;
         self.announced.clear();
+        self.health.clear();
     }
 
     /// Applies one clause of a line.
@@ -146,6 +154,11 @@ impl Script {
             None => group.server(name),
         };
         let server = server.ok_or(format!("nobody is called {who}"))?;
+        if let ["replies", reply @ ..] = words {
+            let reply = health_reply(server, reply)?;
+            self.health.push(reply);
+            return Ok(());
+        }
         if let ["tells", kind, stream @ ..] = words {
             let server = server.clone();
             self.announced.push((server, format!("{kind} {}", stream.join(" ")), false));
@@ -161,6 +174,20 @@ impl Script {
         }
         change(server, words)
     }
+}
+
+/// Returns what a server replies about its own health, with the question.
+fn health_reply(server: &Server, words: &[&str]) -> Result<(Question, String), String> {
+    let asked = Question::Health(Name::new(&run_id(server)));
+    Ok(match words {
+        ["HEALTHZ", "ok"] => (asked, healthz(server, None)),
+        ["HEALTHZ", error @ ..] => (asked, healthz(server, Some(&error.join(" ")))),
+        ["RAFTZ", "with", "a", "write", "error"] => (Question::Raft, raftz_with_write_error(server)),
+        ["directly"] => {
+            (Question::Health(Name::new(PeerId::of_server(&server.name).as_str())), healthz(server, None))
+        }
+        other => return Err(format!("nobody replies {}", other.join(" "))),
+    })
 }
 
 fn number(word: &str) -> Result<i64, String> {

@@ -1,5 +1,6 @@
 //! Grey failures in systems of random sizes, versions and intervals. The judge applies as in any trial.
 
+use super::outages::first;
 use super::run;
 use super::trial::{BEGINS, Block, Happening, Trial, What};
 use crate::simulation::seeds;
@@ -39,5 +40,20 @@ fn a_missing_route_is_one_alert_from_any_server() {
     for seed in seeds(3, 6) {
         let lost = Happening { at: BEGINS, lasts: 50_000, what: What::LinkLost(0, 1, Block::Closed) };
         assert_one_alert(&events(seed, seed as usize % 3, vec![lost]), "META_104");
+    }
+}
+
+#[test]
+fn a_failed_write_is_one_page_about_that_server_whether_it_leads_or_not() {
+    for (minor, who) in [(10, 1), (12, 0), (12, 1), (14, 0), (14, 1), (15, 0), (15, 1)] {
+        let happenings = vec![Happening { at: BEGINS, lasts: 90_000, what: What::WriteFails(who) }];
+        let calm = Trial { interval: 2_000, lossy: 0, late: 0, delay: 2, statsz: true, ..Trial::new(0) };
+        let trial = Trial { versions: vec![minor; 3], watched_from: 2, happenings, ..calm };
+        let outcome = run(&trial, false);
+        let events = format!("{trial}{}", outcome.reported);
+        assert!(outcome.broken.is_none(), "{:?}\n{events}", outcome.broken);
+        assert_eq!(outcome.counts.critical, 1, "{events}");
+        let paged = first(&outcome.reported, &format!("META_001 s{} firing", who + 1)).expect(&events);
+        assert!(paged - BEGINS <= if minor == 10 { 30_000 } else { 15_000 }, "{events}");
     }
 }

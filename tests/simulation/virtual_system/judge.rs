@@ -31,6 +31,7 @@ const LEADERLESS_CONVICTS: Ms = 9_000;
 pub(super) enum Rule {
     NobodyWellIsCritical,
     EveryFaultIsCritical,
+    NobodyIsOutUnpaged,
     NothingEndsWithoutEvidence,
     EverythingEnds,
     EventsAreInOrder,
@@ -89,6 +90,10 @@ struct Truth {
     unheard: bool,
     /// How long the absence should have been reported.
     due: Ms,
+    /// The same for a server that answers, but has stopped its Raft node or is cut off from the leader.
+    due_while_answering: Ms,
+    /// For how long it has taken no part while the watcher could see the group, and nothing was critical.
+    unpaged: Ms,
     /// Whether its alert is critical.
     is_told: bool,
     past: Past,
@@ -199,33 +204,73 @@ impl Judge {
             let heard = from.is_some_and(|from| system.is_open(from, who));
             let led = leader.is_some_and(|leader| system.is_open(leader, who));
             let lost = (leader.is_some() && !led) || (!heard && !sees_leader);
-            let away = !system.takes_part(who) || lost || server.lingers;
+            let away = !system.takes_part(who) || lost || server.lingers || server.write_failed;
             truth.past.tick(system, who, (!heard || away) && is_disconnected(system, who, from), led);
             let before = truth.away;
             truth.away.take(away, now, RETURNS_AFTER);
             if away {
-                let least = if server.announced || (system.runs(who) && !server.jetstream) {
-                    0
-                } else if is_disconnected(system, who, from) {
-                    if truth.unheard { LIMITS.crash_after_lost_answers } else { LIMITS.crash }
-                } else if unled {
-                    LIMITS.pause_without_a_leader
-                } else {
-                    LIMITS.pause
-                };
+                let least =
+                    if server.announced || server.write_failed || (system.runs(who) && !server.jetstream) {
+                        0
+                    } else if is_disconnected(system, who, from) {
+                        if truth.unheard { LIMITS.crash_after_lost_answers } else { LIMITS.crash }
+                    } else if unled {
+                        LIMITS.pause_without_a_leader
+                    } else {
+                        LIMITS.pause
+                    };
                 truth.least = if truth.away.began == before.began { truth.least.min(least) } else { least };
             } else if !heard || from.is_some_and(|from| !system.runs(from)) {
                 truth.unheard = true;
             }
-            truth.silent.take(!(system.takes_part(who) && heard), now, 0);
+            let answers = system.runs(who) && server.jetstream && heard;
+            // Nothing shows a stopped Raft node until the leader's last contact has grown old.
+            let has_stopped = server.has_stopped_raft() && now > truth.away.began + LIMITS.single_fault;
+            truth.silent.take(!answers || has_stopped, now, 0);
             let member = leader.is_some_and(|leader| system.servers[leader].raft.is_member(who));
-            let gone = !system.takes_part(who) || (!heard && !led);
+            let gone = !answers && !(led && system.takes_part(who));
             truth.due = if gone && member && stays { truth.due + TICK } else { 0 };
             if truth.due > told_within && !truth.is_told {
                 let what = format!("{} has been away for {} ms, and is not critical", server.name, truth.due);
                 self.broken.get_or_insert(Broken { rule: Rule::EveryFaultIsCritical, at: now, what });
             }
+            self.tick_out(system, who, (leader, from), answers && member && stays);
         }
+    }
+
+    /// Checks the promises about a member that takes no part, although it may answer.
+    fn tick_out(
+        &mut self,
+        system: &System,
+        who: usize,
+        (leader, from): (Option<usize>, Option<usize>),
+        is_listed: bool,
+    ) {
+        let (server, slack) = (&system.servers[who], self.told_within(system.now) - LIMITS.single_fault);
+        let votes = system.takes_part(who) && leader.is_some_and(|leader| system.is_open(leader, who));
+        // Before 2.10.26, nothing shows the write error of a leader.
+        let says_so = server.write_failed && server.minor >= 11;
+        let is_member = system.agreed_members() & (1 << who) != 0;
+        let is_watched = from.is_some_and(|from| {
+            let testifies = |any: usize| system.agreed_members() & (1 << any) != 0 && system.runs(any);
+            system.runs(from)
+                && (0..system.servers.len()).any(|any| testifies(any) && system.is_open(from, any))
+        });
+        let truth = &mut self.servers[who];
+        let is_due = is_listed && (!votes || says_so) && !truth.is_told;
+        truth.due_while_answering = if is_due { truth.due_while_answering + TICK } else { 0 };
+        let is_unpaged = is_member && is_watched && !votes && !truth.is_told && !self.quorum_is_told;
+        truth.unpaged = if is_unpaged { truth.unpaged + TICK } else { 0 };
+        let limit = if says_so { LIMITS.write_error } else { LIMITS.unheard } + 2 * self.interval + slack;
+        let (rule, lasted) = match () {
+            () if truth.due_while_answering > limit => {
+                (Rule::EveryFaultIsCritical, truth.due_while_answering)
+            }
+            () if truth.unpaged > LIMITS.anything_else => (Rule::NobodyIsOutUnpaged, truth.unpaged),
+            () => return,
+        };
+        let what = format!("{} has taken no part for {lasted} ms, and is not critical", server.name);
+        self.broken.get_or_insert(Broken { rule, at: system.now, what });
     }
 
     /// Returns how long a fault may last now before it must be critical.
@@ -442,7 +487,8 @@ fn is_disconnected(system: &System, who: usize, from: Option<usize>) -> bool {
 
 /// Whether running members name different leaders.
 fn disagree(system: &System) -> bool {
-    let taking_part = (0..system.servers.len()).filter(|who| system.takes_part(*who));
+    let taking_part =
+        (0..system.servers.len()).filter(|who| system.runs(*who) && system.servers[*who].jetstream);
     let mut named = taking_part.filter_map(|who| system.servers[who].raft.leader);
     named.next().is_some_and(|first| named.any(|other| other != first))
 }

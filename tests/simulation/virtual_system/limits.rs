@@ -17,6 +17,9 @@ pub(super) struct Limits {
     pub(super) slow_answers: Ms,
     pub(super) disconnected_majority: Ms,
     pub(super) lost_quorum: Ms,
+    pub(super) write_error: Ms,
+    pub(super) unheard: Ms,
+    pub(super) anything_else: Ms,
 }
 
 pub(super) static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
@@ -38,5 +41,8 @@ pub(super) static LIMITS: LazyLock<Limits> = LazyLock::new(|| {
         slow_answers: row("slow answers"),
         disconnected_majority: row("disconnected majority"),
         lost_quorum: row("lost quorum"),
+        write_error: row("write error"),
+        unheard: row("unheard"),
+        anything_else: row("anything else"),
     }
 });

@@ -2,7 +2,7 @@
 //! real core.
 //!
 //! Whatever happens: no server that takes part is called offline, every lasting fault is critical within its
-//! time limit, nothing ends without evidence, everything ends when all is well, events are in order,
+//! time limit, no member takes no part for a minute without a page, nothing ends without evidence, everything ends when all is well, events are in order,
 //! causes are true, and advice does no harm.
 //!
 //! A trial that breaks a promise is shortened as far as possible, and reported with a scenario of what the

@@ -159,7 +159,7 @@ impl Replies {
     pub(super) fn raftz(&mut self, system: &mut System, who: usize) -> Option<Vec<u8>> {
         self.rows(system, who);
         let real = &system.servers[who];
-        if real.minor < 11 || !real.jetstream {
+        if real.minor < 11 || !real.jetstream || (real.write_failed && real.minor >= 14) {
             return None;
         }
         let id = |peer: usize| system.servers[peer].id.clone();
@@ -180,9 +180,35 @@ impl Replies {
         if let Some(leader) = real.raft.leader {
             group["leader"] = json!(id(leader));
         }
+        if real.write_failed {
+            group["wal_error"] = json!({"Op": "write", "Path": "1.blk", "Err": 30});
+        }
         let mut text = Text::of(system, who);
         text.add(r#""data":{"SYS":{"_meta_":"#).add(&group.to_string()).add("}}}");
         Some(text.0)
+    }
+
+    /// Returns the current reply of a server to `HEALTHZ` about its meta layer.
+    pub(super) fn healthz(system: &System, who: usize) -> Vec<u8> {
+        let real = &system.servers[who];
+        let error = match real.minor {
+            _ if !real.jetstream => Some("JetStream not enabled"),
+            14.. if real.write_failed => {
+                Some("JetStream meta layer write error: write 1.blk: read-only file system")
+            }
+            11.. if real.has_stopped_raft() => Some("JetStream is not current with the meta leader"),
+            _ if real.raft.leader.is_none() => {
+                Some("JetStream has not established contact with a meta leader")
+            }
+            _ => None,
+        };
+        let data = error.map_or_else(
+            || json!({"status": "ok"}),
+            |error| json!({"status": "unavailable", "error": error}),
+        );
+        let mut text = Text::of(system, who);
+        text.add(r#""data":"#).add(&data.to_string()).add("}");
+        text.0
     }
 
     /// Returns what a server says about each peer now.
@@ -196,6 +222,8 @@ impl Replies {
         let real = &system.servers[who];
         let listed = real.raft.listed();
         let lists = real.jetstream && (real.raft.leads || real.minor >= 15);
+        // The stopped Raft node of a 2.14 leader has no peers (measured, 2.14.6).
+        let listed = if real.write_failed && real.minor == 14 { 0 } else { listed };
         let told = &mut rows[..if lists { count } else { 0 }];
         for (peer, row) in told.iter_mut().enumerate() {
             *row = said(system, who, peer, listed & (1 << peer) != 0);

@@ -61,6 +61,8 @@ pub(super) struct Server {
     pub(super) run: u32,
     pub(super) process: Process,
     pub(super) jetstream: bool,
+    /// Whether a write to its meta log has failed in this run.
+    pub(super) write_failed: bool,
     /// When it starts to answer.
     pub(super) ready_at: Ms,
     pub(super) raft: Raft,
@@ -162,7 +164,7 @@ impl System {
 
     /// Whether it takes part in Raft, as far as that depends on the server itself.
     pub(super) fn takes_part(&self, who: usize) -> bool {
-        self.runs(who) && self.servers[who].jetstream
+        self.runs(who) && self.servers[who].jetstream && !self.servers[who].has_stopped_raft()
     }
 
     /// Whether messages from `other` reach `one`, if both run.
@@ -291,6 +293,15 @@ impl System {
                 }
             }
             What::Removed(who) if begins => self.remove(who),
+            What::WriteFails(who) if begins => self.servers[who].write_failed |= self.takes_part(who),
+            What::WriteFails(who) => {
+                if self.servers[who].write_failed && self.runs(who) {
+                    self.servers[who].process = Process::Gone;
+                    self.start(who);
+                }
+                // One that is frozen or stopped just now is repaired all the same.
+                self.servers[who].write_failed = false;
+            }
             What::JetStreamOff(who) | What::DiskFull(who) | What::Removed(who) => {
                 if !self.servers[who].jetstream {
                     self.servers[who].process = Process::Gone;
@@ -356,7 +367,7 @@ impl System {
         let server = &mut self.servers[who];
         (server.process, server.jetstream, server.ready_at) = (Process::Runs, true, ready_at);
         server.run += 1;
-        (server.announced, server.lingers) = (false, false);
+        (server.announced, server.lingers, server.write_failed) = (false, false, false);
         server.raft.restart(ready_at + election);
         (server.sweeps_at, server.statsz_at) = (ready_at + SWEEP_EVERY, ready_at);
         server.received = [0; SERVERS_MAX];
@@ -459,6 +470,11 @@ impl System {
 }
 
 impl Server {
+    /// Before 2.14, a leader that cannot write goes on sending heartbeats (measured, 2.10.25 and 2.12.8).
+    pub(super) fn has_stopped_raft(&self) -> bool {
+        self.write_failed && (self.minor >= 14 || !self.raft.leads)
+    }
+
     fn new(name: String, minor: u32, members: u32, random: &mut Random) -> Self {
         Self {
             id: PeerId::of_server(&name).to_string(),
@@ -467,6 +483,7 @@ impl Server {
             run: 1,
             process: Process::Runs,
             jetstream: true,
+            write_failed: false,
             ready_at: 0,
             raft: Raft::new(members),
             knows: [Known::default(); SERVERS_MAX],

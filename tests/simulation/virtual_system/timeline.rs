@@ -75,6 +75,7 @@ impl Timeline {
             | What::Freezes(_)
             | What::JetStreamOff(_)
             | What::DiskFull(_)
+            | What::WriteFails(_)
             | What::Apart(..)
             | What::LinkLost(..)
             | What::Removed(_)

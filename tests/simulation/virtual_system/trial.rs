@@ -36,6 +36,8 @@ pub(super) enum What {
     Freezes(usize),
     JetStreamOff(usize),
     DiskFull(usize),
+    /// A write to its meta log fails, which stops its Raft node. It runs on until it is restarted.
+    WriteFails(usize),
     /// These servers are separated from all others.
     Apart(Vec<usize>, Block),
     LinkLost(usize, usize, Block),
@@ -123,6 +125,13 @@ impl Trial {
                 _ => lasts + 20_000 + random.below(30_000) as Ms,
             };
         }
+        // Drawn last, so that the other happenings of a seed do not depend on it.
+        if seed % 3 == 1 {
+            let what = What::WriteFails(random.below(count));
+            let (at, lasts) = (BEGINS + random.below((at - BEGINS) as usize + 1) as Ms, lasts(&what, random));
+            trial.happenings.push(Happening { at, lasts, what });
+            trial.happenings.sort_by_key(|happening| happening.at);
+        }
         trial
     }
 
@@ -154,6 +163,7 @@ impl What {
             Self::Freezes(_) => "freeze or pause",
             Self::JetStreamOff(_) => "JetStream off",
             Self::DiskFull(_) => "full disk",
+            Self::WriteFails(_) => "failed write",
             Self::Apart(..) => "partition",
             Self::LinkLost(..) => "lost link",
             Self::Removed(_) => "removal",
@@ -176,6 +186,7 @@ impl What {
             | Self::Freezes(one)
             | Self::JetStreamOff(one)
             | Self::DiskFull(one)
+            | Self::WriteFails(one)
             | Self::Removed(one)
             | Self::Renamed(one)
             | Self::SlowAnswers(Some(one), _) => *one == who,
@@ -235,6 +246,7 @@ fn lasts(what: &What, random: &mut Random) -> Ms {
         | What::Crashes(_)
         | What::JetStreamOff(_)
         | What::DiskFull(_)
+        | What::WriteFails(_)
         | What::Apart(..)
         | What::SlowAnswers(..)
         | What::WatcherBlind => [short, medium, long, long, swept][random.below(5)],
@@ -288,6 +300,7 @@ impl fmt::Display for What {
             Self::Freezes(who) => write!(f, "s{} is frozen", who + 1),
             Self::JetStreamOff(who) => write!(f, "s{} has its JetStream off", who + 1),
             Self::DiskFull(who) => write!(f, "s{} has a full disk", who + 1),
+            Self::WriteFails(who) => write!(f, "s{} cannot write its meta log", who + 1),
             Self::Apart(side, block) => {
                 let names: Vec<String> = side.iter().map(|who| format!("s{}", who + 1)).collect();
                 write!(f, "{} and the others are apart (routes {})", names.join(", "), how(block))

@@ -24,8 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// silence.
 const OVERSLEPT: Duration = Duration::from_secs(1);
 
-const RAFTZ: diagnosis::Question = diagnosis::Question::Raft;
-
 /// The longest delay of an answer that is held up on its way.
 pub(super) const LATE_MAX: Ms = 3_300;
 
@@ -163,15 +161,25 @@ impl Watcher {
 
     /// Asks the questions that alerts leave open. The answers can change what the next epoch shows.
     fn follow_up(&mut self, timeline: &mut Timeline, step: &Step) -> Vec<Outgoing> {
-        let Some(follow_up) = self.pipeline.follow_ups(step) else { return Vec::new() };
+        let Some(follow_up) = self.pipeline.next_questions(step) else { return Vec::new() };
         let mut replies = diagnosis::Replies::default();
-        if let Some(own) = self.server.filter(|_| follow_up.questions.contains(&RAFTZ)) {
-            let system = &mut timeline.system;
+        let system = &mut timeline.system;
+        let Some(own) = self.server.filter(|own| system.runs(*own)) else { return Vec::new() };
+        for question in &follow_up.questions {
             for who in 0..system.servers.len() {
-                if system.runs(own) && system.runs(who) && system.is_open(own, who) {
-                    let payload = self.replies.raftz(system, who);
-                    payload.iter().for_each(|payload| replies.receive(&RAFTZ, payload));
-                }
+                let (server, is_routed) = (&system.servers[who], system.is_open(own, who));
+                let payload = match question {
+                    _ if !system.runs(who) => None,
+                    diagnosis::Question::Raft if is_routed => self.replies.raftz(system, who),
+                    diagnosis::Question::Raft => None,
+                    diagnosis::Question::Health(id) => {
+                        // Only routes are cut here, so a server can always be asked at its own address.
+                        let is_asked =
+                            is_routed && id.as_str() == format!("N{}c1{}", server.name, server.run);
+                        (is_asked || id.as_str() == server.id).then(|| Replies::healthz(system, who))
+                    }
+                };
+                payload.iter().for_each(|payload| replies.receive(question, payload));
             }
         }
         self.pipeline.answer(&follow_up, &replies, step, stamp(self.now))

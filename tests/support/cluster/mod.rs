@@ -249,12 +249,39 @@ impl Cluster {
         self.processes.get_mut(name).is_some_and(|process| !process.has_ended())
     }
 
+    /// Lets every write of a server fail from now on, and gives its meta log something to write.
+    pub async fn fail_writes(&mut self, name: &str) -> io::Result<()> {
+        let pid = self.pid(name)?.to_string();
+        if !std::process::Command::new("prlimit").args(["--pid", &pid, "--fsize=0"]).status()?.success() {
+            return Err(io::Error::other("prlimit has failed"));
+        }
+        self.change_meta_log().await
+    }
+
+    /// Asks for a new stream, which every peer must write to its meta log. A leader that cannot write never replies.
+    pub async fn change_meta_log(&self) -> io::Result<()> {
+        // The description does not fit into the block that the log has on a full disk.
+        let stream =
+            serde_json::json!({"name": "NEW", "storage": "memory", "description": "x".repeat(4_096)});
+        let (app, subject) = (self.client("app").await?, "$JS.API.STREAM.CREATE.NEW");
+        app.publish_with_reply(subject, app.new_inbox(), stream.to_string().into())
+            .await
+            .map_err(io::Error::other)?;
+        app.flush().await.map_err(io::Error::other)
+    }
+
     /// Sets the routes of a server: cuts it off from all others without closing anything, resets its routes,
     /// or repairs them.
     pub fn routes(&self, name: &str, mode: Mode) {
         for (_, proxy) in self.proxies.iter().filter(|((from, to), _)| from == name || to == name) {
             proxy.set(mode);
         }
+    }
+
+    /// Holds back what one server sends to another. The other direction still works.
+    pub fn hold_messages(&self, from: &str, to: &str) {
+        self.proxies[&(from.to_owned(), to.to_owned())].set(Mode::HoldOutgoing);
+        self.proxies[&(to.to_owned(), from.to_owned())].set(Mode::HoldIncoming);
     }
 
     /// Removes a peer from the meta group, by name, or by id if the name is unknown.

@@ -18,6 +18,10 @@ pub enum Mode {
     /// Holds everything back. Nothing is lost: as with TCP, the data arrives after the partition ends, if the
     /// connection still exists then.
     Hold,
+    /// Holds back only what the server that connects sends.
+    HoldOutgoing,
+    /// Holds back only what the server that accepts sends.
+    HoldIncoming,
     /// Forwards everything after 150 to 300 ms, like a slow and uneven network.
     Slow,
     /// Resets existing connections, and new ones immediately.
@@ -76,8 +80,8 @@ async fn join(incoming: TcpStream, to: SocketAddr, mut mode: watch::Receiver<Mod
     outgoing.set_nodelay(true).ok();
     let (from_incoming, to_incoming) = incoming.into_split();
     let (from_outgoing, to_outgoing) = outgoing.into_split();
-    let there = pass(from_incoming, to_outgoing, mode.clone());
-    let back = pass(from_outgoing, to_incoming, mode.clone());
+    let there = pass(from_incoming, to_outgoing, mode.clone(), Mode::HoldOutgoing);
+    let back = pass(from_outgoing, to_incoming, mode.clone(), Mode::HoldIncoming);
     tokio::select! {
         () = there => {}
         () = back => {}
@@ -85,13 +89,18 @@ async fn join(incoming: TcpStream, to: SocketAddr, mut mode: watch::Receiver<Mod
     }
 }
 
-async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut mode: watch::Receiver<Mode>) {
+async fn pass(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    mut mode: watch::Receiver<Mode>,
+    held_by: Mode,
+) {
     // A slow link carries one buffer with each delay.
     let mut buffer = vec![0; 256 * 1024];
     let mut delays = 1_u32;
     loop {
         let read = from.read(&mut buffer).await;
-        if mode.wait_for(|mode| *mode != Mode::Hold).await.is_err() {
+        if mode.wait_for(|mode| ![Mode::Hold, held_by].contains(mode)).await.is_err() {
             return;
         }
         match read {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::facts::{Case, Fact, Fact::*, Facts};
+use super::facts::{Case, Fact, Fact::*, Facts, says_it_is_out, write_error};
 use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::Situation::{self, Plain};
 use crate::name::{Name, join_some, printable};
@@ -19,6 +19,7 @@ type Row = (Situation, &'static [Fact], &'static [Fact], &'static [Reason]);
 pub(super) const CAUSES: &[Row] = &[
     // situation                        needs all of                   unless one of  reasons
     (Plain(Kind::DamagedId),            &[BadId],                      &[],           &[bad_id]),
+    (Situation::CannotWrite,            &[CannotWrite],                &[],           &[failed_write, still_leads, lost]),
     (Situation::ListDisputed,           &[ListDisputed],               &[],           &[disputed, answers]),
     (Plain(Kind::Unlisted),             &[Unlisted],                   &[],           &[follows, not_in_list]),
     (Situation::LameDuck,               &[LameDuck],                   &[],           &[lame_duck, answers]),
@@ -26,11 +27,13 @@ pub(super) const CAUSES: &[Row] = &[
     (Plain(Kind::JetstreamDisabled),    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
     (Situation::Renamed,                &[NamesChanged],               LIVES,         &[silence, new_names]),
     (Situation::OutOfSight,             &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
+    (Situation::WithoutRoutes,          &[RepliesDirectly],            &[Answers],    &[replies_directly, unrouted]),
     (Plain(Kind::Ghost),                &[LongGone],                   LIVES,         &[long_gone]),
     (Plain(Kind::Replaced),             &[HasSuccessor],               LIVES,         &[silence, successors]),
     (Plain(Kind::Stopping),             &[StopKnown],                  &[],           &[stop]),
     (Plain(Kind::DownBeforeTerm),       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
     (Situation::Overloaded,             &[Overloaded],                 &[],           &[silence, held, flood]),
+    (Situation::CutOffFromLeader,       &[AnswersStatsz, Unheard],     &[Answers],    &[only_statsz, lost]),
     (Plain(Kind::MonitoringStuck),      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
     (Situation::Busy,                   &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
     (Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
@@ -40,8 +43,8 @@ pub(super) const CAUSES: &[Row] = &[
     (Plain(Kind::Crashed),              &[RoutesClosed, ClosedAtOnce], &[Answers],    &[silence, crashed]),
     (Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],               &[Answers],    &[silence, closed]),
     (Plain(Kind::CrashedOrUnreachable), &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
-    (Plain(Kind::Unknown),              &[ComingBack],                 &[],           &[coming_back]),
-    (Situation::CutOffFromLeader,       &[ContactLost],                &[],           &[answers_only_us]),
+    (Plain(Kind::Unknown),              &[ComingBack],                 &[Unheard],    &[coming_back]),
+    (Situation::CutOffFromLeader,       &[ContactLost],                &[],           &[answers_only_us, own_word]),
     (Situation::CrashLoop,              &[Looping],                    &[],           &[looping]),
 ];
 const OTHERWISE: Row = (Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is not known")]);
@@ -73,6 +76,9 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<St
     let (group, history) = (case.group, case.context.history);
     facts.set(Overloaded, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer));
     facts.set(RoutesStale, history.routes_went_stale(group, peer));
+    let is_routed = shown.routes.values().any(|route| *route == Route::Held);
+    let replies = history.meta_health(group, peer.id).is_some_and(|own| own.replies_directly(peer));
+    facts.set(RepliesDirectly, replies && !is_routed);
     facts.set(NamesChanged, new_names(case).is_some());
     facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));
     let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
@@ -93,7 +99,16 @@ fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
         }
         Situation::LameDuck if case.facts.has(Announced) => say("is stopping (lame duck mode)"),
         Situation::LameDuck => say("is stopping (probably in lame duck mode)"),
+        // What answers may be another server of the same name.
+        Situation::CutOffFromLeader if case.facts.has(Unheard) && !case.facts.has(AnswersAsMember) => {
+            say("is offline (the leader has lost contact with it)")
+        }
         Situation::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
+        Situation::CannotWrite => say("cannot write to its disk"),
+        Plain(Kind::JetstreamDisabled) if case.facts.has(OutOfStorage) => {
+            say("has a full disk, and has switched JetStream off")
+        }
+        Situation::WithoutRoutes => say("runs, but has no routes to the other servers"),
         Situation::Renamed => say("is offline (probably renamed)"),
         Situation::CrashLoop => say("runs again, but is in a crash loop"),
         _ => None,
@@ -308,6 +323,39 @@ fn coming_back(_: &Case<'_>) -> Option<String> {
 
 fn answers_only_us(_: &Case<'_>) -> Option<String> {
     say("it answers metawatch, but the leader has no contact with it")
+}
+
+fn own_word(case: &Case<'_>) -> Option<String> {
+    let says = if says_it_is_out(case.group, case.peer, case.context) {
+        "it says itself that it does not follow the leader"
+    } else {
+        "it still names the leader, so its Raft node may have stopped, as after a failed write"
+    };
+    say(says).filter(|_| case.facts.has(Unheard))
+}
+
+fn failed_write(case: &Case<'_>) -> Option<String> {
+    let error = write_error(case.group, case.peer, case.context)?;
+    let separator = if error.is_empty() { "" } else { ": " };
+    Some(format!("it reports that a write to its meta log has failed{separator}{error}"))
+}
+
+fn still_leads(case: &Case<'_>) -> Option<String> {
+    say("while it stays the leader, no stream or consumer can be created or changed")
+        .filter(|_| case.peer.leader)
+}
+
+fn replies_directly(case: &Case<'_>) -> Option<String> {
+    let run = &case.context.history.meta_health(case.group, case.peer.id)?.run;
+    say(match &case.peer.server_id {
+        known if known.is_empty() => "it answers at its own address",
+        known if known == run => "it answers at its own address, and has not been restarted",
+        _ => "it has been restarted, and answers at its own address",
+    })
+}
+
+fn unrouted(_: &Case<'_>) -> Option<String> {
+    say("no server that answers has a route to it")
 }
 
 fn disputed(case: &Case<'_>) -> Option<String> {

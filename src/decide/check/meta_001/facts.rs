@@ -7,11 +7,11 @@ use crate::check::announced::STARTING_MAX;
 use crate::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
 use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
 use crate::rules::{
-    HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, SILENCE_MIN, SILENT_EPOCHS_MIN,
-    STANDING_EPOCHS_MIN, STANDSTILL_MIN, UNLISTED_MIN,
+    HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, LOST_CONTACT_ALONE_FACTOR, SILENCE_MIN,
+    SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN, STANDSTILL_MIN, UNLISTED_MIN,
 };
 use crate::stamp::Stamp;
-use crate::view::{Answer, Contact, GroupView, MESH_MAX, PeerView, Streak};
+use crate::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
 use crate::wire::{AnnouncementKind, Row, answers_in_lame_duck_mode};
 
 /// Each fact is defined by the line that sets it, and described in `docs/internals/how-it-decides.md`.
@@ -23,13 +23,13 @@ pub(super) enum Fact {
     // Circumstances.
     AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief,
     Unled, QuorumGone, ContactLostEarlier, WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping, Busy,
-    LameDuck,
+    LameDuck, CannotWrite, Unheard,
     // Combinations of these.
     Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent,
     // What only tells causes apart.
     Answers, AnswersOff, AnswersStatsz, OthersReceive, BadId, DefiesFlag, LongGone, HasSuccessor, StopKnown,
     NeverHeard, RoutesHeld, RoutesClosed, ClosedAtOnce, ComingBack, Overloaded, NamesChanged, ListDisputed,
-    RoutesStale,
+    RoutesStale, RepliesDirectly,
 }
 
 const WITNESSES: [(Fact, Witness); 10] = [
@@ -133,11 +133,15 @@ impl<'a> Case<'a> {
         facts.set(OutOfStorage, facts.has(Disabled) && shown.out_of_storage.is_some());
         facts.set(OtherSignOfLife, peer.has_other_sign_of_life());
         let missed_by_both = facts.combined().has(Out) && backed && is_missed_by_both(group, peer, context);
-        facts.set(ContactLost, away > Some(rules.lost_contact) || missed_by_both);
+        facts.set(Unheard, is_unheard(group, peer, context));
+        facts.set(ContactLost, away > Some(rules.lost_contact) || missed_by_both || facts.has(Unheard));
+        facts.set(CannotWrite, write_error(group, peer, context).is_some());
 
         facts.set(AnswersAsMember, peer.answer == Answer::Member);
         let listed_well = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
-        facts.set(InContact, peer.leader || (listed_well && peer.contact == Contact::Fresh));
+        // A leader calls a peer current for 10 s after the last contact.
+        let is_recent = peer.leader_heard.is_none_or(|ago| ago <= rules.lost_contact_silent);
+        facts.set(InContact, peer.leader || (listed_well && peer.contact == Contact::Fresh && is_recent));
         facts.set(LameDuck, is_lame_duck(group, peer, context));
         facts.set(
             FlagIsNew,
@@ -188,6 +192,37 @@ impl<'a> Case<'a> {
             && meta_103::CHECK.is_chosen(context.rules)
             && context.is_open(&Finding::new(&super::CHECK, group, Some(peer.id), Verdict::Unknown))
     }
+}
+
+/// Returns the error with which the peer says that it cannot write its meta log. The text may be empty.
+pub(super) fn write_error<'a>(group: &GroupView, peer: &PeerView, context: &Context<'a>) -> Option<&'a str> {
+    let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
+    context.history.meta_health(group, peer.id).filter(|_| answers && peer.member)?.write_error()
+}
+
+/// Whether a peer that answers us has been out of contact with its leaders for too long.
+fn is_unheard(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    // A peer that has only just returned is heard with the next heartbeat, however old the last contact is.
+    let watched = context.history.unheard_for(group, peer.id).filter(|watched| *watched >= STANDSTILL_MIN);
+    let Some(watched) = watched else { return false };
+    let away = if let Contact::Away(away) = peer.contact { away } else { Duration::ZERO };
+    let back = peer.back_since.max(context.history.restarted_at(group, peer.id));
+    let limit = context.rules.lost_contact;
+    if back.is_some_and(|back| context.now.since(back) < away) {
+        // The leader's figure includes its absence, and a server that starts says itself that it has no leader.
+        return watched > limit * LOST_CONTACT_ALONE_FACTOR;
+    }
+    let factor = if says_it_is_out(group, peer, context) { 1 } else { LOST_CONTACT_ALONE_FACTOR };
+    watched.max(away) > limit * factor
+}
+
+/// Whether the peer itself says that it does not follow the leader, in `JSZ` or when it is asked.
+pub(super) fn says_it_is_out(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    let named = peer.name.as_ref().and_then(|name| group.named_leaders.get(name));
+    let leader = group.authority.as_ref().map(|leader| &leader.name);
+    named.is_some_and(|named| named.as_ref() != leader)
+        || peer.answer == Answer::Standalone
+        || context.history.meta_health(group, peer.id).is_some_and(MetaHealth::is_out)
 }
 
 /// Whether the peer still answers in lame duck mode. If we began to listen after the announcement, only the flag

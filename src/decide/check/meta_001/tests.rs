@@ -82,7 +82,7 @@ fn read(file: &str) -> String {
 fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/internals/how-it-decides.md");
     let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent];
-    let grey = [WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping];
+    let grey = [WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping, CannotWrite, Unheard];
     let words = |facts: Facts| {
         let own: Vec<Fact> =
             combined.iter().chain(PLAIN).chain(&grey).copied().filter(|fact| facts.has(*fact)).collect();
@@ -108,8 +108,7 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
 
 #[test]
 fn the_runbook_has_one_part_for_each_cause() {
-    let mut possible: Vec<_> =
-        causes::CAUSES.iter().map(|(situation, ..)| situation.kind().to_string()).collect();
+    let mut possible: Vec<_> = causes::CAUSES.iter().map(|(situation, ..)| situation.topic()).collect();
     possible.sort();
     possible.dedup();
     let runbook = read("docs/runbook.md");

@@ -1,5 +1,7 @@
 //! What checks may ask of the history, beyond the view.
 
+use std::time::Duration;
+
 use super::{History, ServerHistory};
 use crate::epoch::ServerKey;
 use crate::name::{Name, PeerId};
@@ -7,7 +9,7 @@ use crate::stamp::Stamp;
 use crate::view::mesh::Mesh;
 use crate::view::restarts::Restarts;
 use crate::view::trackers::Trackers;
-use crate::view::{Answer, GroupView, PeerView, Route};
+use crate::view::{Answer, GroupView, MetaHealth, PeerView, Route};
 
 impl History {
     fn server_of(&self, group: &GroupView, peer: PeerId) -> Option<&ServerHistory> {
@@ -29,6 +31,16 @@ impl History {
 
     pub(crate) fn mesh(&self, group: &GroupView) -> Option<&Mesh> {
         Some(&self.group(&group.key)?.mesh)
+    }
+
+    /// Returns what a peer has said about its own health, if that is of any concern.
+    pub(crate) fn meta_health(&self, group: &GroupView, peer: PeerId) -> Option<&MetaHealth> {
+        self.group(&group.key)?.meta_health.of(peer)
+    }
+
+    /// Returns for how long we have seen a peer answer while no leader heard from it, if that still goes on.
+    pub(crate) fn unheard_for(&self, group: &GroupView, peer: PeerId) -> Option<Duration> {
+        self.group(&group.key)?.unheard_peers.elapsed(peer)
     }
 
     /// Whether different answers came under the leader's name lately. An epoch may end after the first of them.

@@ -1,0 +1,128 @@
+//! From a fault that leaves a server answering to the receiver behind a real Alertmanager, with default flags.
+
+use std::io::{self, Write};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, os};
+
+use futures_util::future::try_join_all;
+use metawatch::event::heartbeat::Status;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::cluster::application::Application;
+use crate::cluster::disk::Disk;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, Layout};
+use crate::figures::say;
+use crate::pager::Pager;
+use crate::tools::{self, Tool};
+
+const VERSIONS: [&str; 4] = ["2.10.25", "2.12.8", "2.14.6", "2.15.1"];
+/// How long the pages of one fault are collected.
+const WATCHED_FOR: Duration = Duration::from_secs(45);
+
+#[derive(Clone, Copy)]
+enum Fault {
+    ReadOnly,
+    WriteError,
+    Full,
+    /// What the server sends to one other server is lost: to the leader, or to a follower if it leads itself.
+    OneWay,
+}
+
+const FAULTS: [(Fault, &str); 4] = [
+    (Fault::ReadOnly, "read-only disk"),
+    (Fault::WriteError, "write error"),
+    (Fault::Full, "full disk"),
+    (Fault::OneWay, "one-way cut"),
+];
+
+/// Measures the faults whose name holds `only`.
+pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
+    say("| fault | nats-server | server | seconds | critical pages |\n|---|---|---|---|---|")?;
+    for (fault, name) in FAULTS.into_iter().filter(|(_, name)| name.contains(only)) {
+        let versions = version.map_or(VERSIONS.to_vec(), |version| vec![version]);
+        let cases = versions.into_iter().flat_map(|version| [(version, "follower"), (version, "leader")]);
+        let rows = cases.map(async |(version, role)| {
+            let pages = measure(fault, version, role == "leader").await?;
+            io::Result::Ok(format!("| {name} | {version} | {role} | {pages} |"))
+        });
+        try_join_all(rows).await?.iter().try_for_each(|row| say(row))?;
+    }
+    Ok(())
+}
+
+/// Returns the seconds to the first page and the text of all pages, as two cells of a table.
+async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String> {
+    // The disk must outlive the server that uses it.
+    let folder = tempfile::tempdir()?;
+    let disk =
+        Disk::new(folder.path()).ok_or_else(|| io::Error::other("cannot mount a disk: this needs root"))?;
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some(version)).proxied()).await?;
+    let app = Application(cluster.client("app").await?);
+    app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await?;
+    let victim = cluster.names().into_iter().find(|name| cluster.stream_folder(name, "LOGS").exists());
+    let victim = victim.ok_or_else(|| io::Error::other("no server has the stream"))?;
+    move_store(&mut cluster, &victim, &disk).await?;
+    let leader = loop {
+        match cluster.leader().await? {
+            Some(leader) if (leader == victim) == leads => break leader,
+            _ => cluster.step_down().await?,
+        }
+        cluster.wait_until_well().await?;
+    };
+    let other = if leads { cluster.follower("").await? } else { leader };
+    let third =
+        cluster.names().into_iter().find(|name| *name != victim && *name != other).unwrap_or_default();
+
+    let (pager, program, url) =
+        (Pager::start(&cluster.folder()).await?, tools::metawatch()?, cluster.url(&third));
+    let flags = ["forward", "--user=admin", "--password=admin", "--server", &url, "--alertmanager"];
+    let mut forward = Tool::new("forward", &program, &flags).command(&cluster.folder());
+    let _forward = forward.arg(format!("http://{}", pager.address)).spawn()?;
+    let _run = Sidecar::start(&cluster, &program, "run", &url, &["--interval", "2s", "--system", "prod"])?;
+    let mut watch = cluster.observe(Watching::default()).await?;
+    for _ in 0..4 {
+        watch.expect_status(Status::Ok).await;
+    }
+
+    match fault {
+        Fault::ReadOnly => succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(disk.folder()))?,
+        Fault::WriteError => cluster.fail_writes(&victim).await?,
+        Fault::Full => {
+            let mut file = fs::File::create(disk.folder().join("ballast"))?;
+            while file.write_all(&[1; 1_024]).is_ok() {}
+        }
+        Fault::OneWay => cluster.hold_messages(&victim, &other),
+    }
+    let began = Instant::now();
+    cluster.change_meta_log().await?;
+    sleep(WATCHED_FOR).await;
+    let mut pages = pager.pages();
+    pages.retain(|page| page.labels["severity"] == "critical");
+    let seconds =
+        pages.first().map_or("–".to_owned(), |page| format!("{:.1}", (page.at - began).as_secs_f64()));
+    let mut texts: Vec<String> = pages.iter().map(|page| page.summary.replace(&victim, "X")).collect();
+    texts.dedup();
+    Ok(format!("{seconds} | {}", texts.join(" / ")))
+}
+
+/// Restarts a server with its store on this disk.
+async fn move_store(cluster: &mut Cluster, server: &str, disk: &Disk) -> io::Result<()> {
+    cluster.stop(server).await?;
+    let store = cluster.folder().join(server).join("js");
+    succeeds(Command::new("mv").arg(&store).arg(disk.folder()))?;
+    os::unix::fs::symlink(disk.folder().join("js"), store)?;
+    cluster.boot(server)?;
+    cluster.wait_until_well().await
+}
+
+fn succeeds(command: &mut Command) -> io::Result<()> {
+    if command.status()?.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("{command:?} has failed")))
+    }
+}

@@ -1,0 +1,109 @@
+//! What the members of a group have said about their own meta Raft node, in replies to `HEALTHZ` and `RAFTZ`.
+//! No reply to `JSZ` shows that this node has stopped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Answer, GroupView, PeerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::{HEALTH_ASKED_EVERY, HEALTH_ASKED_EVERY_MAX, HEARD_LATELY};
+use crate::base::stamp::Stamp;
+
+/// A server that lacks routes is still taken to run for this long after its last direct reply.
+const DIRECT_REPLY_VALID: Duration = HEALTH_ASKED_EVERY_MAX.saturating_add(Duration::from_secs(15));
+
+/// One reply of a server about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HealthReport {
+    /// The id of the run that replied.
+    pub(crate) run: Name,
+    pub(crate) request: HealthRequest,
+    /// Set if it cannot write its meta log. Holds the server's error, which may be empty.
+    pub(crate) write_error: Option<String>,
+    /// Whether it says that it does not follow a leader.
+    pub(crate) is_out: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HealthRequest {
+    Healthz,
+    Raftz,
+    /// A `HEALTHZ` at the server's own address, which only shows that it runs.
+    Direct,
+}
+
+/// A healthy group has no entry after an epoch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MetaHealths(BTreeMap<PeerId, MetaHealth>);
+
+/// What one run of a server has said.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MetaHealth {
+    pub(crate) run: Name,
+    /// Each version shows a write error in only one of the two replies, so neither refutes the other.
+    reports: BTreeMap<HealthRequest, HealthReport>,
+    /// Its first and its last direct reply since it last answered an epoch.
+    replied: Option<(Stamp, Stamp)>,
+}
+
+impl MetaHealth {
+    /// A server keeps a write error until it restarts (nats-server `server/raft.go`, `setWriteErrLocked`).
+    pub(crate) fn write_error(&self) -> Option<&str> {
+        self.reports.values().find_map(|report| report.write_error.as_deref())
+    }
+
+    pub(crate) fn is_out(&self) -> bool {
+        self.reports.values().any(|report| report.is_out)
+    }
+
+    /// Whether a peer that answers no epoch replies when it is asked directly. A server that has just started or
+    /// thawed does that for a moment, until its routes are up. So a peer that we have watched must do it twice.
+    pub(crate) fn replies_directly(&self, peer: &PeerView) -> bool {
+        let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_ASKED_EVERY / 2;
+        self.replied.is_some_and(|replied| lasts(replied) || peer.last_heard.is_none())
+    }
+}
+
+impl MetaHealths {
+    pub(super) fn of(&self, peer: PeerId) -> Option<&MetaHealth> {
+        self.0.get(&peer)
+    }
+
+    /// Takes in a reply. Returns whether it may change a verdict or a cause.
+    pub(super) fn receive(
+        &mut self,
+        peer: PeerId,
+        report: HealthReport,
+        is_silent: bool,
+        now: Stamp,
+    ) -> bool {
+        let own = self.0.entry(peer).or_default();
+        if own.run != report.run {
+            *own = MetaHealth { run: report.run.clone(), ..MetaHealth::default() };
+        }
+        let before = (own.write_error().is_some(), own.is_out(), own.replied.is_some());
+        if is_silent && report.request == HealthRequest::Direct {
+            own.replied = Some((own.replied.map_or(now, |(first, _)| first), now));
+        }
+        own.reports.insert(report.request, report);
+        before != (own.write_error().is_some(), own.is_out(), own.replied.is_some())
+    }
+
+    /// Forgets what this epoch has made obsolete.
+    pub(super) fn update(&mut self, group: &GroupView, now: Stamp) {
+        self.0.retain(|id, own| {
+            let Some(peer) = group.peer(*id) else { return false };
+            match peer.answer {
+                Answer::None => {
+                    own.replied = own.replied.filter(|(_, last)| now.since(*last) <= DIRECT_REPLY_VALID);
+                }
+                Answer::Member | Answer::Unreadable if peer.server_id == own.run => own.replied = None,
+                Answer::Member | Answer::Unreadable | Answer::Disabled | Answer::Standalone => return false,
+            }
+            if peer.leader || peer.leader_heard.is_some_and(|ago| ago <= HEARD_LATELY) {
+                own.reports.values_mut().for_each(|report| report.is_out = false);
+            }
+            own.write_error().is_some() || own.is_out() || own.replied.is_some()
+        });
+    }
+}

@@ -1,0 +1,87 @@
+//! Real servers that run and answer, but take no part in the meta group.
+
+use std::time::Duration;
+
+use metawatch::alert::State;
+use metawatch::check::{CauseKind, Severity, Verdict};
+use metawatch::event::heartbeat::Status;
+use metawatch::shell::one_shot::{ObserveUntil, observe};
+
+use crate::cluster::watch::{Watching, settings};
+use crate::cluster::{Cluster, Layout, Mode, tested_version};
+use crate::support::skipped;
+
+/// Returns the headlines of the faults that a check finds without a watcher.
+async fn checked(cluster: &Cluster, through: &str) -> Vec<String> {
+    let config =
+        cluster.connection(&Watching { servers: through.to_owned(), ..Watching::default() }).unwrap();
+    let until = ObserveUntil::UntilSettled { progress: &mut |_| {} };
+    let findings = observe(&config, settings(Duration::from_secs(2)), until).await.unwrap().step.findings;
+    let faults = findings.iter().filter(|finding| finding.verdict == Verdict::Fault);
+    faults.map(|finding| finding.problem.words.clone().unwrap_or_else(|| format!("{finding:?}"))).collect()
+}
+
+async fn a_leader_that_cannot_write_is_paged(version: &str) {
+    if !cfg!(target_os = "linux") {
+        return skipped("a write that fails takes prlimit, which only Linux has");
+    }
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some(version))).await.unwrap();
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let leader = cluster.leader().await.unwrap().unwrap();
+    cluster.fail_writes(&leader).await.unwrap();
+    let headline = format!("{leader} cannot write to its disk");
+    let page = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
+    assert_eq!((page.check.as_str(), page.severity), ("META_001", Severity::Critical));
+    assert!(page.summary.ends_with(" 2 of 3 peers online."), "{}", page.summary);
+    assert!(page.cause.unwrap().because[0].ends_with(": file too large"));
+    assert!(checked(&cluster, &cluster.urls()).await.contains(&headline));
+    cluster.kill(&leader).unwrap();
+    cluster.boot(&leader).unwrap();
+    assert_eq!(watch.expect_peer(&leader, State::Resolved).await.event.incident, page.incident);
+    let story = watch.story();
+    assert!(watch.stop().await.iter().all(|seen| seen.event.check != "META_002"), "{story}");
+}
+
+#[tokio::test]
+async fn a_write_error_that_only_raftz_shows_is_paged() {
+    a_leader_that_cannot_write_is_paged("2.12.8").await;
+}
+
+#[tokio::test]
+async fn a_write_error_that_stops_the_raft_node_is_paged() {
+    a_leader_that_cannot_write_is_paged("2.15.1").await;
+}
+
+#[tokio::test]
+async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
+    let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
+    let cluster = Cluster::start(layout).await.unwrap();
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let victim = cluster.follower("").await.unwrap();
+    cluster.routes(&victim, Mode::Reset);
+    let headline = format!("{victim} runs, but has no routes to the other servers");
+    let event = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
+    assert_eq!((event.state, event.cause.unwrap().kind), (State::Firing, CauseKind::PartlyCutOff));
+    assert_eq!(checked(&cluster, &cluster.urls()).await, [headline]);
+    cluster.routes(&victim, Mode::Pass);
+    assert_eq!(watch.expect_peer(&victim, State::Resolved).await.event.incident, event.incident);
+}
+
+#[tokio::test]
+async fn a_check_waits_until_a_peer_that_the_leader_does_not_hear_is_offline() {
+    let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
+    let cluster = Cluster::start(layout).await.unwrap();
+    let leader = cluster.leader().await.unwrap().unwrap();
+    let victim = cluster.follower("").await.unwrap();
+    let through = cluster.url(&cluster.follower(&victim).await.unwrap());
+    let mut watch =
+        cluster.watch(Watching { servers: through.clone(), ..Watching::default() }).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    cluster.hold_messages(&victim, &leader);
+    watch.expect_peer(&victim, State::Suspected).await;
+    let headline = format!("{victim} runs, but the leader has lost contact with it");
+    assert!(checked(&cluster, &through).await.contains(&headline));
+    watch.expect(&headline, |event| event.state == State::Firing && event.summary.contains(&headline)).await;
+}
