@@ -80,19 +80,23 @@ pub(crate) async fn sidecars(cluster: &Cluster, record: Option<&Path>) -> io::Re
     Ok(sidecars)
 }
 
-/// The events of META_001 that arrive at any server, each once.
+/// The events that arrive at any server, each once.
 pub(crate) struct Events {
     heard: Arc<Mutex<Vec<(Instant, Value)>>>,
     _tasks: JoinSet<()>,
 }
 
 impl Events {
+    /// Hears those of META_001.
     pub(crate) async fn hear(cluster: &Cluster) -> io::Result<Self> {
+        Self::hear_on(cluster, "metawatch.alert.META_001.>").await
+    }
+
+    pub(crate) async fn hear_on(cluster: &Cluster, subject: &'static str) -> io::Result<Self> {
         let (heard, mut tasks) = (Arc::<Mutex<Vec<(Instant, Value)>>>::default(), JoinSet::new());
         for name in cluster.names() {
             let (client, heard) = (client_of(cluster, &name, "admin").await?, heard.clone());
-            let mut messages =
-                client.subscribe("metawatch.alert.META_001.>").await.map_err(io::Error::other)?;
+            let mut messages = client.subscribe(subject).await.map_err(io::Error::other)?;
             tasks.spawn(async move {
                 while let Some(message) = messages.next().await {
                     let event: Value = serde_json::from_slice(&message.payload).unwrap_or_default();

@@ -15,6 +15,7 @@ use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{Samples, progress, say};
+use crate::stops::busy::clients;
 use crate::support::Random;
 use crate::tools;
 
@@ -51,6 +52,8 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
     for version in versions {
         progress(&format!("inventory: {version} …"));
         let (mut cluster, _) = loaded(version, percent).await?;
+        // Traffic makes the gate ask for further lists of the whole account.
+        let _busy = clients::start(&Application(client_of(&cluster, "s1", "app").await?), "app").await?;
         let idle = load(&mut cluster).await?;
         let gate = "ok-to-stop s2";
         let commands = [(0, "impact"), (1, "impact"), (0, gate), (1, gate), (1, "ok-to-stop --any")];

@@ -2,6 +2,7 @@
 //!
 //! A seed fixes the choices of the benchmark, but not those of the servers, such as where a replica goes.
 
+pub(crate) mod busy;
 mod faults;
 mod health;
 mod ledger;

@@ -39,7 +39,7 @@ pub(super) struct System<'a> {
     _watcher: Sidecar,
 }
 
-async fn connect(cluster: &Cluster, user: &str) -> io::Result<Application> {
+pub(super) async fn connect(cluster: &Cluster, user: &str) -> io::Result<Application> {
     let options = ConnectOptions::with_user_and_password(user.into(), user.into());
     let options = options.reconnect_delay_callback(|_| Duration::from_millis(20));
     let servers: Vec<String> = cluster.names().iter().map(|name| cluster.url(name)).collect();

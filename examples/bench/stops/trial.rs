@@ -198,7 +198,7 @@ impl System<'_> {
     }
 }
 
-fn reasons(answer: &Value) -> String {
+pub(super) fn reasons(answer: &Value) -> String {
     let first = [&answer["blocking"][0], &answer["changing"][0]].into_iter().find(|asset| asset.is_object());
     let asset = first.map(|asset| format!("; {} {}", asset["stream"], asset["because"]));
     format!("{}{}", answer["summary"], asset.unwrap_or_default())

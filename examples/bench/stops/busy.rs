@@ -1,0 +1,284 @@
+//! The gate on a busy, healthy system: how often it opens, and what the stops that it allows lose.
+
+pub(crate) mod clients;
+mod streams;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::health::Snapshot;
+use super::system::connect;
+use super::{Plan, save};
+use crate::assets::{Events, ask};
+use crate::cluster::application::Application;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, Layout};
+use crate::figures::{Samples, progress, say};
+use crate::tools;
+use clients::Stream;
+use streams::Traffic;
+
+pub(crate) const VERSIONS: [&str; 3] = ["2.10.25", "2.12.8", "2.15.1"];
+/// For how long the gate is asked before the stops, and after them.
+const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
+const STOPS: usize = 36;
+/// The checks that are right to fire when servers are stopped and killed.
+const OF_STOPS: [&str; 2] = ["META_001", "SERVER_008"];
+
+/// How many of so many tries succeeded.
+#[derive(Clone, Copy, Default)]
+struct Share(usize, usize);
+
+impl Share {
+    fn add(&mut self, succeeded: bool) {
+        *self = Self(self.0 + usize::from(succeeded), self.1 + 1);
+    }
+}
+
+impl std::fmt::Display for Share {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{} of {}", self.0, self.1)
+    }
+}
+
+/// The results with one version.
+#[derive(Default)]
+struct Tally {
+    /// The single calls that said OK, before the stops and after them.
+    calls: [Share; 2],
+    /// The calls with `--wait 30s` that said OK: on the calm system, and as soon as a stopped server was back.
+    waits: [Share; 2],
+    waited: Samples,
+    stops: usize,
+    lost: usize,
+    /// The alerts that no stop explains, by check.
+    alerts: BTreeMap<String, usize>,
+    findings: Vec<String>,
+}
+
+struct System<'a> {
+    version: &'a str,
+    plan: &'a Plan<'a>,
+    tally: &'a mut Tally,
+    begun: Instant,
+    cluster: Cluster,
+    admin: Application,
+    streams: Vec<Stream>,
+}
+
+/// Runs the versions side by side.
+pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
+    let mut tallies: Vec<Tally> = versions.iter().map(|_| Tally::default()).collect();
+    let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
+    let ends = join_all(runs).await;
+    say(
+        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | other alerts | allowed stops | messages lost |",
+    )?;
+    say("|---|---|---|---|---|---|---|---|---|")?;
+    for (version, tally) in versions.iter().zip(&tallies) {
+        let Tally { calls: [before, after], waits: [calm, rolling], waited, stops, lost, alerts, .. } = tally;
+        let slowest = waited.max();
+        say(&format!(
+            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {alerts:?} | {stops} | {lost} |"
+        ))?;
+    }
+    tallies.iter().flat_map(|tally| &tally.findings).try_for_each(|text| say(&format!("- {text}")))?;
+    ends.into_iter().collect()
+}
+
+async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::Result<()> {
+    let (extra, accounts) =
+        ("lame_duck_grace_period: 1s\n".to_owned(), Some(streams::ACCOUNTS_SECTION.to_owned()));
+    let layout = Layout { extra, accounts, roomy: true, advertised: true, ..Layout::cluster(3) };
+    let cluster = Cluster::start(layout.version(Some(version))).await?;
+    let (mut streams, mut brief) = (Vec::new(), JoinSet::new());
+    for account in streams::ACCOUNTS {
+        streams.extend(clients::start(&connect(&cluster, account).await?, account).await?);
+    }
+    brief.spawn(clients::come_and_go(streams[0].app.clone()));
+    let (admin, events) =
+        (connect(&cluster, "admin").await?, Events::hear_on(&cluster, "metawatch.alert.>").await?);
+    let mut system = System { version, plan, tally, begun: Instant::now(), cluster, admin, streams };
+    let mut watcher = system.watcher()?;
+    system.ask_for_a_while(0).await?;
+    system.check_copies().await?;
+    system.count_alerts(&events, system.begun, &[]).await;
+    let rolling = Instant::now();
+    for stop in 0..(STOPS * plan.percent).div_ceil(100) {
+        if stop > 0 && stop % 3 == 0 {
+            // A second roll within minutes is a crash loop, whose alert rightly keeps the gate closed.
+            watcher.kill()?;
+            watcher = system.watcher()?;
+        }
+        system.restart(&format!("s{}", stop % 3 + 1), stop % 2 == 0).await?;
+    }
+    system.wait_for_gate("s1", 1).await?;
+    system.ask_for_a_while(1).await?;
+    system.count_alerts(&events, rolling, &OF_STOPS).await;
+    system.last_audit().await;
+    Ok(())
+}
+
+impl System<'_> {
+    /// Starts a watcher with all usual checks, which remembers nothing.
+    fn watcher(&self) -> io::Result<Sidecar> {
+        let state = self.cluster.folder().join(format!("{}.state", self.tally.stops)).display().to_string();
+        let flags = ["--interval", "2s", "--inventory", "30s", "--state", &state];
+        Sidecar::start(&self.cluster, &tools::metawatch()?, "watcher", &self.cluster.urls(), &flags)
+    }
+
+    fn log(&self, text: &str) -> String {
+        let line = format!(
+            "{}, {} s, stop {}: {text}",
+            self.version,
+            self.begun.elapsed().as_secs(),
+            self.tally.stops
+        );
+        progress(&line);
+        line
+    }
+
+    async fn note(&mut self, text: &str, answer: &Value) {
+        self.tally.findings.push(self.log(text));
+        let Some(record) = self.plan.record else { return };
+        let evidence = json!({"answer": answer, "servers": Snapshot::take(&self.admin.0, 3).await});
+        let folder = record.join(format!("{}-{}", self.version, self.tally.findings.len()));
+        if let Err(error) = save(&folder, &evidence, &self.cluster) {
+            self.log(&format!("cannot write to {}: {error}", folder.display()));
+        }
+    }
+
+    async fn gate(&mut self, server: &str, more: &str) -> io::Result<bool> {
+        let answer = ask(&self.cluster.urls(), &format!("ok-to-stop {server} --keep-messages{more}")).await?;
+        if answer["code"] != 0 {
+            self.note(&format!("{server}{more}: {}", super::trial::reasons(&answer)), &answer).await;
+        }
+        Ok(answer["code"] == 0)
+    }
+
+    async fn wait_for_gate(&mut self, server: &str, column: usize) -> io::Result<bool> {
+        let begun = Instant::now();
+        let is_open = self.gate(server, " --wait 30s").await?;
+        self.tally.waits[column].add(is_open);
+        self.tally.waited.push(begun.elapsed());
+        Ok(is_open)
+    }
+
+    /// Asks about each server in turn. Every tenth call waits.
+    async fn ask_for_a_while(&mut self, phase: usize) -> io::Result<()> {
+        let (begun, length) = (Instant::now(), CALM[phase].mul_f64(self.plan.percent as f64 / 100.0));
+        for call in (1..).take_while(|_| begun.elapsed() < length) {
+            let server = format!("s{}", call % 3 + 1);
+            if call % 10 == 0 {
+                self.wait_for_gate(&server, 0).await?;
+                self.audit().await;
+            } else {
+                let is_open = self.gate(&server, "").await?;
+                self.tally.calls[phase].add(is_open);
+            }
+            sleep(Duration::from_secs(3)).await;
+        }
+        self.log(&format!("{} single calls said OK", self.tally.calls[phase]));
+        Ok(())
+    }
+
+    /// Fails if a mirror or a source has copied nothing, so that the system is less busy than it should be.
+    async fn check_copies(&self) -> io::Result<()> {
+        for Stream { app, spec, .. } in self.streams.iter().filter(|it| it.spec.traffic == Traffic::Copied) {
+            let info = app.insist(&format!("$JS.API.STREAM.INFO.{}", spec.name), &json!({})).await?;
+            if info["state"]["messages"] == 0 {
+                return Err(io::Error::other(format!("{} copies nothing: {info}", spec.name)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn count_alerts(&mut self, events: &Events, since: Instant, expected: &[&str]) {
+        for (_, event) in events.since(since).into_iter().filter(|(_, event)| event["state"] == "firing") {
+            let check = event["check"].as_str().unwrap_or_default();
+            if !expected.contains(&check) {
+                *self.tally.alerts.entry(check.to_owned()).or_default() += 1;
+                self.note(&format!("{check} at {}: {}", event["timestamp"], event["summary"]), &event).await;
+            }
+        }
+    }
+
+    /// Stops a server as soon as the gate allows it, and starts it once the others have taken over.
+    async fn restart(&mut self, server: &str, by_lame_duck: bool) -> io::Result<()> {
+        if !self.wait_for_gate(server, 1).await? && !self.gate(server, " --wait 1m").await? {
+            return Ok(());
+        }
+        self.tally.stops += 1;
+        self.log(&format!(
+            "stopping {server} by {}",
+            if by_lame_duck { "lame duck mode" } else { "SIGKILL" }
+        ));
+        if by_lame_duck {
+            self.cluster.lame_duck(server)?;
+            self.cluster.wait_for_end(server).await?;
+        } else {
+            self.cluster.kill(server)?;
+        }
+        let ended = Instant::now();
+        let is_stalled = |stream: &&Stream| {
+            let last = stream.ledger.entries().worked.values().next().copied();
+            stream.spec.rate > 0
+                && stream.spec.config["num_replicas"] == 3
+                && last.is_some_and(|at| at < ended)
+        };
+        while ended.elapsed() < Duration::from_secs(30) && self.streams.iter().any(|it| is_stalled(&it)) {
+            sleep(Duration::from_millis(200)).await;
+        }
+        let stalled: Vec<String> = self.streams.iter().filter(is_stalled).map(Stream::label).collect();
+        if !stalled.is_empty() {
+            self.note(&format!("{stalled:?} took no messages without {server}"), &Value::Null).await;
+        }
+        self.cluster.boot(server)?;
+        self.audit().await;
+        self.cluster.wait_until_well().await
+    }
+
+    /// Reads back what was acknowledged. Returns the streams that cannot be read.
+    async fn audit(&mut self) -> Vec<String> {
+        let owing = || self.streams.iter().filter(|it| !it.ledger.entries().acked.is_empty());
+        let audits = owing().map(async |it| (it.label(), it.ledger.audit(&it.app, it.spec.name).await));
+        let mut unread = Vec::new();
+        for (label, lost) in join_all(audits).await {
+            match lost {
+                None => unread.push(label),
+                Some(0) => {}
+                Some(lost) => {
+                    self.tally.lost += lost;
+                    self.note(&format!("{label} lost {lost} acknowledged messages"), &Value::Null).await;
+                }
+            }
+        }
+        unread
+    }
+
+    /// What a stream does not serve in any of five tries is lost.
+    async fn last_audit(&mut self) {
+        let mut unread = self.audit().await;
+        for _ in 1..5 {
+            let again = self.audit().await;
+            unread.retain(|label| again.contains(label));
+        }
+        let lost = self.streams.iter().filter(|it| unread.contains(&it.label()));
+        self.tally.lost += lost.map(|it| it.ledger.owed().len()).sum::<usize>();
+        if !unread.is_empty() {
+            self.note(&format!("{unread:?} cannot be read"), &Value::Null).await;
+        }
+    }
+}
+
+impl Stream {
+    fn label(&self) -> String {
+        format!("{}/{}", self.account.to_uppercase(), self.spec.name)
+    }
+}

@@ -1,0 +1,164 @@
+//! The application of the busy system: it creates the streams, publishes and works.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use async_nats::HeaderMap;
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::streams::{self, Spec, Traffic, Worker};
+use crate::cluster::application::Application;
+use crate::stops::ledger::{Acked, Ledger};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A stream in use. Its clients end with it.
+pub(crate) struct Stream {
+    pub(super) account: &'static str,
+    pub(super) app: Application,
+    pub(super) spec: Spec,
+    pub(super) ledger: Ledger,
+    _clients: JoinSet<()>,
+}
+
+/// Creates the streams of an account, and starts their clients.
+pub(crate) async fn start(app: &Application, account: &'static str) -> io::Result<Vec<Stream>> {
+    let mut started = Vec::new();
+    for spec in streams::of(account) {
+        let (name, ledger, mut clients) = (spec.name, Ledger::default(), JoinSet::new());
+        app.insist(&format!("$JS.API.STREAM.CREATE.{name}"), &spec.config).await?;
+        for (config, worker) in &spec.consumers {
+            let consumer = format!("{name}.{}", config["durable_name"].as_str().unwrap_or_default());
+            let request = json!({"stream_name": name, "config": config});
+            app.insist(&format!("$JS.API.CONSUMER.CREATE.{consumer}"), &request).await?;
+            if *worker != Worker::Absent {
+                let delivered = spec.config["retention"].is_string().then(|| ledger.clone());
+                clients.spawn(work(app.clone(), consumer, *worker, delivered));
+            }
+        }
+        if [Traffic::Once, Traffic::Sealed].contains(&spec.traffic) {
+            for number in 1..=20 {
+                keep(app.clone(), format!("{name}.once"), number, ledger.clone()).await;
+            }
+        }
+        if spec.traffic == Traffic::Sealed {
+            let mut sealed = spec.config.clone();
+            sealed["sealed"] = json!(true);
+            app.insist(&format!("$JS.API.STREAM.UPDATE.{name}"), &sealed).await?;
+        }
+        if spec.rate > 0 {
+            clients.spawn(publish(app.clone(), name, spec.traffic, spec.rate, ledger.clone()));
+        }
+        started.push(Stream { account, app: app.clone(), spec, ledger, _clients: clients });
+    }
+    Ok(started)
+}
+
+/// Publishes a message that the stream must keep once it has acknowledged it.
+async fn keep(app: Application, subject: String, number: u64, ledger: Ledger) {
+    let sent = Instant::now();
+    let ack = app.ask(&subject, number.to_string(), TIMEOUT).await.unwrap_or_default();
+    let Some(sequence) = ack["seq"].as_u64() else { return };
+    let mut entries = ledger.entries();
+    entries.worked.insert(String::new(), sent);
+    // Reading every payload back would double the load. The sequences of all are checked.
+    entries.acked.insert(number, Acked { sequence, expires: None, verified: !number.is_multiple_of(12) });
+}
+
+async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate: u32, ledger: Ledger) {
+    let (mut ticks, mut requests) = (interval(Duration::from_secs(1) / rate), JoinSet::new());
+    for number in 1_u64.. {
+        ticks.tick().await;
+        while requests.try_join_next().is_some() {}
+        let (subject, headers) = message(traffic, number);
+        let subject = format!("{stream}.{subject}");
+        let Some(headers) = headers else {
+            requests.spawn(keep(app.clone(), subject, number, ledger.clone()));
+            continue;
+        };
+        let mut map = HeaderMap::new();
+        headers.into_iter().for_each(|(name, value)| map.insert(name, value));
+        app.0.publish_with_headers(subject, map, number.to_string().into()).await.ok();
+        if traffic == Traffic::Objects && number % 3 == 2 && number > 30 {
+            let old = json!({"filter": format!("{stream}.chunks.{}", number / 3 - 10)}).to_string();
+            let app = app.clone();
+            requests.spawn(async move {
+                app.ask(&format!("$JS.API.STREAM.PURGE.{stream}"), old, TIMEOUT).await.ok();
+            });
+        }
+    }
+}
+
+/// Returns the end of the subject of a message, and its headers; `None` for one that must be kept.
+fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, &'static str)>>) {
+    let (rollup, key) = (("Nats-Rollup", "sub"), format!("key.{}", number * 7 % 53));
+    match (traffic, number) {
+        (Traffic::Kept, _) => ((if number % 10 == 3 { "rare" } else { "usual" }).to_owned(), None),
+        (Traffic::Keys | Traffic::Ttls, _) if number.is_multiple_of(6) => (format!("new.{number}"), None),
+        (Traffic::Keys, _) if number % 2 == 1 => ("hot".to_owned(), Some(Vec::new())),
+        (Traffic::Keys, _) if number % 30 == 2 => (key, Some(vec![("KV-Operation", "PURGE"), rollup])),
+        (Traffic::Keys, _) if number % 30 == 4 => (key, Some(vec![("KV-Operation", "DEL")])),
+        (Traffic::Objects, _) if number % 3 == 2 => (format!("meta.{}", number / 3 % 10), Some(vec![rollup])),
+        (Traffic::Objects, _) => (format!("chunks.{}", number / 3), Some(Vec::new())),
+        (Traffic::Rollups, _) if number.is_multiple_of(200) => (key, Some(vec![("Nats-Rollup", "all")])),
+        (Traffic::Rollups, _) if number.is_multiple_of(10) => (key, Some(vec![rollup])),
+        (Traffic::Ttls, _) => (key, Some(vec![("Nats-TTL", if number % 2 == 1 { "2s" } else { "20s" })])),
+        _ => (key, Some(Vec::new())),
+    }
+}
+
+/// Pulls from a consumer, given as `STREAM.name`. What a queue has delivered goes into its ledger.
+async fn work(app: Application, consumer: String, worker: Worker, queue: Option<Ledger>) {
+    let (next, inbox) = (format!("$JS.API.CONSUMER.MSG.NEXT.{consumer}"), app.0.new_inbox());
+    let pull = json!({"batch": 200, "expires": 2_000_000_000}).to_string();
+    let (mut pulls, mut deliveries) = (interval(Duration::from_millis(1_900)), 0_u64);
+    pulls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let Ok(mut messages) = app.0.subscribe(inbox.clone()).await else { return };
+    loop {
+        let message = tokio::select! {
+            _ = pulls.tick() => {
+                app.0.publish_with_reply(next.clone(), inbox.clone(), pull.clone().into()).await.ok();
+                continue;
+            }
+            Some(message) = messages.next() => message,
+        };
+        let (Some(reply), Ok(number)) = (message.reply, serde_json::from_slice::<u64>(&message.payload))
+        else {
+            continue;
+        };
+        queue.iter().for_each(|ledger| ledger.entries().consumed.extend([number]));
+        deliveries += 1;
+        if worker != Worker::Failing || !(number.is_multiple_of(20) || deliveries.is_multiple_of(9)) {
+            app.0.publish(reply, "+ACK".into()).await.ok();
+        }
+    }
+}
+
+/// Creates a stream every 5 s, writes to it, and deletes it 4 s later. A client watches keys meanwhile.
+pub(super) async fn come_and_go(app: Application) {
+    let api = async |api: String, request: Value| {
+        app.ask(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await
+    };
+    for number in 0_u64.. {
+        let name = format!("BRIEF{number}");
+        let replicas = if number % 3 == 2 { 1 } else { 3 };
+        api(format!("STREAM.CREATE.{name}"), json!({"name": name, "num_replicas": replicas})).await.ok();
+        let watch = json!({"ack_policy": "none", "num_replicas": 1, "mem_storage": true,
+            "deliver_subject": app.0.new_inbox()});
+        api("CONSUMER.CREATE.KV_LATEST".to_owned(), json!({"stream_name": "KV_LATEST", "config": watch}))
+            .await
+            .ok();
+        for _ in 0..8 {
+            app.0.publish(name.clone(), "x".into()).await.ok();
+            sleep(Duration::from_millis(500)).await;
+        }
+        let is_there = |error: io::Error| !error.to_string().contains("stream not found");
+        while api(format!("STREAM.DELETE.{name}"), json!({})).await.is_err_and(is_there) {
+            sleep(Duration::from_secs(1)).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
