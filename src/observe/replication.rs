@@ -108,7 +108,7 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest sequence of its replicas, and the one that each must have reached.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
-    /// Why its replicas differ in their numbers of messages, although none lacks any.
+    /// Why its replicas differ in their numbers of messages, where that is not taken for a hole.
     pub(crate) excuse: Option<Excuse>,
     /// Whether another list could show a hole, or that there is none.
     is_unsettled: bool,
@@ -216,7 +216,7 @@ impl<'a> Evidence<'a> {
         for peer in members.iter().copied() {
             let holes = Lists::new(before, asset, earlier, latest).holes(peer);
             replicas.insert(peer, self.replica(peer, leader, target, holes.lacks, is_replicated));
-            (excuse, is_unsettled) = (excuse.or(holes.excuse), is_unsettled || holes.is_unsettled);
+            (excuse, is_unsettled) = (excuse.max(holes.excuse), is_unsettled || holes.is_unsettled);
         }
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));

@@ -48,7 +48,7 @@ pub(crate) fn sample_wanted(earlier: &Census, later: &Census) -> Option<Scope> {
 pub(super) struct Holes {
     /// How many messages another replica has beyond its own, without an excuse.
     pub(super) lacks: u64,
-    /// Why it has fewer messages than another one, although it lacks none.
+    /// Why a difference from another replica does not count.
     pub(super) excuse: Option<Excuse>,
     /// Whether another list could change this.
     pub(super) is_unsettled: bool,
@@ -77,6 +77,8 @@ enum Shown {
     Whole,
     /// The replica lacks at least so many messages.
     Short(u64),
+    /// It has at least so many more than the other.
+    Long(u64),
     /// The messages that only one of the two has been sent could hide a hole.
     Unclear,
 }
@@ -102,6 +104,9 @@ impl<'a> Lists<'a> {
                     None => holes.lacks = holes.lacks.max(*shortfall),
                 }
             }
+        }
+        if holes.is_unsettled && holes.lacks == 0 && !self.asset.samples.is_empty() {
+            holes.excuse = Some(Excuse::Traffic);
         }
         holes
     }
@@ -139,8 +144,17 @@ impl Pair<'_> {
         let mut lasting = 0;
         // The first lists that settle it decide. Later ones were taken for other streams.
         for seen in (1..=shown.len()).map(|count| &shown[..count]) {
-            let whole = seen.iter().filter(|it| matches!(it, Shown::Whole)).count();
-            let short: Vec<u64> = seen.iter().filter_map(|it| it.shortfall()).collect();
+            let (mut whole, mut short, mut long) = (0, Vec::new(), Vec::new());
+            for shown in seen {
+                match *shown {
+                    Shown::Whole => whole += 1,
+                    Shown::Short(messages) => short.push(messages),
+                    Shown::Long(messages) => long.push(messages),
+                    Shown::Unclear => {}
+                }
+            }
+            // A surplus counts when it recurs. Otherwise it is traffic, which can as well hide a hole.
+            whole += most_common(&long).1.saturating_sub(1);
             let (size, alike) = most_common(&short);
             let against = seen.len() - short.len();
             if whole >= short.len() + WHOLE_LEAD {
@@ -182,6 +196,8 @@ impl Pair<'_> {
         let (least, most, expired) = (one.min(two), one.max(two), i128::from(self.expired(own, other)));
         if least > expired {
             Shown::Short(u64::try_from(least - expired).unwrap_or(u64::MAX))
+        } else if most < 0 {
+            Shown::Long(u64::try_from(-most).unwrap_or(u64::MAX))
         } else if least >= 0 || most <= expired {
             Shown::Whole
         } else {
@@ -206,15 +222,6 @@ impl Pair<'_> {
         let ((then, _), (now, other)) = (self.earliest(), *self.counts.get(1).unwrap_or(&self.counts[0]));
         let lacked = then.removed().min(now.removed());
         lacked.saturating_sub(other.removed().saturating_add(self.expired(then, other)))
-    }
-}
-
-impl Shown {
-    fn shortfall(self) -> Option<u64> {
-        match self {
-            Self::Short(messages) => Some(messages),
-            Self::Whole | Self::Unclear => None,
-        }
     }
 }
 

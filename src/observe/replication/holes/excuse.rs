@@ -14,6 +14,8 @@ pub(crate) enum Excuse {
     Acknowledged,
     /// After a crash, a replica has got back revisions that a purge of their key had removed.
     Purged,
+    /// The difference was another one in nearly every list, so a small hole cannot be ruled out.
+    Traffic,
 }
 
 impl Excuse {
@@ -22,6 +24,7 @@ impl Excuse {
         match self {
             Self::Acknowledged => "a replica keeps messages that no consumer waits for",
             Self::Purged => "a replica has more revisions of the same keys, as after a purge and a crash",
+            Self::Traffic => "its counts change too fast to rule out a small hole",
         }
     }
 }

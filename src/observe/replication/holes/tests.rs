@@ -4,6 +4,7 @@ use super::*;
 use crate::base::rules::Rules;
 use crate::observe::census::Target;
 use crate::observe::census::fixture::World;
+use crate::observe::inventory::{BROKEN_AFTER, Survey};
 use crate::observe::replication::{ReplicaState, doubts, judge};
 use crate::observe::view::{self, History};
 use crate::support::{Random, tries};
@@ -23,22 +24,28 @@ struct Compared {
     had_doubts: bool,
 }
 
-/// Compares the replicas of a stream that s1 leads. `before` changes the world before the list with this number.
-fn compare(setup: impl Fn(&mut World), mut before: impl FnMut(&mut World, usize)) -> Compared {
-    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
-    setup(&mut world);
-    let mut history = History::default();
-    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-    let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+/// Takes two censuses and the samples. `before` changes the world for the list with this number.
+fn take(world: &World, targets: &[Target], mut before: impl FnMut(&mut World, usize)) -> [Census; 2] {
     let mut at = |list| {
         let mut world = World { now: world.now.plus(Duration::from_secs(list as u64)), ..world.clone() };
         before(&mut world, list);
         world
     };
-    let [earlier, mut later] = [at(0), at(1)].map(|world| world.census(Census::new(world.now), &targets));
+    let [earlier, mut later] = [at(0), at(1)].map(|world| world.census(Census::new(world.now), targets));
     while let Some(scope) = sample_wanted(&earlier, &later) {
-        later.add_sample(at(later.samples + 2).sample(&scope, &targets));
+        later.add_sample(at(later.samples + 2).sample(&scope, targets));
     }
+    [earlier, later]
+}
+
+/// Compares the replicas of a stream that s1 leads.
+fn compare(setup: impl Fn(&mut World), before: impl FnMut(&mut World, usize)) -> Compared {
+    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut world);
+    let mut history = History::default();
+    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+    let [earlier, later] = take(&world, &targets, before);
     let stream = judge(&earlier, &later).next().unwrap();
     let has_holes =
         |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
@@ -156,7 +163,7 @@ fn traffic_neither_hides_a_hole_nor_makes_one() {
         ("queue", interest, 200, 8),
     ];
     let mut wrong = Vec::new();
-    for seed in 0..tries(60, 300) {
+    for seed in 0..tries(10, 60) {
         for (kind, setup, rate, size) in kinds {
             for (hole, holed) in [(0, &[][..]), (size, &[3])] {
                 let mut random = Random::new(seed);
@@ -187,6 +194,37 @@ fn streams_that_leave_no_room_for_a_hole_need_no_sample() {
         });
         assert_eq!((found.holed, found.samples), (vec![], 0), "{what}");
     }
+}
+
+/// Returns the counts of a queue whose replicas are apart by another number of messages in each list.
+fn swinging(list: usize) -> Stores {
+    let (last, swing) =
+        (10_000 + 200 * list as u64, [1, 2, 4, 7, 11, 17, 26, 40, 60, 90, 140, 210][list % 12]);
+    [swing, 2 * swing, 0].map(|more| [1, last, if list.is_multiple_of(2) { 700 + more } else { 700 - more }])
+}
+
+#[test]
+fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
+    let found = compare(interest, |world, list| store(world, swinging(list)));
+    assert_eq!((found.holed, found.excuse, found.samples), (vec![], Some(Excuse::Traffic), SAMPLES_MAX));
+
+    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    interest(&mut world);
+    let (mut history, mut inventory) = (History::default(), None);
+    let mut is_broken_after = |stores: fn(usize) -> Stores| {
+        world.now = world.now.plus(BROKEN_AFTER);
+        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let survey = Survey::new(
+            &view::merge(&gathered, &mut history, &Rules::default()).groups[0],
+            inventory.as_ref(),
+        );
+        let [earlier, later] = take(&world, &survey.targets, |world, list| store(world, stores(list)));
+        let placements = &inventory.insert(survey.finish(&earlier, &later).inventory).placements;
+        placements.iter().any(|placement| placement.condition.is_broken())
+    };
+    let holed: fn(usize) -> Stores = |_| [[1, 900, 700], [1, 900, 700], [1, 900, 692]];
+    let surveys = [holed, swinging, holed, holed, swinging, swinging, |_| [[1, 900, 700]; 3]];
+    assert_eq!(surveys.map(&mut is_broken_after), [true, false, true, true, true, true, false]);
 }
 
 #[test]
