@@ -55,6 +55,8 @@ enum Finding {
 pub(crate) struct Plan<'a> {
     pub(crate) seed: u64,
     pub(crate) percent: usize,
+    /// How often the busy system is rolled.
+    pub(crate) rolls: usize,
     /// Only faults whose name holds this are made.
     pub(crate) fault: &'a str,
     /// The folder for the evidence of each finding.

@@ -27,7 +27,6 @@ use streams::Traffic;
 pub(crate) const VERSIONS: [&str; 3] = ["2.10.25", "2.12.8", "2.15.1"];
 /// For how long the gate is asked before the stops, and after them.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
-const STOPS: usize = 36;
 /// The checks that are right to fire when servers are stopped and killed.
 const OF_STOPS: [&str; 2] = ["META_001", "SERVER_008"];
 
@@ -110,7 +109,7 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
     system.check_copies().await?;
     system.count_alerts(&events, system.begun, &[]).await;
     let rolling = Instant::now();
-    for stop in 0..(STOPS * plan.percent).div_ceil(100) {
+    for stop in 0..3 * plan.rolls {
         if stop > 0 && stop % 3 == 0 {
             // A second roll within minutes is a crash loop, whose alert rightly keeps the gate closed.
             watcher.kill()?;
