@@ -82,6 +82,8 @@ commands:
   stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
            right; takes --seed, --fault, and a folder for the evidence in --record; about 20 minutes
+  stops --busy  three servers with 35 busy streams of every kind on each of 2.10, 2.12 and 2.15: how often the gate opens in
+           15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   upgrade  five servers with sidecars, Prometheus and Alertmanager: the pages of a rolling upgrade, of a crash during a
            stop and of an overdue server, the history, and the idle cost; about 4 minutes plus --grace
@@ -116,6 +118,7 @@ struct Arguments {
     command: String,
     rounds: usize,
     percent: usize,
+    busy: bool,
     version: Option<String>,
     fault: String,
     churn: churn::Churn,
@@ -156,6 +159,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         command: String::new(),
         rounds: 5,
         percent: 100,
+        busy: false,
         version: None,
         fault: String::new(),
         churn: churn::Churn {
@@ -178,6 +182,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         match word.as_str() {
             "--rounds" => arguments.rounds = count(&word, &value()?)?,
             "--percent" => arguments.percent = count(&word, &value()?)?,
+            "--busy" => arguments.busy = true,
             "--version" => arguments.version = Some(value()?),
             "--streams" => arguments.churn.streams = count(&word, &value()?)?,
             "--sidecars" => arguments.churn.sidecars = count(&word, &value()?)?,
@@ -227,15 +232,29 @@ fn takes_numbers(command: &str) -> bool {
 }
 
 async fn measure(arguments: &Arguments) -> io::Result<()> {
-    let usual: &[&str] = if arguments.command == "stops" { &stops::VERSIONS } else { &assets::VERSIONS };
+    let usual: &[&str] = match arguments.command.as_str() {
+        "stops" if arguments.busy => &stops::busy::VERSIONS,
+        "stops" => &stops::VERSIONS,
+        _ => &assets::VERSIONS,
+    };
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
     let (percent, record) = (arguments.percent, arguments.churn.record.as_deref());
     match arguments.command.as_str() {
         "impact" => assets::impact(&versions, percent).await,
         "rolls" => rolls::run(&versions, arguments.rounds, percent, record).await,
         "stops" => {
-            let plan = stops::Plan { seed: arguments.churn.seed, percent, fault: &arguments.fault, record };
-            stops::run(&versions, &plan).await
+            let plan = stops::Plan {
+                seed: arguments.churn.seed,
+                percent,
+                rolls: arguments.rounds,
+                fault: &arguments.fault,
+                record,
+            };
+            if arguments.busy {
+                stops::busy::run(&versions, &plan).await
+            } else {
+                stops::run(&versions, &plan).await
+            }
         }
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,

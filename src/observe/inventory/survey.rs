@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{BROKEN_AFTER, Backlog, Holder, Inventory, LOSS_SHOWN, Loss, LostStream, Placement, Sequences};
 use crate::name::{Name, PeerId};
 use crate::observe::census::{AccountNames, AssetKey, Census, Health, Raftz, Reporter, Target};
-use crate::observe::replication::{self, Change, Condition, JudgedAsset, ReplicaState};
+use crate::observe::replication::{self, Change, Condition, Excuse, JudgedAsset, ReplicaState};
 use crate::stamp::{Stamp, between};
 use crate::view::GroupView;
 
@@ -133,7 +133,7 @@ struct Draft<'a> {
     now_ns: i64,
     /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
-    /// The earlier condition of each asset that had a replica which could not write.
+    /// The earlier condition of each asset that had a replica which could not write, or a lasting hole.
     failed: BTreeMap<AssetKey, &'a Condition>,
     placements: BTreeMap<(BTreeSet<PeerId>, Condition, Option<i64>), Placement>,
     accounts: AccountNames,
@@ -153,7 +153,13 @@ impl<'a> Draft<'a> {
             survey.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
-        let has_failed = |it: &&Placement| it.condition.flaws.values().any(|state| state.cannot_write());
+        let has_failed = |it: &&Placement| {
+            let has_lasted = is_calm && survey.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
+            it.condition
+                .flaws
+                .values()
+                .any(|state| state.cannot_write() || (has_lasted && *state == ReplicaState::Holes))
+        };
         let failed = survey.before.placements.iter().filter(has_failed);
         Self {
             failed: failed.flat_map(|it| it.keys().map(move |key| (key, &it.condition))).collect(),
@@ -198,6 +204,13 @@ impl<'a> Draft<'a> {
     fn condition(&self, asset: &JudgedAsset<'_>) -> Condition {
         let mut condition = Condition::of(asset);
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
+        // Lists that show nothing either way do not show that a hole is gone.
+        let holed = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
+        for (peer, state) in holed.filter(|_| asset.excuse == Some(Excuse::Traffic)) {
+            if asset.replicas.contains_key(peer) {
+                condition.flaws.entry(*peer).or_insert(*state);
+            }
+        }
         let failed = earlier
             .flaws
             .iter()
