@@ -28,7 +28,8 @@
 //! asks the servers after the alert has been published, and [`pipeline::Pipeline::answer`] turns the replies
 //! into an event ([`diagnosis`]). No alert waits for this. Two facts about a whole group, which no other
 //! reply contains, also enter the next epoch: whether its members see the leader that they name, and which
-//! peers they expect ([`view::History::apply_raft_replies`]).
+//! peers they expect ([`view::History::apply_raft_replies`]). So does what a server says about its own meta Raft
+//! node, such as a failed write; `decide::health_questions` chooses whom to ask about that.
 //!
 //! A second path runs beside it, and the first never waits for it. `observe::census` holds what the servers say
 //! about their streams and consumers, and `observe::replication` makes the one judgement of each replica and each
@@ -72,6 +73,7 @@
 //! - Missing evidence never counts as health. A verdict has five values ([`check::Verdict`]), and only
 //!   `Clear` and `Gone` are evidence that an alert is over ([`alert`]). An alert whose subject no epoch has
 //!   shown for 10 minutes ends too, and its event says exactly that.
+//! - An answer is no health either. A peer is well only while its leader hears it and it reports no write error.
 //! - A peer counts as removed only if the members that had to agree on the removal were able to
 //!   ([`view::UnagreedRemoval`]).
 //! - Time in which metawatch itself saw nothing counts against no server, unless every server has a new id

@@ -57,10 +57,11 @@ impl MetaHealth {
     }
 
     /// Whether a peer that answers no epoch replies when it is asked directly. A server that has just started or
-    /// thawed does that for a moment, until its routes are up. So a peer that we have watched must do it twice.
-    pub(crate) fn replies_directly(&self, peer: &PeerView) -> bool {
+    /// thawed does that for a moment, until its routes are up, so it must reply twice.
+    pub(crate) fn replies_directly(&self, peer: &PeerView, may_have_thawed: bool) -> bool {
+        let has_started = !peer.server_id.is_empty() && peer.server_id != self.run;
         let lasts = |(first, last): (Stamp, Stamp)| last.since(first) >= HEALTH_ASKED_EVERY / 2;
-        self.replied.is_some_and(|replied| lasts(replied) || peer.last_heard.is_none())
+        self.replied.is_some_and(|replied| lasts(replied) || !(has_started || may_have_thawed))
     }
 }
 

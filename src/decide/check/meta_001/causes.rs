@@ -77,7 +77,9 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<St
     facts.set(Overloaded, group.silent_leader == Some(peer.id) && history.is_flooding(group, peer));
     facts.set(RoutesStale, history.routes_went_stale(group, peer));
     let is_routed = shown.routes.values().any(|route| *route == Route::Held);
-    let replies = history.meta_health(group, peer.id).is_some_and(|own| own.replies_directly(peer));
+    let replies = history
+        .meta_health(group, peer.id)
+        .is_some_and(|own| own.replies_directly(peer, facts.has(RoutesStale)));
     facts.set(RepliesDirectly, replies && !is_routed);
     facts.set(NamesChanged, new_names(case).is_some());
     facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));

@@ -202,12 +202,17 @@ pub(super) fn write_error<'a>(group: &GroupView, peer: &PeerView, context: &Cont
 
 /// Whether a peer that answers us has been out of contact with its leaders for too long.
 fn is_unheard(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> bool {
+    let limit = context.rules.lost_contact;
+    // No list shows the contact if the leader is hidden from us, but a server without JetStream has none.
+    if group.followed && peer.member && peer.answer == Answer::Disabled {
+        let off_for = peer.symptoms.down_since.map(|since| context.now.since(since));
+        return off_for > Some(limit * LOST_CONTACT_ALONE_FACTOR) && !peer.symptoms.said_removed;
+    }
     // A peer that has only just returned is heard with the next heartbeat, however old the last contact is.
     let watched = context.history.unheard_for(group, peer.id).filter(|watched| *watched >= STANDSTILL_MIN);
     let Some(watched) = watched else { return false };
     let away = if let Contact::Away(away) = peer.contact { away } else { Duration::ZERO };
     let back = peer.back_since.max(context.history.restarted_at(group, peer.id));
-    let limit = context.rules.lost_contact;
     if back.is_some_and(|back| context.now.since(back) < away) {
         // The leader's figure includes its absence, and a server that starts says itself that it has no leader.
         return watched > limit * LOST_CONTACT_ALONE_FACTOR;
