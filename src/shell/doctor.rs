@@ -27,6 +27,7 @@ use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::publish::Mode;
 use crate::stamp::Stamp;
+use crate::tools::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
 use crate::tools::doctor::layout;
 use others::Others;
 use probe::{Answers, Probe, Wanted};
@@ -83,6 +84,11 @@ pub(crate) async fn examine_users(
             }
         },
     }
+    if seen == Visibility::WrongAccount {
+        (examination.tell)(forwarders::outside("with this login, forward would run"));
+    } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
+        (examination.tell)(item);
+    }
     (examination.tell)(state::item(&options.state).await);
     if seen == Visibility::WrongAccount {
         return Ok(Examined { users, system: None });
@@ -118,6 +124,19 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
         }
     }
     None
+}
+
+/// Looks for forwarders outside the system account. It asks only if the user is known to have the permission,
+/// which a watcher does not need.
+async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) -> Option<Item> {
+    if !info.is_some_and(|info| info.may(Operation::Publish, PING_SUBSZ)) {
+        return Some(forwarders::unknown("this user may not list subscriptions"));
+    }
+    let mut subscribers = async |subject: &str| {
+        let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), Wanted::All).await;
+        Subscribers::of(subject, answers.came.iter().map(|(payload, _)| payload.as_slice()))
+    };
+    forwarders::judge(&subscribers(&forwarders::marker(prefix)).await, &subscribers(PING_SUBSZ).await)
 }
 
 /// What to check, and where to report the findings.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::base::name::join_some;
 use crate::base::stamp::Stamp;
 pub use crate::compat::shell::forward::{forward, test_receivers};
 use crate::shell::clock::Clock;
@@ -22,8 +23,10 @@ use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::nats::config::{ConnectConfig, Env, Secret};
-use crate::shell::nats::connect::{Retry, connect_subscriber};
+use crate::shell::nats::connect::{Retry, Roamer, connect_subscriber};
 use crate::shell::nats::listen::overdue;
+use crate::shell::service_manager::StatusLine;
+use crate::tools::doctor::forwarders;
 use crate::tools::forward::answer::{Answer, Meaning};
 use crate::tools::forward::{Forward, ForwardRules, Link, ReceiverKind};
 use feed::Feed;
@@ -92,6 +95,8 @@ pub(crate) async fn run(
         })
     };
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
+    let connection = &connection.beside_state(saver.path.as_deref());
+    let status = StatusLine::of(env);
     let mut forward = forwarder(&receivers, options, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
@@ -100,6 +105,7 @@ pub(crate) async fn run(
     forward.set_link(Link::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new() };
+    let show = |failure: &Failure| status.show_failure(failure);
     // Even without a connection, receivers must learn that no heartbeat arrives.
     let link = tokio::select! {
         biased;
@@ -107,11 +113,12 @@ pub(crate) async fn run(
             driver.leave().await;
             return Ok(());
         }
-        link = connect_subscriber(connection, Retry::Forever, &options.prefix) => link?,
+        link = connect_subscriber(connection, Retry::Forever, &options.prefix, show) => link?,
         never = driver.forever() => match never {},
     };
     let (alerts_on, _) = feed::subjects(&options.prefix);
     let server = link.client.server_info().server_name;
+    link.spawn(warn_outside_system_account);
     let mut feed = Feed::open(link, &options.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
@@ -123,11 +130,26 @@ pub(crate) async fn run(
             input = driver.step(feed.next()) => input,
         };
         if let Some(input) = input {
+            if let Some(link) = input.link() {
+                status.show(&driver.status(link));
+            }
             feed.handle(input, &mut driver.forward, clock).await?;
         }
     }
     driver.leave().await;
     Ok(())
+}
+
+async fn warn_outside_system_account(link: Roamer) {
+    let hint = forwarders::REMEDY;
+    match link.is_in_system_account().await {
+        Some(true) => {}
+        Some(false) => tracing::warn!(hint, "forward runs outside the system account: {}", forwarders::RISK),
+        None => tracing::info!(
+            "cannot tell whether forward runs in the system account. If it does not, {}",
+            forwarders::RISK
+        ),
+    }
 }
 
 /// Posts a test alert to every receiver. Returns the name of each, its answer, and what it says if it refuses.
@@ -186,6 +208,16 @@ struct Driver {
 enum Never {}
 
 impl Driver {
+    /// Returns the line for the service manager.
+    fn status(&self, link: Link) -> String {
+        let names = self.receivers.iter().map(|receiver| receiver.name.clone());
+        match link {
+            Link::Up => format!("forwarding to {}", join_some(names)),
+            Link::Lost => "the connection is lost; looking for a server".to_owned(),
+            Link::NotAdmitted => "the servers refuse the login: correct or renew it, and restart".to_owned(),
+        }
+    }
+
     /// Does what is due, again and again, without receiving anything.
     async fn forever(&mut self) -> Never {
         loop {

@@ -6,12 +6,18 @@
 //! later.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::daemon::{Progress, Supervision};
+use crate::name::printable;
 use crate::shell::clock::Clock;
 use crate::shell::config::Env;
+use crate::shell::failure::Failure;
 use crate::stamp::Stamp;
+
+/// How many characters of a failure are shown before its hint. It may name every server.
+const FAILURE_SHOWN_MAX: usize = 300;
 
 /// How to reach the service manager, from the environment of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,20 +62,25 @@ pub fn is_journal(env: &Env) -> bool {
 /// The service manager to notify. Without one, nothing is sent.
 #[derive(Debug, Default)]
 pub(super) struct ServiceManager {
-    channel: Option<(Channel, Supervision)>,
+    channel: Option<(Arc<Channel>, Supervision)>,
 }
 
 impl ServiceManager {
     /// Opens the socket. If that fails, logs it once and goes on without.
     pub(super) fn open(options: Option<&NotifyOptions>) -> Self {
         let opened = options.and_then(|options| match Channel::open(&options.socket) {
-            Ok(channel) => Some((channel, Supervision::new(options.watchdog))),
+            Ok(channel) => Some((Arc::new(channel), Supervision::new(options.watchdog))),
             Err(error) => {
                 tracing::warn!(%error, "cannot notify the service manager ($NOTIFY_SOCKET)");
                 None
             }
         });
         Self { channel: opened }
+    }
+
+    /// Returns a way to set the status while [`Self::wait`] runs.
+    pub(super) fn status_line(&self) -> StatusLine {
+        StatusLine(self.channel.as_ref().map(|(channel, _)| Arc::clone(channel)))
     }
 
     /// Sends what is due now.
@@ -93,6 +104,43 @@ impl ServiceManager {
             tokio::time::sleep_until(clock.instant(self.wake_by(now.plus(Duration::from_secs(60))))).await;
         }
     }
+}
+
+/// The line that `systemctl status` shows, even to users who may not read the log.
+#[derive(Debug)]
+pub(super) struct StatusLine(Option<Arc<Channel>>);
+
+impl StatusLine {
+    pub(super) fn of(env: &Env) -> Self {
+        Self(NotifyOptions::of(env).and_then(|options| Channel::open(&options.socket).ok()).map(Arc::new))
+    }
+
+    pub(super) fn show(&self, status: &str) {
+        if let Some(channel) = &self.0 {
+            channel.send(&format!("STATUS={}\n", printable(status)));
+        }
+    }
+
+    pub(super) fn show_failure(&self, failure: &Failure) {
+        self.show(&failure_status(failure));
+    }
+}
+
+/// Returns what is wrong and what to correct. A service is configured by variables, so the hint names those in
+/// place of flags.
+fn failure_status(failure: &Failure) -> String {
+    let message = failure.to_string();
+    let message = match message.char_indices().nth(FAILURE_SHOWN_MAX) {
+        Some((end, _)) => format!("{}…", &message[..end]),
+        None => message,
+    };
+    let as_variable = |word: &str| match word.strip_prefix("--") {
+        // `run` and `forward` have different variables for `--state`.
+        None | Some("state") => word.to_owned(),
+        Some(flag) => format!("METAWATCH_{}", flag.to_uppercase().replace('-', "_")),
+    };
+    let hint: Vec<String> = failure.hint().split(' ').map(as_variable).collect();
+    format!("error: {message}; hint: {}", hint.join(" "))
 }
 
 #[cfg(unix)]
@@ -142,6 +190,20 @@ impl Channel {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shell::failure::FailureKind;
+
+    #[test]
+    fn a_status_names_variables_and_keeps_its_hint_behind_any_number_of_servers() {
+        let message = "nats://ä:4222 refuses the user and the password; ".repeat(40);
+        let failure =
+            Failure::new(FailureKind::Credentials, message, "check --user and --inbox-prefix, or so");
+        let status = failure_status(&failure);
+        assert!(
+            status.ends_with("…; hint: check METAWATCH_USER and METAWATCH_INBOX_PREFIX, or so"),
+            "{status}"
+        );
+        assert!(status.len() < 500, "{status}");
+    }
 
     #[test]
     fn a_service_manager_is_known_by_its_variables_and_its_watchdog_by_our_own_number() {

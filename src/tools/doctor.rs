@@ -5,6 +5,7 @@
 //! never counts as health: what could not be checked is [`Outcome::Unknown`], and then the overall result is
 //! not good.
 
+pub(crate) mod forwarders;
 pub mod judge;
 pub(crate) mod layout;
 pub(crate) mod remedy;
@@ -95,7 +96,7 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Item {
     /// The topic: `connection`, `account`, `right`, `versions`, `group`, `clocks`, `watchers`, `alerts`,
-    /// `stream`, `state`, `layout`, `test`. Text shows `right` as `permission`.
+    /// `forward`, `stream`, `state`, `layout`, `test`. Text shows `right` as `permission`.
     pub topic: &'static str,
     /// The result.
     pub outcome: Outcome,

@@ -86,6 +86,35 @@ fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_ab
     }
 }
 
+#[tokio::test]
+async fn the_status_of_both_services_says_which_login_to_correct() {
+    let cluster = super::doctor::alone(Layout::cluster(1)).await;
+    let empty = cluster.folder().join("nats.creds");
+    std::fs::write(&empty, "\n").unwrap();
+    let wrong = [("METAWATCH_USER", "admin"), ("METAWATCH_PASSWORD", "wrong")];
+    for (number, (login, words)) in
+        [(&wrong[..], "refuses the user"), (&[], "no login is given")].iter().enumerate()
+    {
+        for command in ["run", "forward"] {
+            let path = cluster.folder().join(format!("{command}-{number}"));
+            let mut manager = Manager::new(&SocketAddr::from_pathname(&path).unwrap());
+            let _service = tokio::process::Command::new(METAWATCH)
+                .args([command, "--no-context", "--server", &cluster.urls(), "--state", "none"])
+                .env_clear()
+                .envs([("NOTIFY_SOCKET", &path), ("NATS_CREDS", &empty)])
+                .env("METAWATCH_WEBHOOK", "http://127.0.0.1:9/")
+                .envs(login.iter().copied())
+                .stderr(Stdio::null())
+                .kill_on_drop(true)
+                .spawn()
+                .unwrap();
+            manager.receive("STATUS=error: ");
+            let status = &manager.heard[manager.passed - 1];
+            assert!(status.contains(words) && status.contains("METAWATCH_PASSWORD"), "{command}: {status}");
+        }
+    }
+}
+
 #[test]
 fn lines_for_the_journal_have_no_time_of_their_own_and_all_others_have() {
     use std::os::linux::fs::MetadataExt;

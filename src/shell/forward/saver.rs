@@ -1,6 +1,7 @@
 //! Saves what `forward` continues with after a restart.
 
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,6 +27,7 @@ const LOOK: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(super) struct Saver {
     file: Option<(StateWriter<SavedForward>, Arc<Outcome>)>,
+    pub(super) path: Option<PathBuf>,
     /// How many states were passed to the writer.
     given: u64,
     /// The revision of the last of them.
@@ -44,10 +46,10 @@ impl Saver {
     /// Opens the file, and returns the saved state.
     pub(super) fn open(location: &StateLocation) -> Result<(Self, Option<SavedForward>), Failure> {
         let Some((file, held)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
-        let path = file.path().display().to_string();
-        tracing::debug!(file = path, "undelivered alerts are saved");
+        let path = file.path().to_owned();
+        tracing::debug!(file = %path.display(), "undelivered alerts are saved");
         let outcome = Arc::new(Outcome::default());
-        let (shared, of_thread) = (outcome.clone(), path);
+        let (shared, of_thread) = (outcome.clone(), path.display().to_string());
         let saved = move |result: Result<(), String>| {
             let failing = shared.failing.swap(result.is_err(), Ordering::SeqCst);
             shared.done.fetch_add(1, Ordering::SeqCst);
@@ -66,7 +68,7 @@ impl Saver {
             let hint = "check how many threads this process may start (ulimit -u)";
             Failure::new(FailureKind::Io, message, hint)
         })?;
-        Ok((Self { file: Some((writer, outcome)), ..Self::default() }, held))
+        Ok((Self { file: Some((writer, outcome)), path: Some(path), ..Self::default() }, held))
     }
 
     /// Returns when to save, if there is something to save.

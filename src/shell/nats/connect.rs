@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions, ServerAddr};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+mod account;
 mod diagnose;
 mod dial;
 mod discovery;
@@ -18,6 +21,7 @@ mod inbox;
 mod port;
 mod roam;
 mod servers;
+mod servers_file;
 mod tls;
 mod trust;
 
@@ -32,6 +36,7 @@ use identity::Identity;
 pub use identity::jwt_user;
 pub(crate) use roam::Roamer;
 use servers::Loss;
+use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
 
 /// How long a server may take to answer. One that accepts a connection and is silent for longer is frozen or
@@ -124,8 +129,9 @@ pub(crate) async fn connect_subscriber(
     config: &ConnectConfig,
     retry: Retry,
     prefix: &str,
+    on_failure: impl Fn(&Failure),
 ) -> Result<Link, Failure> {
-    let link = connect(&config.watching_every(SUBSCRIBER_INTERVAL), retry).await?;
+    let link = connect_reporting(&config.watching_every(SUBSCRIBER_INTERVAL), retry, on_failure).await?;
     if retry == Retry::Once {
         link.tend();
     }
@@ -139,9 +145,21 @@ pub(crate) async fn connect_subscriber(
 /// The configured files are checked first, in both modes, because no server can repair them. After that,
 /// [`Retry::Forever`] retries until the future is dropped.
 pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failure> {
+    connect_reporting(config, retry, |_| {}).await
+}
+
+/// Connects like [`connect`], and passes each failure to `on_failure` before it tries again.
+pub(crate) async fn connect_reporting(
+    config: &ConnectConfig,
+    retry: Retry,
+    on_failure: impl Fn(&Failure),
+) -> Result<Link, Failure> {
     let word = |failure| config.role.word(failure);
     let prefix = config.role.prefix();
-    let dialer = Dialer::new(config).await.map_err(word)?;
+    let mut dialer = Dialer::new(config).await.map_err(word)?;
+    if retry == Retry::Forever {
+        dialer.servers_file = ServersFile::open(config).await.map(Arc::new);
+    }
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
         let failure = match round_with_inbox(&dialer, patience(config, retry, attempt)).await {
@@ -158,6 +176,7 @@ pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failu
                 if retry == Retry::Forever {
                     link.tend();
                     link.spawn(|roamer| async move { roamer.warn_of_no_failover().await });
+                    link.spawn(|roamer| async move { roamer.forget_retired().await });
                 }
                 return Ok(link);
             }
@@ -166,6 +185,7 @@ pub async fn connect(config: &ConnectConfig, retry: Retry) -> Result<Link, Failu
         if retry == Retry::Once {
             return Err(failure);
         }
+        on_failure(&failure);
         // Logged once for each kind of failure in a row: a refused login after a missing server is news.
         if logged != Some(failure.kind()) {
             tracing::warn!(reason = %failure, hint = failure.hint(), "{prefix}not connected; retrying");
@@ -228,24 +248,40 @@ async fn round_with_inbox(dialer: &Dialer, patience: Patience) -> Result<(Link, 
     Ok((link, passed_over))
 }
 
-/// Tries every server once, in order. Returns the link, and why the servers before it failed.
+/// Tries every server once. Returns the link, and why the servers before it failed.
 async fn round(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
+    let Some(link) = first_to_admit(dialer, patience, &mut failures).await else {
+        return Err(diagnose::most_telling(failures));
+    };
+    // A client that has lost the server again takes no commands.
+    let advertised = link.client.server_info().connect_urls;
+    timeout(ANSWER_MAX, link.roamer().learn(&advertised)).await.ok();
+    Ok((link, (!failures.is_empty()).then(|| diagnose::most_telling(failures))))
+}
+
+/// Tries the configured servers in their order, and then the remembered ones side by side, because many of
+/// those may be gone.
+async fn first_to_admit(dialer: &Dialer, patience: Patience, failures: &mut Vec<Failure>) -> Option<Link> {
     let ConnectConfig { servers, preferred, .. } = &*dialer.config;
     let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
     for server in preferred.iter().chain(others) {
         match log_in(dialer, server, patience).await {
-            Ok(link) => {
-                // A client that has lost the server again takes no commands.
-                let advertised = link.client.server_info().connect_urls;
-                timeout(ANSWER_MAX, link.roamer().learn(&advertised)).await.ok();
-                let passed_over = (!failures.is_empty()).then(|| diagnose::most_telling(failures));
-                return Ok((link, passed_over));
-            }
+            Ok(link) => return Some(link),
             Err(failure) => failures.push(failure),
         }
     }
-    Err(diagnose::most_telling(failures))
+    let mut attempts = FuturesUnordered::new();
+    for server in dialer.remembered() {
+        attempts.push(log_in(dialer, server, patience));
+    }
+    while let Some(outcome) = attempts.next().await {
+        match outcome {
+            Ok(link) => return Some(link),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    None
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.

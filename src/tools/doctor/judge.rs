@@ -103,7 +103,7 @@ pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
 }
 
 /// Returns the release of a version: `2.15.1` belongs to 2.15.
-pub(super) fn release(version: &str) -> Option<(u32, u32)> {
+pub(crate) fn release(version: &str) -> Option<(u32, u32)> {
     let mut parts = version.trim_start_matches('v').split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }

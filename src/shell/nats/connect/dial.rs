@@ -8,6 +8,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::identity::Identity;
+use super::servers_file::ServersFile;
 use super::trust::Trust;
 use super::{ANSWER_MAX, pause, tls};
 use crate::shell::config::ConnectConfig;
@@ -25,6 +26,8 @@ pub(super) struct Dialer {
     pub(super) config: Arc<ConnectConfig>,
     pub(super) identity: Identity,
     pub(super) trust: Arc<Trust>,
+    /// Only a link that lasts has one.
+    pub(super) servers_file: Option<Arc<ServersFile>>,
     /// The time limit for one IP address.
     pub(super) limit: Duration,
     /// Whether the client has to do TLS by itself. Given a TLS configuration, it insists on reading all
@@ -50,7 +53,13 @@ impl Dialer {
                 "cannot read the system's certificates: a discovered server needs its IP address in its own"
             );
         }
-        Ok(Self { config: Arc::new(config.clone()), identity, trust, limit: ANSWER_MAX, builtin_tls })
+        let config = Arc::new(config.clone());
+        Ok(Self { config, identity, trust, servers_file: None, limit: ANSWER_MAX, builtin_tls })
+    }
+
+    /// Returns the servers that were advertised to an earlier run.
+    pub(super) fn remembered(&self) -> &[ServerAddr] {
+        self.servers_file.as_ref().map_or(&[], |file| &file.remembered)
     }
 
     pub(super) fn within(&self, limit: Duration) -> Self {

@@ -12,6 +12,7 @@ use async_nats::rustls::pki_types::ServerName;
 use async_nats::{ServerAddr, ServerInfo};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -40,7 +41,7 @@ impl Discovery {
         if tls.first {
             this = this.encrypted(dialer, server).await?;
         }
-        let greeting = this.next().await?;
+        let greeting: ServerInfo = this.next().await?;
         let encrypt = tls.required() || server.tls_required() || greeting.tls_required;
         if encrypt && !tls.first {
             this = this.encrypted(dialer, server).await?;
@@ -75,7 +76,7 @@ impl Discovery {
     }
 
     /// Waits for the next `INFO`.
-    pub(super) async fn next(&mut self) -> io::Result<ServerInfo> {
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         loop {
             if timeout(IDLE, self.0.fill_buf()).await.is_err() {
                 self.send("PING\r\n").await?;

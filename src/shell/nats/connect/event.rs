@@ -93,7 +93,7 @@ impl State {
             unanswered: Mutex::new(None),
             lame_duck: watch::Sender::new(false),
             refusals: broadcast::Sender::new(REFUSALS_MAX),
-            servers: Mutex::new(Servers::new(&dialer.config.servers)),
+            servers: Mutex::new(Servers::new(&dialer.config.servers, dialer.remembered())),
             dialer,
             dropped: AtomicU64::new(0),
         }

@@ -104,6 +104,12 @@ impl Identity {
             Auth::Creds(source) => {
                 let text = read("the credentials", source).await?;
                 let place = place("the credentials", source);
+                // The shipped units pass an empty file where the operator has put none.
+                if text.expose().trim().is_empty() {
+                    let hint = "give --user and --password, or a credentials file from nsc generate creds";
+                    let message = format!("no login is given: {place} are empty");
+                    return Err(Failure::new(FailureKind::Config, message, hint));
+                }
                 let jwt =
                     block(text.expose(), "NATS USER JWT").ok_or_else(|| no_block(&place, "user JWT"))?;
                 let seed =

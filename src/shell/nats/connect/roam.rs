@@ -29,6 +29,8 @@ const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
 const BALANCER_TRIES: usize = 6;
 /// How long servers that start together with us may take to meet.
 const SERVERS_MEET: Duration = Duration::from_secs(3);
+/// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
+const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// How long to listen for a heartbeat at other servers, and every how many seconds at most.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);
 const HEARTBEAT_SEARCH_EVERY: u32 = 15;
@@ -48,6 +50,7 @@ impl Roamer {
     /// Opens another link to the address of this one, named after its purpose.
     pub(crate) async fn beside(&self, purpose: &str) -> Result<Link, Failure> {
         let mut dialer = self.dialer().clone();
+        dialer.servers_file = None;
         let config = Arc::make_mut(&mut dialer.config);
         config.name = format!("{}-{purpose}", config.name);
         if let Some(current) = self.state.servers().current() {
@@ -76,10 +79,20 @@ impl Roamer {
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
     pub(super) async fn learn(&self, advertised: &[String]) {
         let pool = self.state.servers().learn(advertised);
+        if let Some(file) = &self.dialer().servers_file {
+            file.save(self.state.servers().learned());
+        }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
         if let Err(error) = self.client.set_server_pool(pool).await {
             tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
         }
+    }
+
+    /// Forgets the remembered servers that have left the cluster. A stranger may get such an address one day.
+    pub(super) async fn forget_retired(&self) {
+        sleep(RETIRED_AFTER).await;
+        self.state.servers().forget_unconfirmed();
+        self.learn(&[]).await;
     }
 
     /// Leaves the server, if another address is known. Returns whether it did.

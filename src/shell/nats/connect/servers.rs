@@ -9,7 +9,7 @@ use super::pause;
 
 /// How many advertised addresses are remembered. Those of servers that have left stay as long as there is
 /// room, because a server without routes advertises nobody.
-const LEARNED_MAX: usize = 32;
+pub(super) const LEARNED_MAX: usize = 32;
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
 /// The head start of all others over the address that was left on purpose, and of the one it was left for.
@@ -62,6 +62,8 @@ pub(super) struct Servers {
     given: Vec<ServerAddr>,
     /// The advertised servers, the most recent last.
     learned: Vec<ServerAddr>,
+    /// Those of `learned` that are known only from an earlier run.
+    unconfirmed: Vec<ServerAddr>,
     /// Why we are about to leave the server, and for which one.
     leaving: Option<(Loss, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
@@ -120,10 +122,11 @@ pub(super) struct Try {
 }
 
 impl Servers {
-    pub(super) fn new(given: &[ServerAddr]) -> Self {
+    pub(super) fn new(given: &[ServerAddr], remembered: &[ServerAddr]) -> Self {
         Self {
             given: given.to_vec(),
-            learned: Vec::new(),
+            learned: remembered.to_vec(),
+            unconfirmed: remembered.to_vec(),
             leaving: None,
             current: None,
             login_is_over: false,
@@ -149,12 +152,24 @@ impl Servers {
         for address in advertised {
             let Ok(server) = format!("{scheme}://{address}").parse::<ServerAddr>() else { continue };
             if !self.given.contains(&server) {
+                self.unconfirmed.retain(|known| *known != server);
                 self.learned.retain(|known| *known != server);
                 self.learned.push(server);
                 self.learned.drain(..self.learned.len().saturating_sub(LEARNED_MAX));
             }
         }
         self.pool()
+    }
+
+    /// Returns the advertised addresses.
+    pub(super) fn learned(&self) -> Vec<ServerAddr> {
+        self.learned.clone()
+    }
+
+    /// Forgets the addresses of an earlier run that no server has advertised since, unless one is in use.
+    pub(super) fn forget_unconfirmed(&mut self) {
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
+        self.learned.retain(|server| !unconfirmed.contains(server) || self.current.as_ref() == Some(server));
     }
 
     /// Records that we are about to leave the server. Returns false if there is nowhere to go.
@@ -271,7 +286,7 @@ mod tests {
     }
 
     fn connected(given: &[&str], to: &str) -> Servers {
-        let mut servers = Servers::new(&given.iter().map(|name| addr(name)).collect::<Vec<_>>());
+        let mut servers = Servers::new(&given.iter().map(|name| addr(name)).collect::<Vec<_>>(), &[]);
         servers.begin(&addr(to));
         servers
     }
@@ -324,13 +339,22 @@ mod tests {
     fn advertised_addresses_keep_the_scheme_and_the_oldest_are_forgotten() {
         for scheme in ["nats", "tls", "ws", "wss"] {
             let at = |port: usize| format!("{scheme}://a:{port}").parse::<ServerAddr>().expect("an address");
-            let mut servers = Servers::new(&[at(1)]);
+            let mut servers = Servers::new(&[at(1)], &[]);
             servers.begin(&at(1));
             servers.learn(&["a:1", "a:2", "a:x", "a:2"].map(str::to_owned));
             assert_eq!(servers.learn(&[]), [at(1), at(2)]);
             let pool = servers.learn(&(3..=50).map(|port| format!("a:{port}")).collect::<Vec<_>>());
             assert_eq!(pool, [1].into_iter().chain(19..=50).map(at).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn a_remembered_server_is_forgotten_unless_it_is_advertised_again_or_in_use() {
+        let mut servers = Servers::new(&[addr("a")], &["used", "advertised", "retired"].map(addr));
+        servers.begin(&addr("used"));
+        assert_eq!(servers.learn(&["advertised:4222".to_owned()]).len(), 4);
+        servers.forget_unconfirmed();
+        assert_eq!(servers.pool(), ["a", "used", "advertised"].map(addr));
     }
 
     #[test]
@@ -373,7 +397,7 @@ mod tests {
 
     #[test]
     fn before_the_first_connection_there_is_nothing_to_choose() {
-        let mut servers = Servers::new(&[addr("a")]);
+        let mut servers = Servers::new(&[addr("a")], &[]);
         assert_eq!(servers.next(&known(&["a"]), false), None);
         servers.lost(Loss::Closed, "one");
         assert_eq!(servers.next(&known(&["a"]), false), None);

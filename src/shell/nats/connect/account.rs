@@ -1,0 +1,60 @@
+//! Finds out whether a link is in the system account.
+
+use futures_util::StreamExt;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::discovery::Discovery;
+use super::{ANSWER_MAX, Roamer};
+use crate::tools::doctor::judge::release;
+
+/// From this release on, a server tells each client its account (nats-server `server/client.go`, processPing).
+const TELLS_ACCOUNT: (u32, u32) = (2, 12);
+
+/// The `INFO` that follows a login.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ConnectInfo {
+    connect_info: bool,
+    acc_is_sys: bool,
+}
+
+impl Roamer {
+    /// Whether the login belongs to the system account. `None` if the server does not let us find out.
+    pub(crate) async fn is_in_system_account(&self) -> Option<bool> {
+        match timeout(ANSWER_MAX, self.account_from_info()).await {
+            Ok(Some(is_system)) => Some(is_system),
+            Ok(None) | Err(_) => timeout(ANSWER_MAX, self.account_from_request()).await.ok()?,
+        }
+    }
+
+    /// This needs no permission. It takes a connection of its own, because async-nats 0.51 drops that line.
+    async fn account_from_info(&self) -> Option<bool> {
+        let tells = release(&self.client.server_info().version)? >= TELLS_ACCOUNT;
+        let server = self.address().filter(|server| tells && !server.is_websocket())?;
+        let (mut connection, _) = Discovery::open(&self.state.dialer, &server).await.ok()?;
+        loop {
+            let info: ConnectInfo = connection.next().await.ok()?;
+            if info.connect_info {
+                return Some(info.acc_is_sys);
+            }
+        }
+    }
+
+    /// A server listens to this request only in the system account.
+    async fn account_from_request(&self) -> Option<bool> {
+        let (client, mut refusals) = (&self.client, self.refusals());
+        let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", client.server_info().server_id);
+        let inbox = client.new_inbox();
+        let mut replies = client.subscribe(inbox.clone()).await.ok()?;
+        client.publish_with_reply(subject.clone(), inbox, "".into()).await.ok()?;
+        loop {
+            tokio::select! {
+                reply = replies.next() => return Some(reply?.status.is_none()),
+                refused = refusals.recv() => if refused.ok()? == subject {
+                    return None;
+                },
+            }
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Whether `forward` runs in the system account. In any other one, applications can get messages to it that
+//! their permissions forbid them to publish.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+
+use super::{Item, Outcome};
+use crate::name::{join_some, printable};
+
+/// The request for the subscriptions of all accounts.
+pub(crate) const PING_SUBSZ: &str = "$SYS.REQ.SERVER.PING.SUBSZ";
+pub(crate) const RISK: &str = "an application in its account can forge a page or end one";
+pub(crate) const REMEDY: &str =
+    "give forward a login of the system account, and let the watchers publish there";
+
+/// Returns the subject that only forwarders subscribe to. Whoever may subscribe to the alerts may subscribe to
+/// it, and no alert is published on it.
+pub(crate) fn marker(prefix: &str) -> String {
+    format!("{prefix}.alert.forward")
+}
+
+/// Returns the body of [`PING_SUBSZ`] that asks who would receive this subject.
+pub(crate) fn request(subject: &str) -> String {
+    serde_json::json!({ "subscriptions": true, "test": subject }).to_string()
+}
+
+/// The accounts that subscribe to one subject, by the id of each server that has answered.
+#[derive(Debug)]
+pub(crate) struct Subscribers(BTreeMap<String, BTreeSet<String>>);
+
+impl Subscribers {
+    /// Reads the replies to [`request`]. Subscriptions with wildcards do not count.
+    pub(crate) fn of<'a>(subject: &str, replies: impl Iterator<Item = &'a [u8]>) -> Self {
+        #[derive(Deserialize)]
+        struct Reply {
+            data: Subsz,
+        }
+        #[derive(Deserialize)]
+        struct Subsz {
+            server_id: String,
+            #[serde(default)]
+            subscriptions_list: Vec<Subscription>,
+        }
+        #[derive(Deserialize)]
+        struct Subscription {
+            #[serde(default)]
+            account: String,
+            subject: String,
+        }
+        let read = |reply| {
+            let Reply { data } = serde_json::from_slice(reply).ok()?;
+            let exact = data.subscriptions_list.into_iter().filter(|one| one.subject == subject);
+            Some((data.server_id, exact.map(|one| one.account).collect()))
+        };
+        Self(replies.filter_map(read).collect())
+    }
+}
+
+/// Warns of forwarders outside the system account. Each server's own subscription to [`PING_SUBSZ`] shows the
+/// name of that account, which can differ on a leaf node.
+pub(crate) fn judge(forwarders: &Subscribers, system: &Subscribers) -> Option<Item> {
+    if forwarders.0.is_empty() || system.0.is_empty() {
+        return Some(unknown("no server has listed its subscriptions"));
+    }
+    let mut others = BTreeSet::new();
+    for (server, accounts) in &forwarders.0 {
+        let own = system.0.get(server).filter(|own| !own.is_empty());
+        others.extend(own.into_iter().flat_map(|own| accounts.difference(own)));
+    }
+    let accounts = join_some(others.iter().map(|account| printable(account).into_owned()));
+    (!others.is_empty()).then(|| outside(&format!("forward runs in {accounts},")))
+}
+
+/// Returns the warning, which begins with these words.
+pub(crate) fn outside(beginning: &str) -> Item {
+    Item::new("forward", Outcome::Warning, format!("{beginning} outside the system account: {RISK}"))
+        .next(REMEDY)
+}
+
+/// Says that the account of `forward` could not be checked, and why.
+pub(crate) fn unknown(why: &str) -> Item {
+    let text = format!("its account is not known, because {why}. Outside the system account, {RISK}");
+    Item::new("forward", Outcome::Note, text)
+}
