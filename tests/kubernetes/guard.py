@@ -4,7 +4,6 @@ import argparse
 import asyncio
 import itertools
 import json
-import os
 import pathlib
 import re
 import shutil
@@ -16,8 +15,9 @@ import traceback
 
 import nats
 from cluster import SERVERS, Site
-from kubelet import Kubelet
+from kubelet import Kubelet, is_ready
 from plane import Plane, until
+from policy import Policy
 
 FAULTS = ("cut off", "lagging", "crashing")
 # A fault begins this long before the rollout or the drain, and ends this long after their start.
@@ -75,10 +75,20 @@ async def cure_by_hand(site):
     await until("a refused eviction", lambda: refuses_evictions(site))
     await site.begin_rollout()
     await stays("the rollout waits", lambda: all(site.uids().get(it) == uids[it] for it in SERVERS[1:]))
-    assert "disruption budget is used up" in await site.kubectl("get", "events")
+    assert "is not ready; see `metawatch ok-to-stop --any`" in await site.kubectl("get", "events")
     await site.kubectl("delete", "pod", "nats-0", "--ignore-not-found")
     site.mend()
     await until("the rollout", lambda: site.all_ready() and set(uids.values()).isdisjoint(site.uids().values()), 600)
+
+
+async def scale_to_zero(site):
+    """The gate holds the last servers until the guard is switched off."""
+    await site.install_guard()
+    await site.kubectl("scale", "statefulset", "nats", "--replicas", "0")
+    await until("a closed gate", lambda: not site.gate_is_open())
+    await stays("a server is left", lambda: any(map(is_ready, site.pods().values())))
+    await site.kubectl("label", "namespace", site.name, "metawatch-guard-")
+    await until("no server", lambda: not site.pods())
 
 
 async def warn_after_ten_minutes(site):
@@ -150,7 +160,7 @@ async def everything(kubelet, options):
             results.setdefault((arguments[0], bool(arguments[2]), arguments[1]), []).append(result)
         return True
 
-    promises = (warn_after_ten_minutes, install_break_and_remove, drain_a_server_with_the_gate, cure_by_hand)
+    promises = (warn_after_ten_minutes, install_break_and_remove, drain_a_server_with_the_gate, cure_by_hand, scale_to_zero)
     attempts = [attempt(promise.__name__.replace("_", "-"), promise) for promise in promises]
     faults = [FAULTS[number % len(FAULTS)] for number in range(options.rounds)] + [None] * (options.rounds // 3)
     for (number, fault), action, guarded in itertools.product(enumerate(faults), ("rollout", "drain"), (True, False)):
@@ -163,8 +173,8 @@ async def main(options, folder):
     plane = Plane(folder)
     await plane.start()
     try:
-        policy = await plane.run(os.environ["METAWATCH"], "example", "guard-policy.yaml")
-        await plane.run("kubectl", "apply", "--filename", "-", text=policy)
+        await Policy(plane).upgrade_delete_and_apply_again()
+        print("policy ok", flush=True)
         kubelet = Kubelet(plane)
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(kubelet.watch())

@@ -13,6 +13,8 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: metawatch-forward }
+      # Otherwise the emptyDir keeps cluster-autoscaler from removing the node.
+      annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -1,5 +1,5 @@
-# One pod that is ready while any one NATS server may stop. With guard-values.yaml, it uses up the disruption budget
-# while it is not. It is for a release named `nats`, and takes the secret `metawatch`. To switch it off:
+# One pod that is ready while any one NATS server may stop. While it is not, guard-policy.yaml holds rollouts, and
+# guard-values.yaml holds drains. It is for a release named `nats`, and takes the secret `metawatch`. To switch it off:
 #   kubectl scale deployment metawatch-gate --replicas 0
 apiVersion: apps/v1
 kind: Deployment
