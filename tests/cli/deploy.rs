@@ -104,6 +104,9 @@ fn the_units_are_hardened_and_run_what_the_install_command_puts_there() {
             readme.contains(&format!("example {name}.service | sudo tee /etc/systemd/system/{name}.service"))
         );
         assert!(
+            shipped(&format!("{name}.service")).contains("\nEnvironmentFile=-/etc/metawatch/environment\n")
+        );
+        assert!(
             shipped(&format!("{name}.service")).contains("\nType=exec\n"),
             "the boot waits for no server"
         );

@@ -1,5 +1,7 @@
-//! The files of a release: the unpacked program and the image's program page for a real crash over https.
+//! The files of a release: both unpacked programs and the image's program page for a real crash over https.
+//! The program of the other architecture runs under qemu-user.
 
+use std::env::consts::ARCH;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,39 +62,57 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
         return skipped("the image, because METAWATCH_TEST_IMAGE names no profile (dist) and no release");
     };
     let (release, home) = (release(&profile), tempfile::tempdir().unwrap());
-    let name =
-        format!("metawatch-{}-{}-unknown-linux-musl", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
+    let name_for = |arch: &str| format!("metawatch-{}-{arch}-unknown-linux-musl", env!("CARGO_PKG_VERSION"));
     let summed = done(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&release));
     assert_eq!(summed.lines().count() + 1, fs::read_dir(&release).unwrap().count());
-    done(Command::new("tar").arg("xf").arg(release.join(format!("{name}.tar.gz"))).current_dir(&home));
-    let files = home.path().join(&name);
-    check_papers(&files, &release.join(format!("{name}.cdx.json")));
+    for (arch, platform) in [("x86_64", "amd64"), ("aarch64", "arm64")] {
+        let name = name_for(arch);
+        done(Command::new("tar").arg("xf").arg(release.join(format!("{name}.tar.gz"))).current_dir(&home));
+        let files = home.path().join(&name);
+        check_papers(&files, &release.join(format!("{name}.cdx.json")));
 
-    let own = home.path().join("own.pem");
-    let unpacked = || {
-        let mut command = Command::new(files.join("metawatch"));
-        command.env_clear().env("SSL_CERT_FILE", &own).env("METAWATCH_STATE", "none").current_dir(&home);
-        command
-    };
-    pages(unpacked, |certificate| fs::write(&own, certificate).unwrap()).await;
+        let (program, own) = (files.join("metawatch"), home.path().join(format!("{arch}.pem")));
+        let unpacked = || {
+            let mut command =
+                Command::new(if arch == ARCH { program.clone() } else { format!("qemu-{arch}").into() });
+            command.args((arch != ARCH).then_some(&program));
+            command.env_clear().env("SSL_CERT_FILE", &own).env("METAWATCH_STATE", "none").current_dir(&home);
+            command
+        };
+        pages(unpacked, |certificate| fs::write(&own, certificate).unwrap()).await;
 
-    let (store, image) = (Store(home.path()), home.path().join("image.tar"));
-    fs::copy(release.join(format!("{name}.image.tar.gz")), image.with_extension("tar.gz")).unwrap();
-    done(Command::new("gunzip").arg(image.with_extension("tar.gz")));
-    let size = fs::metadata(&image).unwrap().len();
-    assert!(profile == "dev" || size < IMAGE_MAX, "{size}");
+        let image = home.path().join(format!("{arch}.tar"));
+        fs::copy(release.join(format!("{name}.image.tar.gz")), image.with_extension("tar.gz")).unwrap();
+        done(Command::new("gunzip").arg(image.with_extension("tar.gz")));
+        let size = fs::metadata(&image).unwrap().len();
+        assert!(profile == "dev" || size < IMAGE_MAX, "{size}");
+        check_image(&image, platform);
+    }
+
+    let (store, image) = (Store(home.path()), home.path().join(format!("{ARCH}.tar")));
     let container = store.done(["from", "--quiet", &format!("docker-archive:{}", image.display())]);
     let bundle = PathBuf::from(store.done(["mount", &container])).join(CERTIFICATES);
-    let public = fs::read_to_string(&bundle).unwrap();
-    assert!(public.matches("BEGIN CERTIFICATE").count() > 100);
+    assert!(!bundle.exists(), "it would hide the list in the program");
+    fs::create_dir_all(bundle.parent().unwrap()).unwrap();
     let contained = || {
         let mut command = store.command();
         command.args(["run", &container, "--", "/metawatch"]);
         command
     };
-    let status = pages(contained, |certificate| fs::write(&bundle, public + certificate).unwrap()).await;
+    let status = pages(contained, |certificate| fs::write(&bundle, certificate).unwrap()).await;
     let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
     assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
+}
+
+/// The image has one tag, and names its platform.
+fn check_image(archive: &Path, platform: &str) {
+    let read = |file: &str| -> Value {
+        serde_json::from_str(&done(Command::new("tar").arg("xOf").arg(archive).arg(file))).unwrap()
+    };
+    let manifest = &read("manifest.json")[0];
+    let tag = format!("docker.io/library/metawatch:{}", env!("CARGO_PKG_VERSION"));
+    assert_eq!(manifest["RepoTags"], serde_json::json!([tag]));
+    assert_eq!(read(manifest["Config"].as_str().unwrap())["architecture"], platform);
 }
 
 /// The archive has its manual and completions, and a licence for each crate of the SBOM.

@@ -1,14 +1,17 @@
-# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Load the image of a release first.
+# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Load the image of a release first:
+#   docker load --input metawatch-*-"$(uname -m)"-*.image.tar.gz
 # `metawatch example NAME` prints every file that is mounted below. Then, in this folder:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
 # Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then kill a
 # server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
-# and the rules of Prometheus follow a little later. Every command needs the password.
+# the service `pager` prints the page, and the rules of Prometheus follow a little later. Every command needs the password.
 #   METAWATCH_PASSWORD=secret docker compose kill n3
 name: metawatch
 
 x-metawatch: &metawatch
   image: metawatch:0.4.0
+  # A public registry may have a stranger's image under this name.
+  pull_policy: never
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -70,3 +73,18 @@ services:
     restart: unless-stopped
     volumes: [../alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro]
     ports: ["127.0.0.1:9093:9093"]
+
+  # Prints each page. It shares the network of Alertmanager, whose example route posts to 127.0.0.1:5001.
+  pager:
+    image: docker.io/library/busybox:1.37
+    network_mode: service:alertmanager
+    init: true
+    restart: unless-stopped
+    command:
+      - sh
+      - -c
+      - |
+        while true; do
+          nc -l -p 5001 -e sh -c 'timeout 1 cat >/tmp/page; printf "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"'
+          tail -n 1 /tmp/page
+        done
