@@ -12,6 +12,7 @@ use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 use tokio::process::Command;
 
+use super::forward::Forwarder;
 use super::recipes::{shipped, with_accounts, with_accounts_of};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
@@ -132,6 +133,27 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
     assert!(!traces() || says(&report, "alerts", "ok", "account APP"), "{report:#}");
     assert!(says(&report, "account", "ok", "SYS, the system account"), "{report:#}");
     check_undisturbed(&mut heard).await;
+}
+
+#[tokio::test]
+async fn forward_and_doctor_warn_when_forward_runs_outside_the_system_account() {
+    // Only the second server tells a client its account.
+    for version in ["2.10.25", "2.15.1"] {
+        let mut cluster = Cluster::prepare(Layout::cluster(1).version(Some(version))).await.unwrap();
+        cluster.boot("s1").unwrap();
+        cluster.client_soon("admin").await;
+        let flags = ["--webhook", "http://127.0.0.1:9/", "--state", "none"];
+        let inside = Forwarder::start(&cluster, &flags);
+        inside.says("forwarding to webhook").await;
+        let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
+        assert!(!report.to_string().contains("forge"), "{report:#}");
+        let outside =
+            Forwarder::start_in(&cluster, &flags, &[("NATS_USER", "app"), ("NATS_PASSWORD", "app")]);
+        outside.says("forward runs outside the system account").await;
+        let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
+        assert!(says(&report, "forward", "warning", "forward runs in APP, outside"), "{report:#}");
+        assert!(!inside.log().contains("system account"), "{}", inside.log());
+    }
 }
 
 /// Returns the entries of the permission lists of a user in the shipped configuration: list, subject, and
@@ -329,7 +351,11 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
     assert_eq!(code, Some(1));
     assert_eq!(
         lacks(&report),
-        ["account: APP is not the system account: no server answers there"],
+        [
+            "account: APP is not the system account: no server answers there",
+            "forward: with this login, forward would run outside the system account: an application in its account \
+             can forge a page or end one"
+        ],
         "{report:#}"
     );
     let (_, report) = examine(&cluster, "leaf1", "admin", &[]).await;

@@ -126,7 +126,7 @@ pub async fn listen(
 ) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
-    let link = connect_subscriber(config, Retry::Once, prefix).await?;
+    let link = connect_subscriber(config, Retry::Once, prefix, |_| {}).await?;
     let mut history = Some(link.roamer());
     let Link { client, mut events, .. } = link;
     let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));

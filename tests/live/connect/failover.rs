@@ -5,12 +5,14 @@ use std::process::Command;
 
 use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
+use metawatch::shell::demo::process::free_port;
 
 use super::*;
 use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Mode};
+use crate::live::forward::{Forwarder, Mock};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const AS_APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
@@ -72,6 +74,32 @@ async fn servers_that_join_later_are_learned_and_verified_against_the_configured
     watch.expect_peer("s1", State::Firing).await;
     says(&heard, "CRITICAL firing    META_001 default s1").await;
     assert!(heard().contains("tls://127.0.0.1:"), "{}", heard());
+}
+
+#[tokio::test]
+async fn a_watcher_its_alerts_and_a_forwarder_start_without_their_server_if_they_have_met_the_others() {
+    let mut cluster = Cluster::start(advertised()).await.unwrap();
+    let (folder, url, pager) = (cluster.folder(), cluster.url("s1"), Mock::default());
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    pager.listen_on(&address).await;
+    let (hook, state) = (format!("http://{address}/"), folder.join("forward.state"));
+    let flags = ["--server", &url, "--webhook", &hook, "--state", state.to_str().unwrap(), "--only-firing"];
+    let as_app = [("NATS_USER", "app"), ("NATS_PASSWORD", "app")];
+    let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
+    let mut watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &AS_APP).unwrap();
+    for file in ["watcher.state.servers", "watcher.state.alert-servers", "forward.state.servers"] {
+        says(|| std::fs::read_to_string(folder.join(file)).unwrap_or_default(), &cluster.url("s2")).await;
+    }
+    says(|| watcher.log(), "3 of 3 meta peers online").await;
+    forwarder.kill().await;
+    watcher.kill().unwrap();
+    cluster.kill("s1").unwrap();
+
+    let forwarder = Forwarder::start_in(&cluster, &flags, &as_app);
+    forwarder.says("connected to another server").await;
+    watcher.again().unwrap();
+    assert_eq!(pager.sent(1).await[0].1["peer"]["name"], "s1");
+    assert!(!forwarder.log().contains("no server can be reached"), "{}", forwarder.log());
 }
 
 #[tokio::test]
