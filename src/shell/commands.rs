@@ -37,6 +37,7 @@ use crate::publish::event::AlertEvent;
 use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectFlags, Env};
+use crate::shell::service_manager::StatusLine;
 use crate::shell::terminal::report::{self, Out};
 use place::Place;
 
@@ -185,12 +186,16 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     let place = Place { connect: &connect, env, quiet: output.quiet };
     let mut out = Out::stdout(output.color, env);
     let failure_code = action.as_ref().map_or(1, Action::failure_code);
+    let is_service = matches!(action, Some(Action::Run(_) | Action::Forward(_)));
     let done = match action {
         Some(action) => action.run(&place, &mut out),
         None => out.write(&command_line().render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);
+        if is_service {
+            StatusLine::of(env).show_failure(&failure);
+        }
         failure_code
     })
 }

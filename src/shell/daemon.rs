@@ -26,7 +26,7 @@ use crate::replicated_state::ReplicatedState;
 use crate::shell::clock::Clock;
 use crate::shell::collect::CollectorOptions;
 use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
+use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect_reporting};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::follow_up::FollowUpTask;
 use crate::shell::http::HttpOptions;
@@ -115,6 +115,8 @@ pub(crate) async fn watch(
     let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
+    let config = &config.beside_state(state_path.as_deref());
+    let alerts = alerts.map(|alerts| alerts.beside_state(state_path.as_deref()));
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
     let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, clock).await? else {
@@ -190,10 +192,11 @@ async fn first_link(
     service_manager: &mut ServiceManager,
     clock: Clock,
 ) -> Result<Option<Link>, Failure> {
+    let status = service_manager.status_line();
     tokio::select! {
         biased;
         () = &mut shutdown => Ok(None),
-        link = connect(config, Retry::Forever) => link.map(Some),
+        link = connect_reporting(config, Retry::Forever, |failure| status.show_failure(failure)) => link.map(Some),
         never = service_manager.wait(clock) => match never {},
     }
 }

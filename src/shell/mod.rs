@@ -1,6 +1,7 @@
 //! The I/O layer: connections, files, HTTP and the command line. Decisions are made in [`crate::daemon`] and
 //! [`crate::pipeline`].
 
+pub mod atomic_file;
 pub mod clock;
 pub mod failure;
 mod text_file;
@@ -9,9 +10,9 @@ mod nats;
 pub use nats::{collect, config, connect, follow_up, listen, peer_channel, publish, service};
 
 mod files;
-pub use files::{atomic_file, record, state_file};
 #[cfg(feature = "cli")]
 pub use files::{offline, replay};
+pub use files::{record, state_file};
 
 pub mod http;
 pub mod service_manager;

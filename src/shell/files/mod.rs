@@ -1,6 +1,5 @@
 //! Files that are written and read: state, recordings, captures.
 
-pub mod atomic_file;
 pub mod record;
 pub mod state_file;
 

@@ -6,6 +6,7 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout};
 
+use crate::doctor::forwarders;
 use crate::doctor::rights::SHIPPED_INBOX;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::forward::{self, Forward};
@@ -26,6 +27,8 @@ pub(super) struct Feed {
     prefix: String,
     alerts: Subscriber,
     heartbeats: Subscriber,
+    /// `doctor` finds forwarders by this subscription. It is read only so that stray messages do not pile up.
+    marker: Subscriber,
     inbox: String,
     replies: Subscriber,
     /// Until when a reply is waited for.
@@ -41,6 +44,13 @@ pub(super) enum Input {
     Heartbeat(Message),
     Reply(Message),
     NoReply,
+}
+
+impl Input {
+    /// Returns the state of the connection, if this input changes it.
+    pub(super) fn link(&self) -> Option<forward::Link> {
+        if let Self::Link(event) = self { link_after(event) } else { None }
+    }
 }
 
 /// Returns the subjects of alerts and of heartbeats.
@@ -67,6 +77,7 @@ impl Feed {
         let feed = Self {
             alerts: subscribe(&link.client, &alerts).await?,
             heartbeats: subscribe(&link.client, &heartbeats).await?,
+            marker: subscribe(&link.client, &forwarders::marker(prefix)).await?,
             replies: subscribe(&link.client, &inbox).await?,
             inbox,
             link,
@@ -85,6 +96,7 @@ impl Feed {
             biased;
             Some(event) = self.link.events.recv() => Input::Link(event),
             Some(message) = self.alerts.next() => Input::Alert(message),
+            Some(message) = self.marker.next() => Input::Alert(message),
             Some(message) = self.replies.next() => Input::Reply(message),
             Some(message) = self.heartbeats.next(), if self.awaited.is_none() => Input::Heartbeat(message),
             () = overdue(self.awaited) => Input::NoReply,

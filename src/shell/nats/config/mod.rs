@@ -4,7 +4,7 @@
 //! A value comes from the first layer that has it: flag, `METAWATCH_…` variable, `NATS_…` variable, context.
 //! The login counts as one value: a layer with a login hides the logins of all layers below.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,6 +54,8 @@ pub struct ConnectConfig {
     pub servers: Vec<ServerAddr>,
     /// The address to try before them, which may be an advertised one.
     pub(crate) preferred: Option<ServerAddr>,
+    /// The state file beside which a lasting connection remembers the advertised servers.
+    pub(crate) state_file: Option<PathBuf>,
     /// Whether a look has found that the login is an admin's.
     pub(crate) is_admin: bool,
     /// The login.
@@ -149,6 +151,11 @@ impl ConnectConfig {
         Self { ping_interval: interval * 5 / 6, ..self.clone() }
     }
 
+    /// Returns the same configuration for a process that has this state file.
+    pub(crate) fn beside_state(&self, state_file: Option<&Path>) -> Self {
+        Self { state_file: state_file.map(Path::to_owned), ..self.clone() }
+    }
+
     /// Returns the inbox prefix that is in use.
     pub(crate) fn inbox(&self) -> &str {
         let needs_shipped = self.needs_shipped_inbox.as_ref().and_then(|found| found.get()) == Some(&true);
@@ -177,6 +184,7 @@ impl ConnectConfig {
                 servers
             },
             preferred: None,
+            state_file: None,
             is_admin: false,
             other_logins: layers.other_logins(&login, &auth, token.as_ref()),
             auth,
