@@ -14,6 +14,8 @@
 #   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream in memory, which empties it
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #
+# A restart can leave holes in interest streams that are kept in memory: read `metawatch explain interest` first.
+#
 # It ends at the first step that fails. It takes no lock: run one at a time.
 set -euf
 
@@ -30,6 +32,10 @@ fail() {
   exit 3
 }
 
+case $limit in
+  *[!0-9]* | 0*) fail "WAIT must be a number of seconds above 0" ;;
+esac
+
 is_on() {
   case $1 in
     '' | 0 | false | no | off) return 1 ;;
@@ -43,7 +49,7 @@ ok_to_stop() {
   for ignored in ${IGNORE:-}; do
     set -- "$@" "--ignore=$ignored"
   done
-  metawatch ok-to-stop --wait "${limit}s" "$@" -- "$name"
+  metawatch ok-to-stop "$@" -- "$name"
 }
 
 strict='' keep=''
@@ -61,9 +67,15 @@ for server; do
 done
 
 for server; do
-  ok_to_stop "$server" ${strict:+--strict} ${keep:+--keep-messages}
-  before=$(id_of "$server")
-  [ -n "$before" ] || fail "$server no longer answers"
+  # Asking for the id takes time in which another server may fail, so the last word before the stop is a fresh OK.
+  deadline=$(($(date +%s) + limit))
+  while :; do
+    ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} ${keep:+--keep-messages}
+    before=$(id_of "$server")
+    [ -n "$before" ] || fail "$server no longer answers"
+    if ok_to_stop "$server" ${strict:+--strict} ${keep:+--keep-messages} >/dev/null; then break; fi
+    [ "$(date +%s)" -lt "$deadline" ] || fail "no OK for $server has lasted; it was not restarted"
+  done
   echo "restarting $server"
   sh -c "$restart" restart "$server" || fail "the command failed for $server"
   # Until the old process has gone, the next stop would look safe.
@@ -75,6 +87,6 @@ for server; do
 done
 
 for server; do
-  ok_to_stop "$server" >/dev/null || fail "replicas are still catching up"
+  ok_to_stop "$server" --wait "${limit}s" >/dev/null || fail "replicas are still catching up"
 done
 echo "done: each of these servers could stop again"

@@ -2,6 +2,7 @@
 
 mod logins;
 mod planned;
+mod rolling_restart;
 
 use std::fs;
 use std::path::Path;
@@ -12,6 +13,7 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use serde_json::{Value, json};
 
+use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
@@ -29,6 +31,10 @@ pub(super) async fn with_accounts(name: &str) -> Cluster {
 
 /// Does the same with the accounts in this text.
 pub(super) async fn with_accounts_of(text: &str) -> Cluster {
+    with_accounts_on(text, tested_version().as_deref()).await
+}
+
+async fn with_accounts_on(text: &str, version: Option<&str>) -> Cluster {
     let mut accounts = text.to_owned();
     for user in ["metawatch", "app", "alerts", "admin", "monitor"] {
         accounts = accounts.replace(&format!("${}_PASSWORD", user.to_uppercase()), user);
@@ -36,8 +42,7 @@ pub(super) async fn with_accounts_of(text: &str) -> Cluster {
     if !accounts.contains("user: admin") {
         accounts = accounts.replacen("users: [", "users: [ { user: admin, password: admin }", 1);
     }
-    let layout =
-        Layout { accounts: Some(accounts), ..Layout::cluster(3).version(tested_version().as_deref()) };
+    let layout = Layout { accounts: Some(accounts), ..Layout::cluster(3).version(version) };
     Cluster::start(layout).await.unwrap()
 }
 
@@ -223,4 +228,19 @@ async fn a_monitor_outside_the_system_account_watches_through_an_export() {
     watch.expect_peer(&follower, State::Firing).await;
     cluster.boot(&follower).unwrap();
     watch.expect_peer(&follower, State::Resolved).await;
+}
+
+#[tokio::test]
+async fn the_export_is_enough_for_the_gate_on_servers_whose_voters_must_be_counted() {
+    let application = "accounts {\n  APP { jetstream: enabled, users: [ { user: app, password: app } ] }";
+    let accounts = shipped("service-export.conf").replace("accounts {", application);
+    let cluster = with_accounts_on(&accounts, Some("2.12.8")).await;
+    Application(cluster.client("app").await.unwrap()).create(&assets(&[(3, 1)]), "file").await.unwrap();
+    let mut gate = tokio::process::Command::new(env!("CARGO_BIN_EXE_metawatch"));
+    gate.args(["ok-to-stop", "s1", "--wait", "60s", "--format", "json", "--server", &cluster.urls()]);
+    let output =
+        gate.args(["--user", "monitor", "--password", "monitor"]).env_clear().output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_ne!(answer["voters_unchecked"], true, "{answer:#}");
 }

@@ -1,15 +1,18 @@
-//! META_109: the last sequence of a stream has fallen, or a stream did not come back with its server. Nothing
-//! undoes that, so the alert ends by itself. This check is in no published catalogue; the code is our own.
+//! META_109: the last sequence of a stream has fallen, a stream did not come back with its servers, or a consumer
+//! is ahead of its stream. Nothing undoes a loss, so the alert ends by itself, unless a consumer is still ahead.
+//! This check is in no published catalogue; the code is our own.
 
 use super::level::{fault, without_data};
 use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
-use crate::base::name::{shortened, thousands};
-use crate::base::stamp::{Stamp, between};
+use crate::base::name::shortened;
+use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{counted, some_names};
-use crate::observe::inventory::{LOSS_SHOWN, Loss, LostStream};
+use crate::decide::lost_data::{consumer_in_words, recent, stream_in_words};
+use crate::observe::census::AssetKey;
+use crate::observe::inventory::{Inventory, Loss, LostStream};
 use crate::observe::view::GroupView;
 
-/// How many streams the evidence names.
+/// How many streams the evidence names, and how many consumers.
 const NAMED_MAX: usize = 5;
 
 pub(super) const CHECK: Check = Check {
@@ -28,28 +31,51 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let Some(inventory) = context.inventories.get(&group.key) else {
         return findings.extend(without_data(check, group, None, context));
     };
-    let is_recent = |loss: &&Loss| between(loss.found_ns, context.now.wall_ns()) < LOSS_SHOWN;
-    let losses: Vec<&Loss> = inventory.losses.iter().filter(is_recent).collect();
-    let Some((oldest, newest)) = losses.first().zip(losses.last()) else {
+    let losses: Vec<&Loss> = recent(inventory, context.now.wall_ns()).collect();
+    let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
+    let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
+    if words.is_empty() {
         return findings
             .extend(without_data(check, group, None, context).map(|open| open.with(Verdict::Clear)));
-    };
+    }
+    let finding = Judgement::new(check, group, None, Verdict::Fault);
+    let finding = fault(finding, Situation::MessagesLost, words.join(", and "), because.concat());
+    let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
+    let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs());
+    findings.push(Judgement { occurrence, ..finding.since(since) });
+}
+
+/// Returns the headline and the reasons for the streams of these losses.
+fn of_streams(losses: &[&Loss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
     let named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).take(NAMED_MAX).collect();
-    let first = named.first().filter(|_| context.names_assets);
-    let streams = first.map_or_else(|| counted(count, "stream"), |first| some_names(&first.label, count));
-    let is_certain = named.first().is_some_and(|first| first.sequences.is_some());
-    let what = if is_certain { "lost messages" } else { "did not come back, unless deleted" };
-    let because = named.iter().map(|LostStream { label, sequences }| {
-        let name = if context.names_assets { shortened(label, 120) } else { "a stream".to_owned() };
-        match sequences.map(|(before, after)| (thousands(before), thousands(after))) {
-            Some((before, after)) => format!("{name}: its last sequence fell from {before} to {after}"),
-            None => format!("{name}: its server has not listed it since it returned, and gave no reason"),
-        }
+    let first = named.first()?;
+    let streams =
+        if context.names_assets { some_names(&first.label, count) } else { counted(count, "stream") };
+    let what = if first.sequences.is_some() { "lost messages" } else { "did not come back, unless deleted" };
+    let because = named.iter().map(|stream| {
+        let name = if context.names_assets { shortened(&stream.label, 120) } else { "a stream".to_owned() };
+        format!("{name}: {}", stream_in_words(stream))
     });
-    let finding = Judgement::new(check, group, None, Verdict::Fault);
-    let finding = fault(finding, Situation::MessagesLost, format!("{streams} {what}"), because.collect());
-    let since = Stamp::at_wall(oldest.found_ns, context.now);
-    findings
-        .push(Judgement { occurrence: Some(newest.found_ns.unsigned_abs()), ..finding.since(Some(since)) });
+    Some((format!("{streams} {what}"), because.collect()))
+}
+
+/// Returns the headline and the reasons for the consumers that are ahead of their streams.
+fn of_consumers(inventory: &Inventory, context: &Context<'_>) -> Option<(String, Vec<String>)> {
+    let streams = || inventory.consumers_ahead.iter().filter(|(_, stream)| stream.is_confirmed);
+    let count = streams().map(|(_, stream)| stream.consumers.len() as u64).sum();
+    let consumers = streams().flat_map(|(key, stream)| {
+        stream.consumers.iter().map(move |(name, delivered)| {
+            let label = AssetKey { consumer: Some(name.clone()), ..key.clone() }.label(&inventory.accounts);
+            (label, consumer_in_words(*delivered, stream.last_sequence))
+        })
+    });
+    let named: Vec<(String, String)> = consumers.take(NAMED_MAX).collect();
+    let (first, _) = named.first()?;
+    let consumers = if context.names_assets { some_names(first, count) } else { counted(count, "consumer") };
+    let because = named.iter().map(|(label, why)| {
+        let name = if context.names_assets { shortened(label, 120) } else { "a consumer".to_owned() };
+        format!("{name}: {why}")
+    });
+    Some((format!("{consumers} will skip new messages"), because.collect()))
 }

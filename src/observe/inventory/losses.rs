@@ -1,17 +1,23 @@
 //! Streams that have lost messages. The last sequence of a stream never falls: expiry, purges and drained queues
 //! keep it. So the inventory remembers it.
 
+mod consumers;
+mod continuity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::Name;
-use crate::observe::census::AssetKey;
-use crate::observe::replication::{JudgedAsset, ReplicaState};
+pub(crate) use consumers::ConsumersAhead;
+pub(crate) use continuity::Continuity;
+
+use crate::base::name::Name;
+use crate::observe::census::{AccountNames, AssetKey};
+use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
 /// How many streams of one loss are remembered by name.
-const NAMED_MAX: usize = 5;
+const NAMED_MAX: usize = 100;
 
 /// The last sequences of the streams that have had a message, by account and stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -36,9 +42,21 @@ pub(crate) struct Loss {
 pub(crate) struct LostStream {
     /// The account and the stream, as people know them.
     pub(crate) label: String,
-    /// Its last sequence before and after; `None` if it did not come back, and no server would say whether it
-    /// was deleted.
+    /// The id of the account; `None` if a release before 0.4.0 found the loss.
+    #[serde(default)]
+    pub(crate) account: Option<Arc<str>>,
+    /// Its last sequence before and after; `None` if it did not come back, and nothing shows that it was deleted.
     pub(crate) sequences: Option<(u64, u64)>,
+    /// Whether it disappeared while all servers were down.
+    #[serde(default)]
+    pub(crate) in_full_restart: bool,
+}
+
+impl LostStream {
+    pub(super) fn new(key: &AssetKey, accounts: &AccountNames, sequences: Option<(u64, u64)>) -> Self {
+        let account = Some(key.account.clone());
+        Self { label: key.label(accounts), account, sequences, in_full_restart: false }
+    }
 }
 
 impl Loss {
@@ -48,6 +66,10 @@ impl Loss {
         if self.named.len() < NAMED_MAX {
             self.named.push(stream);
         }
+    }
+
+    pub(super) fn names(&self, label: &str) -> bool {
+        self.named.iter().any(|stream| stream.label == label)
     }
 }
 
@@ -70,20 +92,25 @@ impl Sequences {
 
     /// Remembers the sequence of a stream. Returns the earlier one if messages are lost.
     pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
-        let now = Seen(stream.sequence, stream.listed_ns / 1_000_000, false);
-        let is_same_stream = |Seen(_, seen_ms, _): &Seen| stream.created_ns / 1_000_000 <= *seen_ms;
-        let higher = before.get(stream.key).filter(is_same_stream).filter(|seen| seen.0 > stream.sequence);
+        let now = Seen(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
         // A mirror fetches its messages again.
-        let Some(Seen(earlier, seen_ms, was_lower)) = higher.filter(|_| !stream.is_mirror) else {
-            self.set(stream.key, now);
+        let known =
+            before.get(stream.key).filter(|_| !before.know_a_predecessor_of(stream) && !stream.is_mirror);
+        let Seen(earlier, seen_ms, was_lower) = known.unwrap_or_default();
+        if earlier <= stream.sequence {
+            self.set(stream.key, Seen(now.0.max(earlier), now.1, false));
             return None;
-        };
+        }
         // A replica that is offline may have the messages, and a Raft log that is being replayed brings them back.
-        let is_settled =
-            stream.has_leader && stream.members(|state| !ReplicaState::votes(state)).next().is_none();
+        let is_settled = is_settled(stream);
         let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
         self.set(stream.key, if is_lost { now } else { Seen(earlier, seen_ms, is_settled) });
         is_lost.then_some(earlier)
+    }
+
+    /// Whether this stream was created after an earlier one of its name was seen with messages.
+    pub(super) fn know_a_predecessor_of(&self, stream: &JudgedAsset<'_>) -> bool {
+        self.get(stream.key).is_some_and(|Seen(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
     }
 
     /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a loss.
@@ -95,4 +122,17 @@ impl Sequences {
     pub(super) fn are_in_doubt(&self) -> bool {
         self.0.values().flat_map(BTreeMap::values).any(|seen| seen.2)
     }
+}
+
+/// Whether a stream has a leader, and every replica takes part.
+fn is_settled(stream: &JudgedAsset<'_>) -> bool {
+    stream.has_leader && stream.members(|state| !ReplicaState::votes(state)).next().is_none()
+}
+
+/// Returns the sequence that a quorum of the replicas has reached. The highest one proves nothing: a server that
+/// was away while a stream was deleted and created again lists its copy of the old stream for a moment.
+fn held_by_a_quorum(stream: &JudgedAsset<'_>) -> u64 {
+    let mut sequences: Vec<u64> = stream.replicas.values().map(|replica| replica.sequence).collect();
+    sequences.sort_unstable();
+    sequences.iter().rev().nth(quorum(sequences.len()) - 1).copied().unwrap_or(0)
 }

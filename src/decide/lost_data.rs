@@ -1,0 +1,94 @@
+//! The streams that have lost messages or are gone, and the consumers that skip messages, as META_109 and
+//! `impact` name them.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::base::name::{printable, thousands};
+use crate::base::stamp::between;
+use crate::observe::census::AssetKey;
+use crate::observe::inventory::{Inventory, LOSS_SHOWN, Loss, LostStream};
+
+/// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct LostData {
+    /// The id of its account: the name, or the public key under an operator.
+    pub(crate) account: String,
+    /// The name of the account, if that is not its id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) account_name: Option<String>,
+    pub(crate) stream: String,
+    /// The consumer; absent for the stream itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) consumer: Option<String>,
+    pub(crate) reason: String,
+}
+
+/// Returns the losses that are still told, the oldest first.
+pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &Loss> {
+    inventory.losses.iter().filter(move |loss| between(loss.found_ns, now_ns) < LOSS_SHOWN)
+}
+
+/// Returns what has happened to a stream.
+pub(crate) fn stream_in_words(stream: &LostStream) -> String {
+    match stream.sequences {
+        Some((before, after)) => {
+            format!("its last sequence fell from {} to {}", thousands(before), thousands(after))
+        }
+        None if stream.in_full_restart => {
+            "it was gone after all servers had restarted, and none was seen to delete it".to_owned()
+        }
+        None => "its server has not listed it since it returned, and gave no reason".to_owned(),
+    }
+}
+
+/// Returns what is wrong with a consumer that is ahead of its stream.
+pub(crate) fn consumer_in_words(delivered: u64, last_sequence: u64) -> String {
+    format!(
+        "it skips new messages, because it has delivered sequence {} and its stream ends at {}",
+        thousands(delivered),
+        thousands(last_sequence)
+    )
+}
+
+/// Returns the recent losses, and then the consumers that are ahead now.
+pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
+    let entry = |key: &AssetKey, reason| LostData {
+        account: key.account.to_string(),
+        account_name: inventory.accounts.get(&key.account).cloned(),
+        stream: key.stream.to_string(),
+        consumer: key.consumer.as_deref().map(str::to_owned),
+        reason,
+    };
+    let streams = recent(inventory, inventory.taken_ns).flat_map(|loss| &loss.named).filter_map(|lost| {
+        // The inventory forgets the name of an account together with its last stream.
+        let (name, stream) = lost.label.rsplit_once('/')?;
+        let account = lost.account.as_deref().unwrap_or(name);
+        Some(LostData {
+            account: account.to_owned(),
+            account_name: (name != account).then(|| name.to_owned()),
+            stream: stream.to_owned(),
+            consumer: None,
+            reason: stream_in_words(lost),
+        })
+    });
+    let mut list: Vec<LostData> = streams.collect();
+    for (stream, overtaken) in inventory.consumers_ahead.iter() {
+        list.extend(overtaken.consumers.iter().map(|(name, delivered)| {
+            let key = AssetKey { consumer: Some(name.clone()), ..stream.clone() };
+            entry(&key, consumer_in_words(*delivered, overtaken.last_sequence))
+        }));
+    }
+    list
+}
+
+/// `stream APP/ORDERS` or `consumer APP/ORDERS/worker`, printed safely.
+impl fmt::Display for LostData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.consumer.is_some() { "consumer" } else { "stream" };
+        let account = self.account_name.as_ref().unwrap_or(&self.account);
+        write!(f, "{kind} {}/{}", printable(account), printable(&self.stream))?;
+        self.consumer.iter().try_for_each(|consumer| write!(f, "/{}", printable(consumer)))
+    }
+}

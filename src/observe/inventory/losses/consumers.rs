@@ -1,0 +1,104 @@
+//! Consumers that are ahead of their stream. A consumer keeps its position when its stream loses its last messages,
+//! and then skips the new messages that reuse those sequences. That shows a loss which no earlier inventory saw.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::is_settled;
+use crate::observe::census::{Asset, AssetKey, Census};
+use crate::observe::replication::JudgedAsset;
+
+/// The streams that have a consumer ahead of them, by account and stream.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ConsumersAhead(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Overtaken>>);
+
+/// A stream that has a consumer ahead of it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Overtaken {
+    pub(crate) last_sequence: u64,
+    /// The stream sequence up to which each such consumer has delivered.
+    pub(crate) consumers: BTreeMap<Arc<str>, u64>,
+    /// A replicated stream must be seen so twice, because a Raft log that is being replayed brings messages back.
+    pub(crate) is_confirmed: bool,
+}
+
+impl ConsumersAhead {
+    /// Whether a consumer seems to be ahead. A server reads a stream before its consumers, so a message that
+    /// arrives in between looks the same. Only a later list of the streams tells.
+    pub(crate) fn are_suspected(census: &Census) -> bool {
+        let is_ahead = |(key, consumer): (&AssetKey, &Asset)| {
+            consumer.delivered.is_some_and(|delivered| {
+                last_sequence(census, &key.stream()).is_some_and(|last| delivered > last)
+            })
+        };
+        census.assets.iter().any(is_ahead)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AssetKey, &Overtaken)> {
+        self.0.iter().flat_map(|(account, streams)| {
+            streams.iter().map(|(stream, overtaken)| {
+                (AssetKey { account: account.clone(), stream: stream.clone(), consumer: None }, overtaken)
+            })
+        })
+    }
+
+    fn get(&self, key: &AssetKey) -> Option<&Overtaken> {
+        self.0.get(&key.account)?.get(&key.stream)
+    }
+
+    fn set(&mut self, key: &AssetKey, overtaken: Overtaken) {
+        self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), overtaken);
+    }
+
+    /// Keeps what was known of a stream that cannot be judged now.
+    pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
+        if let Some(overtaken) = before.get(key).filter(|it| it.is_confirmed) {
+            self.set(key, overtaken.clone());
+        }
+    }
+
+    /// Compares the consumers in the first census with their stream in both. When that first proves a loss, it
+    /// returns the highest sequence that was delivered.
+    pub(crate) fn follow(
+        &mut self,
+        stream: &JudgedAsset<'_>,
+        [first, later]: [&Census; 2],
+        before: &Self,
+    ) -> Option<u64> {
+        let key = stream.key;
+        let sequences = last_sequence(first, key).zip(last_sequence(later, key));
+        let Some((one, other)) = sequences.filter(|_| is_settled(stream) && stream.change.is_none()) else {
+            self.keep(key, before);
+            return None;
+        };
+        let last_sequence = one.max(other);
+        // The keys of a stream's consumers follow its own.
+        let own = first.assets.range(key..).skip(1).map_while(|(key, it)| Some((key.consumer.as_ref()?, it)));
+        let ahead = own.filter_map(|(name, consumer)| {
+            Some((name.clone(), consumer.delivered.filter(|delivered| *delivered > last_sequence)?))
+        });
+        let consumers: BTreeMap<_, _> = ahead.collect();
+        let highest = *consumers.values().max()?;
+        let earlier = before.get(key);
+        let is_confirmed = earlier.is_some() || stream.replicas.len() == 1;
+        self.set(key, Overtaken { last_sequence, consumers, is_confirmed });
+        (is_confirmed && !earlier.is_some_and(|it| it.is_confirmed)).then_some(highest)
+    }
+
+    /// Whether the next survey decides about this stream.
+    pub(crate) fn doubts(&self, key: &AssetKey) -> bool {
+        self.get(key).is_some_and(|it| !it.is_confirmed)
+    }
+
+    pub(crate) fn are_in_doubt(&self) -> bool {
+        self.iter().any(|(_, it)| !it.is_confirmed)
+    }
+}
+
+/// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages again.
+fn last_sequence(census: &Census, stream: &AssetKey) -> Option<u64> {
+    let stream = census.assets.get(stream).filter(|stream| !stream.config.is_mirror)?;
+    stream.replicas.iter().map(|replica| replica.sequence).max()
+}

@@ -1,0 +1,89 @@
+//! Tells a stream that was lost with the meta group's log from one that somebody deleted.
+//!
+//! Servers that start on older copies of their stores deny a newer stream, just as they deny a deleted one. The log
+//! can go back only while all servers are down, and a stream can be deleted only while a quorum runs. So this
+//! follows the server processes of the last inventory until they end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::name::{Name, PeerId};
+use crate::observe::census::{Census, Target};
+use crate::observe::view::{Answer, GroupView};
+
+/// What the epochs have shown of the processes that listed their streams.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Continuity {
+    runs: BTreeMap<PeerId, Run>,
+    /// When one of them last answered.
+    seen_ns: i64,
+    /// Whether none of them answered in the last epoch.
+    has_ended: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Run {
+    id: Name,
+    /// How many streams it listed, and how many fewer it has reported since.
+    streams: u64,
+    given_up: u64,
+    /// Whether it was offline while the others had a quorum. Its streams may have been deleted unseen.
+    was_away: bool,
+}
+
+impl Continuity {
+    /// Begins anew with the servers of a census.
+    pub(crate) fn of(census: &Census) -> Self {
+        let runs = census.servers.iter().map(|(peer, server)| {
+            (*peer, Run { id: server.run.clone(), streams: server.totals.0, given_up: 0, was_away: false })
+        });
+        Self { runs: runs.collect(), seen_ns: census.began.wall_ns(), has_ended: false }
+    }
+
+    /// Takes in an epoch. Returns whether a server has given up a stream, which is worth saving.
+    pub(crate) fn follow(&mut self, group: &GroupView, now_ns: i64) -> bool {
+        let answering = |peer: PeerId, run: &Run| {
+            group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
+        };
+        self.has_ended = self.runs.iter().all(|(peer, run)| answering(*peer, run).is_none());
+        if self.has_ended {
+            return false;
+        }
+        self.seen_ns = now_ns;
+        let mut has_given_up = false;
+        for (peer, run) in &mut self.runs {
+            let Some(peer) = answering(*peer, run) else {
+                run.was_away |= group.led && !group.quorum_gone();
+                continue;
+            };
+            let fewer = Target::totals_of(peer).map_or(0, |(streams, _)| run.streams.saturating_sub(streams));
+            has_given_up |= fewer > run.given_up;
+            (run.given_up, run.was_away) = (run.given_up.max(fewer), false);
+        }
+        has_given_up
+    }
+
+    /// Whether every server has restarted since, and no inventory has seen an old and a new one run together.
+    pub(crate) fn is_broken(&self, census: &Census) -> bool {
+        let has_stayed =
+            |(peer, run): (&PeerId, &Run)| census.servers.get(peer).is_some_and(|it| it.run == run.id);
+        self.has_ended && !self.runs.is_empty() && !self.runs.iter().any(has_stayed)
+    }
+
+    /// Whether one of these servers ran for as long as their stream could be deleted.
+    pub(crate) fn has_watched(&self, members: &BTreeSet<PeerId>) -> bool {
+        members.iter().any(|peer| self.runs.get(peer).is_some_and(|run| !run.was_away))
+    }
+
+    /// Whether this time came after the last of the processes had ended.
+    pub(crate) fn ended_before(&self, time_ns: i64) -> bool {
+        self.seen_ns < time_ns
+    }
+
+    /// Whether the servers gave up so many streams before they ended. An epoch does not show which ones.
+    pub(crate) fn explains(&self, gone: usize) -> bool {
+        self.runs.values().map(|run| run.given_up).max() >= Some(gone as u64)
+    }
+}

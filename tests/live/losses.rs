@@ -1,0 +1,118 @@
+//! Data that is lost on disk is named, and a stream that somebody deleted is not.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use metawatch::alert::State;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::application::{Application, names};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, LONG, Layout, tested_version};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
+
+/// Waits until the watcher has saved an inventory that fits.
+async fn inventory_that(cluster: &Cluster, fits: impl Fn(&str) -> bool) {
+    let saved = || fs::read_to_string(cluster.folder().join("watcher.state.inventory")).unwrap_or_default();
+    let waiting = async {
+        while !fits(&saved()) {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    assert!(timeout(LONG, waiting).await.is_ok(), "{}", saved());
+}
+
+/// Waits until `impact` lists exactly these streams and consumers as lost.
+async fn expect_lost(cluster: &Cluster, wanted: &[&str]) {
+    let mut list = Value::Null;
+    let asking = async {
+        while !names(&list["lost"]).iter().eq(wanted) {
+            let mut impact = tokio::process::Command::new(BINARY);
+            impact.args(["impact", "--format", "json", "--user", "admin", "--password", "admin"]);
+            let output = impact.args(["--server", &cluster.urls()]).env_clear().output().await.unwrap();
+            list = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        }
+    };
+    assert!(timeout(LONG, asking).await.is_ok(), "{list:#}");
+}
+
+async fn create(app: &Application, stream: &str, replicas: usize, messages: usize) {
+    let assets = [(stream.to_owned(), replicas)];
+    app.create(&assets, "file").await.unwrap();
+    app.fill(&assets, messages).await.unwrap();
+}
+
+/// Later servers move such a consumer back by themselves.
+#[tokio::test]
+async fn a_consumer_ahead_of_its_stream_is_named_without_an_earlier_inventory() {
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    create(&app, "TASKS", 1, 20).await;
+    let info = app.insist("$JS.API.STREAM.INFO.TASKS", &json!({})).await.unwrap();
+    let host = info["cluster"]["leader"].as_str().unwrap();
+    let block = cluster.stream_folder(host, "TASKS").join("msgs/1.blk");
+    let size = fs::metadata(&block).unwrap().len();
+    app.fill(&[("TASKS".to_owned(), 1)], 50).await.unwrap();
+    for config in [
+        json!({"durable_name": "worker", "ack_policy": "none"}),
+        json!({"durable_name": "later", "deliver_policy": "by_start_sequence", "opt_start_seq": 1000}),
+    ] {
+        let subject = format!("$JS.API.CONSUMER.CREATE.TASKS.{}", config["durable_name"].as_str().unwrap());
+        app.insist(&subject, &json!({"stream_name": "TASKS", "config": config})).await.unwrap();
+    }
+    let inbox = app.0.new_inbox();
+    let messages = app.0.subscribe(inbox.clone()).await.unwrap();
+    app.0.publish_with_reply("$JS.API.CONSUMER.MSG.NEXT.TASKS.worker", inbox, "50".into()).await.unwrap();
+    timeout(LONG, messages.take(50).count()).await.unwrap();
+
+    cluster.stop(host).await.unwrap();
+    fs::File::options().write(true).open(&block).unwrap().set_len(size).unwrap();
+    fs::remove_file(block.with_file_name("index.db")).ok();
+    cluster.boot(host).unwrap();
+    expect_lost(&cluster, &["TASKS", "TASKS/worker"]).await;
+
+    cluster.wait_until_well().await.unwrap();
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    let seen =
+        watch.expect("a loss", |event| event.check == "META_109" && event.state == State::Firing).await;
+    assert!(seen.summary.contains("APP/TASKS/worker will skip"), "{}", seen.summary);
+}
+
+#[tokio::test]
+async fn after_a_restore_only_the_stream_that_nobody_deleted_is_named() {
+    let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    create(&app, "KEPT", 3, 1).await;
+    let (servers, folder) = (cluster.names(), cluster.folder());
+    for server in &servers {
+        cluster.stop(server).await.unwrap();
+    }
+    for server in &servers {
+        let copied = Command::new("cp").args(["-R", "js", "copy"]).current_dir(folder.join(server)).status();
+        assert!(copied.unwrap().success());
+        cluster.boot(server).unwrap();
+    }
+    create(&app, "PALLETS", 3, 10).await;
+    create(&app, "DELETED", 3, 10).await;
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &cluster.urls(), &[]).unwrap();
+    inventory_that(&cluster, |saved| saved.contains("PALLETS") && saved.contains("DELETED")).await;
+    app.ask("$JS.API.STREAM.DELETE.DELETED", String::new(), LONG).await.unwrap();
+    inventory_that(&cluster, |saved| saved.contains("PALLETS") && !saved.contains("DELETED")).await;
+
+    for server in &servers {
+        cluster.kill(server).unwrap();
+    }
+    for server in &servers {
+        cluster.wipe(server).unwrap();
+        fs::rename(folder.join(server).join("copy"), folder.join(server).join("js")).unwrap();
+        cluster.boot(server).unwrap();
+    }
+    expect_lost(&cluster, &["PALLETS"]).await;
+}

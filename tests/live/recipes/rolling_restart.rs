@@ -1,0 +1,48 @@
+//! The script for rolling restarts stops no server unless the gate has just allowed it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use crate::support::skipped;
+
+/// Stands in for the program. The gate ends with each of `$CODES` in turn, and then with the last one for ever.
+const METAWATCH: &str = r#"#!/bin/sh
+echo "$1" >>calls
+case $1 in
+  view) echo "{\"servers\": [{\"name\": \"s1\", \"id\": \"$(grep -c restart calls)\"}]}" ;;
+  ok-to-stop) exit "$(printf '%s\n' $CODES | head -n "$(grep -c ok-to-stop calls)" | tail -n 1)" ;;
+esac
+"#;
+
+/// Returns whether the script succeeded, and what it ran.
+fn roll(codes: &str, wait: &str) -> (bool, String) {
+    let folder = tempfile::tempdir().unwrap();
+    // A shell writes it: a file that this process has open for writing cannot be run.
+    let mut write = Command::new("sh");
+    write.args(["-c", r#"printf %s "$0" >metawatch"#, METAWATCH]).current_dir(&folder).status().unwrap();
+    fs::set_permissions(folder.path().join("metawatch"), fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap());
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/rolling-restart.sh"));
+    script.args(["echo restart >>calls", "s1"]).current_dir(&folder).env_clear();
+    let output = script.envs([("PATH", &*path), ("CODES", codes), ("WAIT", wait)]).output().unwrap();
+    (output.status.success(), fs::read_to_string(folder.path().join("calls")).unwrap_or_default())
+}
+
+#[test]
+fn only_a_fresh_ok_comes_before_a_restart() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return skipped("the script for rolling restarts, because there is no jq");
+    }
+    for codes in ["0", "0 2 0", "0 3 0"] {
+        let (succeeded, calls) = roll(codes, "60");
+        assert!(succeeded && calls.contains("ok-to-stop\nrestart\n"), "{codes}: {calls}");
+    }
+    // The last two are a program that is missing, and one that was killed.
+    for (codes, wait) in
+        [("2", "60"), ("3", "60"), ("0 2", "60"), ("0", "10m"), ("127", "60"), ("0 137", "60")]
+    {
+        let (succeeded, calls) = roll(codes, wait);
+        assert!(!succeeded && !calls.contains("restart"), "{codes}: {calls}");
+    }
+}

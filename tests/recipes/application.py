@@ -1,0 +1,183 @@
+"""The application that judges a recipe. It writes all the time, and at the end reads back what was acknowledged.
+
+Each stream has two subjects. A worker takes `now` at once. `later` is a backlog that is read only at the end, so
+every replica must hold all of it.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import json
+from dataclasses import dataclass, field
+from typing import Any
+
+import nats
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from servers import Failed, Servers, until
+
+# The last three have interest retention, and differ in what the operator does for them during a recipe: nothing,
+# stop their publishers, or switch them to limits retention.
+KINDS = ("LIMITS", "QUEUE", "KV", "INTEREST", "PAUSED", "SWITCHED")
+RETENTION = {"LIMITS": "limits", "KV": "limits", "QUEUE": "workqueue"}
+# Messages a second. A replica of an interest stream skips messages only for a moment, so those get more.
+RATES = {"INTEREST": 25, "SWITCHED": 25}
+RATE = 5
+
+
+@dataclass
+class Stream:
+    kind: str
+    storage: str
+    replicas: int
+    is_paused: bool = False
+    config: dict[str, Any] = field(default_factory=dict)
+    acknowledged: dict[str, set[int]] = field(default_factory=lambda: {"now": set(), "later": set()})
+    received: set[int] = field(default_factory=set)
+
+    @property
+    def name(self) -> str:
+        return f"{self.kind}_{self.storage}_{self.replicas}"
+
+    @property
+    def prefix(self) -> str:
+        return "$KV." + self.name.removeprefix("KV_") if self.kind == "KV" else self.name
+
+    def lost(self) -> int:
+        return len((self.acknowledged["now"] | self.acknowledged["later"]) - self.received)
+
+
+async def connect(servers: Servers, user: str) -> Client:
+    async def ignore(_: Exception) -> None:
+        pass
+
+    return await nats.connect(
+        servers.urls, user=user, password=user, max_reconnect_attempts=-1, reconnect_time_wait=1, error_cb=ignore
+    )
+
+
+class Application:
+    def __init__(self, client: Client, replicas: tuple[int, ...]) -> None:
+        self.client = client
+        self.streams = [Stream(*each) for each in itertools.product(KINDS, ("file", "memory"), replicas)]
+        self.tasks: list[asyncio.Task[None]] = []
+        # The client can swallow the cancellation of a task, so each one ends by itself.
+        self.is_running = True
+
+    async def ask(self, subject: str, body: object = None) -> dict[str, Any]:
+        """Returns the reply of the JetStream API; an empty one if there is none, or an error."""
+        try:
+            reply = await self.client.request(f"$JS.API.{subject}", json.dumps(body).encode() if body else b"", 3)
+        except nats.errors.Error:
+            return {}
+        answer: dict[str, Any] = json.loads(reply.data)
+        return {} if "error" in answer else answer
+
+    async def insist(self, subject: str, body: object = None) -> dict[str, Any]:
+        answer: dict[str, Any] = {}
+
+        async def succeeds() -> bool:
+            answer.update(await self.ask(subject, body))
+            return bool(answer)
+
+        await until(subject, succeeds)
+        return answer
+
+    async def start(self) -> None:
+        for stream in self.streams:
+            await self.create(stream)
+        for stream in self.streams:
+            self.tasks.append(asyncio.create_task(self.write(stream)))
+            await self.read(stream, "now")
+
+    async def create(self, stream: Stream) -> None:
+        config: dict[str, object] = {
+            "name": stream.name,
+            "subjects": [f"{stream.prefix}.>"],
+            "retention": RETENTION.get(stream.kind, "interest"),
+            "storage": stream.storage,
+            "num_replicas": stream.replicas,
+        }
+        if stream.kind == "KV":
+            config |= {"max_msgs_per_subject": 5, "discard": "new", "allow_rollup_hdrs": True, "allow_direct": True}
+        # A stream of one replica begins on s3, and may then move anywhere.
+        placement = {"placement": {"tags": ["s3"]}} if stream.replicas == 1 else {}
+        await self.insist(f"STREAM.CREATE.{stream.name}", config | placement)
+        if placement:
+            await self.insist(f"STREAM.UPDATE.{stream.name}", config)
+        stream.config = (await self.insist(f"STREAM.INFO.{stream.name}"))["config"]
+        # One consumer names its number of replicas, and the other inherits the stream's.
+        for name, replicas in (("now", 3 if stream.replicas == 3 else 0), ("later", 0)):
+            consumer = {
+                "durable_name": name,
+                "filter_subject": f"{stream.prefix}.{name}.*",
+                "ack_policy": "explicit",
+                "ack_wait": 5 * 10**9,
+                "max_ack_pending": -1,
+                "num_replicas": replicas,
+            }
+            request = {"stream_name": stream.name, "config": consumer}
+            await self.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+
+    async def write(self, stream: Stream) -> None:
+        for number in itertools.takewhile(lambda _: self.is_running, itertools.count()):
+            await asyncio.sleep(1 / RATES.get(stream.kind, RATE))
+            if stream.is_paused:
+                continue
+            part = "now" if number % 4 == 0 else "later"
+            with contextlib.suppress(nats.errors.Error):
+                reply = await self.client.request(f"{stream.prefix}.{part}.{number}", b"message", 2)
+                if "error" not in json.loads(reply.data):
+                    stream.acknowledged[part].add(number)
+
+    async def read(self, stream: Stream, consumer: str) -> None:
+        async def take(message: Msg) -> None:
+            if message.reply.startswith("$JS.ACK."):
+                stream.received.add(int(message.subject.rsplit(".", 1)[1]))
+                await message.ack()
+
+        async def pull() -> None:
+            subject = f"$JS.API.CONSUMER.MSG.NEXT.{stream.name}.{consumer}"
+            while self.is_running:
+                with contextlib.suppress(nats.errors.Error):
+                    await self.client.publish(subject, b'{"batch":5000,"expires":2000000000}', inbox)
+                await asyncio.sleep(2)
+
+        inbox = self.client.new_inbox()
+        await self.client.subscribe(inbox, cb=take)
+        self.tasks.append(asyncio.create_task(pull()))
+
+    def forget(self) -> None:
+        """Gives up the messages so far, after a fault that destroyed their only copy."""
+        for stream in self.streams:
+            for numbers in stream.acknowledged.values():
+                numbers.clear()
+
+    async def writes_again(self) -> None:
+        """Waits until each stream whose publisher runs has acknowledged ten more messages."""
+        goals = [(it, len(it.acknowledged["later"]) + 10) for it in self.streams if not it.is_paused]
+
+        async def have_grown() -> bool:
+            return all(len(stream.acknowledged["later"]) >= goal for stream, goal in goals)
+
+        try:
+            await until("every stream takes messages", have_grown)
+        except Failed as failure:
+            stuck = [stream.name for stream, goal in goals if len(stream.acknowledged["later"]) < goal]
+            raise Failed(f"{failure}: {stuck}") from None
+
+    async def read_backlogs(self) -> None:
+        """Reads until all has arrived, or nothing more for longer than a redelivery takes."""
+        for stream in self.streams:
+            await self.read(stream, "later")
+        missing, idle = None, 0
+        while missing != 0 and idle < 10:
+            await asyncio.sleep(1)
+            before, missing = missing, sum(stream.lost() for stream in self.streams)
+            idle = idle + 1 if missing == before else 0
+
+    async def close(self) -> None:
+        self.is_running = False
+        await asyncio.gather(*self.tasks, return_exceptions=True)
+        with contextlib.suppress(OSError, nats.errors.Error):
+            await self.client.close()

@@ -1,0 +1,256 @@
+"""The recipes of the runbook and of docs/retiring.md that stop a server or change a stream, step by step."""
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from application import Application, Stream
+from servers import TIMEOUT, Servers, until
+
+ALL = ("s1", "s2", "s3")
+
+
+@dataclass
+class Operator:
+    servers: Servers
+    application: Application
+
+    def streams(self, kind: str | None = None, replicas: int | None = None) -> list[Stream]:
+        return [it for it in self.application.streams if kind in (None, it.kind) and replicas in (None, it.replicas)]
+
+    def unprotected(self) -> list[str]:
+        """The gate rightly stays shut once these have lost messages, and the trial must go on."""
+        return [f"APP/{stream.name}" for stream in self.streams("INTEREST") + self.streams("PAUSED") + self.streams("SWITCHED")]
+
+    async def gate(self, arguments: str, seconds: int = TIMEOUT) -> None:
+        ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
+        await self.servers.run(f"metawatch ok-to-stop {arguments} --wait {seconds}s {ignored}")
+        # Those that are only catching up get their time, too.
+        await self.servers.attempt(f"metawatch ok-to-stop {arguments} --wait 10s")
+
+    async def edit(self, streams: list[Stream], change: str) -> None:
+        for stream in streams:
+            bucket = stream.name.removeprefix("KV_")
+            command = f"kv edit {bucket}" if stream.kind == "KV" else f"stream edit {stream.name} --force"
+            await self.servers.insist(f"nats {command} {change}")
+
+    @contextlib.asynccontextmanager
+    async def protecting_interest_streams(self) -> AsyncIterator[None]:
+        for stream in self.streams("PAUSED"):
+            stream.is_paused = True
+        await self.edit(self.streams("SWITCHED"), "--retention limits")
+        # Until the next snapshot of the meta group, a server that replays its log creates them with interest retention.
+        await asyncio.sleep(65)
+        yield
+        await self.edit(self.streams("SWITCHED"), "--retention interest")
+        for stream in self.streams("PAUSED"):
+            stream.is_paused = False
+
+    async def add_server(self) -> None:
+        await self.servers.start("s4")
+        await self.gate("s4")
+
+    async def stop_all(self) -> None:
+        await asyncio.gather(*(self.servers.stop(name, signal.SIGTERM) for name in ALL))
+
+    async def start_all(self) -> None:
+        for name in ALL:
+            await self.servers.start(name)
+
+
+async def rolling_restart(operator: Operator) -> None:
+    script = Path(__file__).resolve().parents[2] / "examples/deploy/rolling-restart.sh"
+    variables = f"WAIT={TIMEOUT} IGNORE='{' '.join(operator.unprotected())}'"
+    async with operator.protecting_interest_streams():
+        supervisors = [asyncio.create_task(operator.servers.supervise(name)) for name in ALL]
+        try:
+            await operator.servers.run(f"""{variables} {script} 'kill -USR2 "$(cat "$1.pid")"' s1 s2 s3""")
+        finally:
+            for supervisor in supervisors:
+                supervisor.cancel()
+
+
+async def start_after_a_crash(operator: Operator) -> None:
+    await operator.servers.stop("s3", signal.SIGKILL)
+    await operator.application.writes_again()
+    async with operator.protecting_interest_streams():
+        await operator.servers.start("s3")
+        await operator.gate("--any")
+
+
+async def start_with_an_empty_store(operator: Operator) -> None:
+    await operator.servers.stop("s3", signal.SIGKILL)
+    shutil.rmtree(operator.servers.store("s3"))
+    await operator.application.writes_again()
+    async with operator.protecting_interest_streams():
+        await operator.servers.start("s3")
+        await operator.gate("--any")
+
+
+async def rebuild_a_replica(operator: Operator) -> None:
+    async with operator.protecting_interest_streams():
+        await operator.gate("s3 --keep-messages")
+        await operator.servers.stop("s3")
+        for stream in operator.streams():
+            if stream.storage == "file":
+                folder = operator.servers.store("s3") / "jetstream/APP/streams" / stream.name
+                folder.rename(operator.servers.folder / stream.name)
+        await operator.servers.start("s3")
+        await operator.gate("--any")
+
+
+async def drop_stale_voters(operator: Operator) -> None:
+    async with operator.protecting_interest_streams():
+        await operator.edit(operator.streams(), "--replicas 1")
+        await operator.application.writes_again()
+        await operator.edit(operator.streams(), "--replicas 3")
+        for stream in operator.streams():
+            await operator.servers.insist(f"nats consumer edit {stream.name} now --replicas 3 --force")
+        await operator.gate("--any --strict")
+
+
+async def remove_a_dead_peer(operator: Operator) -> None:
+    await operator.add_server()
+    await operator.servers.stop("s3", signal.SIGKILL)
+    await operator.application.writes_again()
+    async with operator.protecting_interest_streams():
+        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        await operator.gate("--any")
+
+
+async def retire(operator: Operator) -> None:
+    await operator.add_server()
+    async with operator.protecting_interest_streams():
+        await operator.edit(operator.streams(replicas=1), "--replicas 3")
+        await operator.gate("s3 --strict")
+        await operator.servers.stop("s3")
+        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        await operator.gate("--any")
+        await operator.edit(operator.streams(replicas=1), "--replicas 1")
+        await operator.gate("--any")
+
+
+async def evacuate(operator: Operator) -> None:
+    async def is_empty() -> bool:
+        ask = """nats request '$SYS.REQ.SERVER.PING.JSZ' '{"server_name":"s3"}' --raw"""
+        return '"streams":0,' in (await operator.servers.attempt(ask))[1]
+
+    await operator.add_server()
+    async with operator.protecting_interest_streams():
+        await operator.servers.run("nats server cluster evacuate s3 --force")
+        await until("s3 holds no stream", is_empty)
+        await operator.gate("s3 --strict")
+        await operator.servers.stop("s3")
+        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        await operator.gate("--any")
+
+
+async def step_down(operator: Operator) -> None:
+    await operator.servers.run("nats server cluster step-down")
+    await operator.gate("--any")
+
+
+async def rejoin_after_a_removal(operator: Operator) -> None:
+    await operator.servers.run("nats server cluster peer-remove s3 --force")
+    await operator.application.writes_again()
+    async with operator.protecting_interest_streams():
+        await operator.servers.stop("s3", signal.SIGTERM)
+        await operator.servers.start("s3")
+        await operator.gate("s3", 300 + TIMEOUT)
+        await operator.gate("--any")
+
+
+async def bring_back_a_quorum(operator: Operator) -> None:
+    for name in ("s2", "s3"):
+        await operator.servers.stop(name, signal.SIGKILL)
+    # Without a quorum, no stream can be edited.
+    await asyncio.sleep(25)
+    for name in ("s2", "s3"):
+        await operator.servers.start(name)
+
+
+async def rescue(operator: Operator) -> None:
+    for name in ("s2", "s3"):
+        await operator.servers.stop(name, signal.SIGKILL)
+    await asyncio.sleep(25)
+    # `nats server cluster rescue` sends this, but needs a terminal.
+    await operator.servers.run("""nats request '$JS.API.META.RESCUE' '{"quorum_needed":1}'""")
+    for name in ("s2", "s3"):
+        await operator.servers.insist(f"nats server cluster peer-remove {name} --force", "admin")
+
+
+async def recreate_consumers(operator: Operator) -> None:
+    servers, application = operator.servers, operator.application
+    folders = [servers.store("s3") / "jetstream/APP/streams" / it.name / "msgs" for it in operator.streams()]
+    sizes = {file: file.stat().st_size for folder in folders for file in folder.glob("*.blk")}
+    await asyncio.sleep(20)
+    await servers.stop("s3", signal.SIGKILL)
+    # As in a power cut, the streams lose their last writes, and the consumers keep their positions.
+    for file, size in sizes.items():
+        os.truncate(file, size)
+    application.forget()
+    await servers.start("s3")
+    await application.writes_again()
+    await operator.edit(operator.streams("SWITCHED"), "--retention limits")
+    for name in (stream.name for stream in operator.streams()):
+        await servers.run(f"nats consumer info {name} now --json | jq -e .config > consumer.json", "app")
+        await servers.run(f"nats consumer rm {name} now --force", "app")
+        await servers.run(f"nats consumer add {name} --config consumer.json", "app")
+    await operator.edit(operator.streams("SWITCHED"), "--retention interest")
+
+
+async def give_the_names_back(operator: Operator) -> None:
+    await operator.stop_all()
+    for name in ALL:
+        await operator.servers.start(name, f"new-{name}")
+    await asyncio.sleep(15)
+    await operator.stop_all()
+    await operator.start_all()
+
+
+async def put_the_old_stores_back(operator: Operator) -> None:
+    stores = [operator.servers.store(name) for name in ALL]
+    await operator.stop_all()
+    for store in stores:
+        store.rename(store.with_suffix(".old"))
+    await operator.start_all()
+    await operator.application.insist("INFO")
+    await operator.stop_all()
+    for store in stores:
+        shutil.rmtree(store)
+        store.with_suffix(".old").rename(store)
+    await operator.start_all()
+
+
+@dataclass
+class Recipe:
+    steps: Callable[[Operator], Awaitable[None]]
+    replicas: tuple[int, ...] = (3,)
+    since: tuple[int, int] = (2, 10)
+    # Whether the fault itself stops every copy, so that no recipe can save what is in memory.
+    empties_memory: bool = False
+    servers_left: int = 3
+
+
+RECIPES = {
+    "rolling-restart": Recipe(rolling_restart),
+    "crashed": Recipe(start_after_a_crash),
+    "empty-store": Recipe(start_with_an_empty_store),
+    "rebuild-replica": Recipe(rebuild_a_replica),
+    "stale-voters": Recipe(drop_stale_voters),
+    "dead-peer": Recipe(remove_a_dead_peer),
+    "retire": Recipe(retire, replicas=(1, 3)),
+    "evacuate": Recipe(evacuate, replicas=(1, 3), since=(2, 15)),
+    "step-down": Recipe(step_down),
+    "rejoin": Recipe(rejoin_after_a_removal),
+    "quorum": Recipe(bring_back_a_quorum),
+    "rescue": Recipe(rescue, since=(2, 15), servers_left=1),
+    "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), empties_memory=True),
+    "renamed": Recipe(give_the_names_back, empties_memory=True),
+    "old-stores": Recipe(put_the_old_stores_back, empties_memory=True),
+}

@@ -1,0 +1,124 @@
+"""Real servers on loopback, and the commands that an operator runs against them."""
+
+import asyncio
+import os
+import signal
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+TIMEOUT = 120
+
+CONFIGURATION = """
+server_name: {server_name}
+server_tags: [{name}]
+listen: "127.0.0.1:{port}"
+pid_file: "{folder}/{name}.pid"
+lame_duck_grace_period: 1s
+lame_duck_duration: 30s
+jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G }}
+cluster {{ name: trial, listen: "127.0.0.1:{route}", routes: [{routes}] }}
+accounts {{
+  APP {{ jetstream: enabled, users: [ {{ user: app, password: app }} ] }}
+  SYS {{ users: [ {{ user: admin, password: admin }} ] }}
+}}
+system_account: SYS
+"""
+
+
+class Failed(Exception):
+    """A step of a recipe has failed, or a condition did not come true in time."""
+
+
+async def until(what: str, condition: Callable[[], Awaitable[bool]], seconds: float = TIMEOUT) -> None:
+    deadline = time.monotonic() + seconds
+    while not await condition():
+        if time.monotonic() > deadline:
+            raise Failed(f"not within {seconds} s: {what}")
+        await asyncio.sleep(0.5)
+
+
+def free_port() -> int:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return int(listener.getsockname()[1])
+
+
+class Servers:
+    """s1 to s3 form the cluster. s4 can join it."""
+
+    def __init__(self, binary: Path, folder: Path) -> None:
+        self.binary, self.folder = binary, folder
+        self.ports = {name: (free_port(), free_port()) for name in ("s1", "s2", "s3", "s4")}
+        self.urls = [f"nats://127.0.0.1:{port}" for port, _ in self.ports.values()]
+        self.processes: dict[str, asyncio.subprocess.Process] = {}
+
+    def store(self, name: str) -> Path:
+        return self.folder / name
+
+    async def start(self, name: str, server_name: str | None = None) -> None:
+        routes = ", ".join(f'"nats://127.0.0.1:{self.ports[other][1]}"' for other in ("s1", "s2", "s3"))
+        port, route = self.ports[name]
+        file = self.folder / f"{name}.conf"
+        file.write_text(
+            CONFIGURATION.format(
+                name=name, server_name=server_name or name, folder=self.folder, port=port, route=route, routes=routes
+            )
+        )
+        log = self.folder / f"{name}.log"
+        self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", log)
+
+    async def stop(self, name: str, how: signal.Signals = signal.SIGUSR2) -> None:
+        process = self.processes.pop(name)
+        if process.returncode is None:
+            process.send_signal(how)
+        await process.wait()
+
+    async def supervise(self, name: str) -> None:
+        """Starts a server again when it has exited, as a service manager does."""
+        await self.processes[name].wait()
+        await self.start(name)
+
+    async def watch(self) -> None:
+        with (self.folder / "watcher.log").open("a") as log:
+            self.processes["watcher"] = await asyncio.create_subprocess_exec(
+                "metawatch", "run", env=self.environment("admin"), stdout=log, stderr=log
+            )
+
+    async def close(self) -> None:
+        for name in list(self.processes):
+            await self.stop(name, signal.SIGKILL)
+
+    def environment(self, user: str) -> dict[str, str]:
+        login = {"NATS_URL": ",".join(self.urls), "NATS_USER": user, "NATS_PASSWORD": user}
+        return {"PATH": os.environ["PATH"], "HOME": str(self.folder), **login}
+
+    async def attempt(self, command: str, user: str = "admin") -> tuple[bool, str]:
+        """Runs a shell command, and returns whether it succeeded and what it printed."""
+        process = await asyncio.create_subprocess_shell(
+            command,
+            env=self.environment(user),
+            cwd=self.folder,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        output = (await process.communicate())[0].decode()
+        with (self.folder / "commands.log").open("a") as log:
+            log.write(f"{time.strftime('%X')} $ {command}\n{output}exit {process.returncode}\n")
+        return process.returncode == 0, output
+
+    async def run(self, command: str, user: str = "admin") -> str:
+        succeeded, output = await self.attempt(command, user)
+        if not succeeded:
+            raise Failed(f"$ {command}\n{output}")
+        return output
+
+    async def insist(self, command: str, user: str = "app") -> None:
+        """Repeats a command until it succeeds, as an operator does during an election."""
+
+        async def succeeds() -> bool:
+            return (await self.attempt(command, user))[0]
+
+        await until(command, succeeds)

@@ -1,0 +1,128 @@
+"""Runs the manual's recipes on real servers while an application writes, and prints what each one costs.
+
+It fails if a recipe harms a stream that the manual calls safe.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import json
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from application import Application, Stream, connect
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from recipes import ALL, RECIPES, Operator, Recipe
+from servers import Failed, Servers
+
+
+async def shortfalls(admin: Client, application: Application) -> dict[str, int]:
+    """Returns for each stream how much of the backlog its worst replica lacks. That is lost once it leads."""
+    replies = await admin.subscribe(admin.new_inbox())
+    await admin.publish("$SYS.REQ.SERVER.PING.JSZ", b'{"streams":true}', replies.subject)
+    await asyncio.sleep(2)
+    counts: dict[str, list[int]] = {}
+    while replies.pending_msgs:
+        for account in json.loads((await replies.next_msg()).data)["data"].get("account_details", []):
+            for replica in account.get("stream_detail", []):
+                counts.setdefault(replica["name"], []).append(replica["state"]["messages"])
+
+    def shortfall(stream: Stream) -> int:
+        kept = ("now", "later") if stream.kind in ("LIMITS", "KV") else ("later",)
+        return max(0, sum(len(stream.acknowledged[part]) for part in kept) - min(counts.get(stream.name, [0])))
+
+    return {stream.name: shortfall(stream) for stream in application.streams}
+
+
+async def changes(application: Application, stream: Stream, recipe: Recipe) -> list[str]:
+    """Returns how a stream and its consumers differ from what they were before the recipe."""
+    config = (await application.insist(f"STREAM.INFO.{stream.name}"))["config"]
+    # The `nats` CLI writes some defaults out, and the servers keep their versions in `metadata`.
+    before = {key: value for key, value in stream.config.items() if value and key != "metadata"}
+    found = [f"{key} is now {config.get(key)}" for key, value in before.items() if config.get(key) != value]
+    for subject in (f"STREAM.INFO.{stream.name}", *(f"CONSUMER.INFO.{stream.name}.{it}" for it in ("now", "later"))):
+        replicas = 1 + len((await application.insist(subject)).get("cluster", {}).get("replicas", []))
+        if replicas != min(stream.replicas, recipe.servers_left):
+            found.append(f"{subject.split('.', 2)[2]} has {replicas} replicas")
+    return found
+
+
+async def judge(admin: Client, application: Application, recipe: Recipe) -> tuple[bool, list[str]]:
+    """Returns whether the recipe kept its promise, and a line about each stream that it harmed."""
+    for stream in application.streams:
+        stream.is_paused = True
+    await asyncio.sleep(5)
+    short = await shortfalls(admin, application)
+    await application.read_backlogs()
+    passed, lines = True, []
+    for stream in application.streams:
+        found = await changes(application, stream, recipe)
+        if stream.lost() or short[stream.name]:
+            total = sum(map(len, stream.acknowledged.values()))
+            found.append(f"{stream.lost()} of {total} lost, the worst replica lacks {short[stream.name]}")
+        is_warned_of = stream.kind in ("INTEREST", "PAUSED") or (recipe.empties_memory and stream.storage == "memory")
+        passed &= is_warned_of or not found
+        lines += [f"{stream.name}: {finding}" for finding in found]
+    return passed, lines
+
+
+async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
+    alerts: set[str] = set()
+
+    async def note(message: Msg) -> None:
+        alerts.add(f"META_109: {json.loads(message.data)['summary']}")
+
+    for name in ALL:
+        await servers.start(name)
+    admin = await connect(servers, "admin")
+    application = Application(await connect(servers, "app"), recipe.replicas)
+    try:
+        await admin.subscribe("metawatch.alert.META_109.>", cb=note)
+        await application.start()
+        await servers.watch()
+        await application.writes_again()
+        await recipe.steps(Operator(servers, application))
+        await application.writes_again()
+        passed, lines = await judge(admin, application, recipe)
+        return passed, lines + sorted(alerts)
+    except Failed as failure:
+        return False, str(failure).splitlines()
+    finally:
+        await application.close()
+        with contextlib.suppress(OSError):
+            await admin.close()
+
+
+async def trial(binary: Path, name: str) -> bool:
+    version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
+    if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < RECIPES[name].since:
+        return True
+    servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")))
+    try:
+        passed, lines = await attempt(servers, RECIPES[name])
+    finally:
+        await servers.close()
+    verdict = "ok" if passed else f"FAILED, see {servers.folder}"
+    print("\n  ".join([f"{name} on {version}: {verdict}", *lines]), flush=True)
+    if passed:
+        shutil.rmtree(servers.folder)
+    return passed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("servers", nargs="+", type=Path, metavar="NATS_SERVER", help="a nats-server program")
+    parser.add_argument("--recipe", action="append", choices=RECIPES, help="only this one; can be repeated")
+    arguments = parser.parse_args()
+    names = arguments.recipe or RECIPES
+    results = [asyncio.run(trial(binary.resolve(), name)) for name in names for binary in arguments.servers]
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
