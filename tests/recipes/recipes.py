@@ -25,13 +25,11 @@ class Operator:
 
     def unprotected(self) -> list[str]:
         """The gate rightly stays shut once these have lost messages, and the trial must go on."""
-        return [f"APP/{stream.name}" for stream in self.streams("INTEREST") + self.streams("PAUSED") + self.streams("SWITCHED")]
+        return [f"APP/{stream.name}" for stream in self.streams("INTEREST") + self.streams("PAUSED")]
 
     async def gate(self, arguments: str, seconds: int = TIMEOUT) -> None:
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
         await self.servers.run(f"metawatch ok-to-stop {arguments} --wait {seconds}s {ignored}")
-        # Those that are only catching up get their time, too.
-        await self.servers.attempt(f"metawatch ok-to-stop {arguments} --wait 10s")
 
     async def edit(self, streams: list[Stream], change: str) -> None:
         for stream in streams:
@@ -78,7 +76,11 @@ async def rolling_restart(operator: Operator) -> None:
 async def start_after_a_crash(operator: Operator) -> None:
     await operator.servers.stop("s3", signal.SIGKILL)
     await operator.application.writes_again()
+    await operator.servers.start("s3")
+    # It starts with the retention that it knew, so its replicas in memory can only be rebuilt afterwards.
     async with operator.protecting_interest_streams():
+        await operator.gate("s3 --keep-messages")
+        await operator.servers.stop("s3")
         await operator.servers.start("s3")
         await operator.gate("--any")
 
@@ -151,18 +153,17 @@ async def evacuate(operator: Operator) -> None:
 
 
 async def step_down(operator: Operator) -> None:
-    await operator.servers.run("nats server cluster step-down")
+    await operator.servers.insist("nats server cluster step-down", "admin")
     await operator.gate("--any")
 
 
 async def rejoin_after_a_removal(operator: Operator) -> None:
-    await operator.servers.run("nats server cluster peer-remove s3 --force")
+    await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
     await operator.application.writes_again()
     async with operator.protecting_interest_streams():
         await operator.servers.stop("s3", signal.SIGTERM)
         await operator.servers.start("s3")
-        await operator.gate("s3", 300 + TIMEOUT)
-        await operator.gate("--any")
+        await operator.gate("--any", 300 + TIMEOUT)
 
 
 async def bring_back_a_quorum(operator: Operator) -> None:
@@ -208,9 +209,22 @@ async def give_the_names_back(operator: Operator) -> None:
     await operator.stop_all()
     for name in ALL:
         await operator.servers.start(name, f"new-{name}")
-    await asyncio.sleep(15)
+
+    async def have_deleted_their_streams() -> bool:
+        return not any(operator.servers.folder.glob("s?/jetstream/APP/streams/*/msgs/*.blk"))
+
+    await until("the renamed servers delete their streams", have_deleted_their_streams)
     await operator.stop_all()
     await operator.start_all()
+    await operator.application.insist("INFO")
+    for stream in operator.streams():
+        stream.is_paused = True
+        # A stream without a leader may be deleted without a reply.
+        await operator.application.ask(f"STREAM.DELETE.{stream.name}")
+        await operator.application.create(stream)
+    operator.application.forget()
+    for stream in operator.streams():
+        stream.is_paused = False
 
 
 async def put_the_old_stores_back(operator: Operator) -> None:
@@ -232,8 +246,8 @@ class Recipe:
     steps: Callable[[Operator], Awaitable[None]]
     replicas: tuple[int, ...] = (3,)
     since: tuple[int, int] = (2, 10)
-    # Whether the fault itself stops every copy, so that no recipe can save what is in memory.
-    empties_memory: bool = False
+    # A part of the names of the streams that nothing can save after this fault, as the manual says.
+    gives_up: str | None = None
     servers_left: int = 3
 
 
@@ -248,9 +262,9 @@ RECIPES = {
     "evacuate": Recipe(evacuate, replicas=(1, 3), since=(2, 15)),
     "step-down": Recipe(step_down),
     "rejoin": Recipe(rejoin_after_a_removal),
-    "quorum": Recipe(bring_back_a_quorum),
+    "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
     "rescue": Recipe(rescue, since=(2, 15), servers_left=1),
-    "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), empties_memory=True),
-    "renamed": Recipe(give_the_names_back, empties_memory=True),
-    "old-stores": Recipe(put_the_old_stores_back, empties_memory=True),
+    "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), gives_up="memory"),
+    "renamed": Recipe(give_the_names_back),
+    "old-stores": Recipe(put_the_old_stores_back, gives_up="memory"),
 }

@@ -65,7 +65,7 @@ async def judge(admin: Client, application: Application, recipe: Recipe) -> tupl
         if stream.lost() or short[stream.name]:
             total = sum(map(len, stream.acknowledged.values()))
             found.append(f"{stream.lost()} of {total} lost, the worst replica lacks {short[stream.name]}")
-        is_warned_of = stream.kind in ("INTEREST", "PAUSED") or (recipe.empties_memory and stream.storage == "memory")
+        is_warned_of = stream.kind in ("INTEREST", "PAUSED") or bool(recipe.gives_up and recipe.gives_up in stream.name)
         passed &= is_warned_of or not found
         lines += [f"{stream.name}: {finding}" for finding in found]
     return passed, lines
@@ -98,15 +98,19 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
             await admin.close()
 
 
-async def trial(binary: Path, name: str) -> bool:
+async def attempt_and_stop(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
+    try:
+        return await attempt(servers, recipe)
+    finally:
+        await servers.close()
+
+
+def trial(binary: Path, name: str) -> bool:
     version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
     if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < RECIPES[name].since:
         return True
     servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")))
-    try:
-        passed, lines = await attempt(servers, RECIPES[name])
-    finally:
-        await servers.close()
+    passed, lines = asyncio.run(attempt_and_stop(servers, RECIPES[name]))
     verdict = "ok" if passed else f"FAILED, see {servers.folder}"
     print("\n  ".join([f"{name} on {version}: {verdict}", *lines]), flush=True)
     if passed:
@@ -120,7 +124,7 @@ def main() -> int:
     parser.add_argument("--recipe", action="append", choices=RECIPES, help="only this one; can be repeated")
     arguments = parser.parse_args()
     names = arguments.recipe or RECIPES
-    results = [asyncio.run(trial(binary.resolve(), name)) for name in names for binary in arguments.servers]
+    results = [trial(binary.resolve(), name) for name in names for binary in arguments.servers]
     return 0 if all(results) else 1
 
 

@@ -68,7 +68,8 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             say("delete data that is not needed, or let streams keep less (max_bytes, max_age)"),
             say(format!(
                 "or give {shown} more space: install a larger disk or set a higher max_file_store, and restart \
-                 the server, which empties its one-replica memory streams"
+                 the server, which empties its one-replica memory streams, and can harm interest streams in memory \
+                 (`metawatch explain interest`)"
             )),
         ],
         _ => return None,

@@ -28,7 +28,10 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
         say(
             "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
         ),
-        say("do not stop a server that holds a whole replica of these streams"),
+        say(
+            "do not stop a server that holds a whole replica of these streams, and rebuild a replica only as \
+             `metawatch explain META_107` says",
+        ),
     ]
 }
 
@@ -38,10 +41,15 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
         say(
             "tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them",
         ),
+        say("create a consumer that is ahead of its stream again, as `metawatch explain META_109` shows"),
         say(
-            "if a stream is on disk, check `store_dir` and the log of its server, and restore it from a backup",
+            "if a stream is on disk, check `store_dir` and the log of its server; restoring a backup means deleting \
+             the stream first, so back up its new messages before that",
         ),
-        say("give streams that must survive a server three replicas"),
+        say(
+            "give streams that must survive a server three replicas; for an interest stream, read `metawatch \
+             explain interest` first",
+        ),
     ]
 }
 
@@ -51,7 +59,8 @@ pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
         say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age)"),
         say(format!(
-            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica"
+            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica, and \
+             can harm interest streams in memory (`metawatch explain interest`)"
         )),
     ]
 }

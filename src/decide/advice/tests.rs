@@ -147,7 +147,7 @@ fn a_leaderless_group_is_told_what_fits_its_case() {
     let observers = words(CauseKind::NoLeaderElected, Some(DiagnosisKind::Observer));
     assert!(observers.contains("hub") && !observers.contains("first start"));
     let renamed = words(CauseKind::Renamed, None);
-    assert!(renamed.contains("old names back") && renamed.contains("one after the other"));
+    assert!(renamed.contains("old names back") && renamed.contains("deletes its streams"));
     assert!(words(CauseKind::TooFewMembers, None).contains("bring back the missing servers"));
     let hidden = words(CauseKind::HiddenFromUs, None);
     assert!(hidden.contains("network") && hidden.contains("another server"), "{hidden}");
