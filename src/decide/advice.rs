@@ -59,7 +59,7 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
 fn restart(condition: &str) -> Advice {
     say(format!(
         "{condition}, restart it at a quiet time, once all others have caught up; that empties its \
-         one-replica memory streams"
+         one-replica memory streams, and can harm interest streams in memory (`metawatch explain interest`)"
     ))
 }
 

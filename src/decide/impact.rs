@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::asset_words::{assets_in_words, condition_in_words};
 pub(crate) use super::catch_up::CatchUp;
+use super::lost_data::{self, LostData};
 pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
@@ -246,13 +247,20 @@ impl AssetReport {
         unchecked.filter(|(peer, _)| self.online.contains(peer)).map(|(peer, why)| (*peer, why.as_str()))
     }
 
+    pub(crate) fn lost_data(&self) -> Vec<LostData> {
+        lost_data::list(&self.inventory)
+    }
+
     /// Whether any selected asset is known, affected or not.
     pub(crate) fn holds(&self, selection: &Selection) -> bool {
         let Inventory { placements, accounts, .. } = &self.inventory;
         let mut keys = placements.iter().flat_map(Placement::keys);
         keys.any(|key| {
             selection.has(&key.account, accounts.get(&key.account).map(String::as_str), &key.stream)
-        })
+        }) || self
+            .lost_data()
+            .iter()
+            .any(|it| selection.has(&it.account, it.account_name.as_deref(), &it.stream))
     }
 
     /// Returns what a removal of this peer would cost.

@@ -9,5 +9,6 @@ pub mod check;
 pub mod diagnosis;
 pub(crate) mod health_questions;
 pub(crate) mod impact;
+pub(crate) mod lost_data;
 pub(crate) mod open_alert;
 pub(crate) mod stop_gate;

@@ -94,6 +94,9 @@ pub(crate) struct Asset {
     /// Whether a server reports a scale or move under way (2.15).
     pub(super) migrating: bool,
     pub(super) raft_group: Option<Box<str>>,
+    /// The stream sequence up to which a consumer has delivered, by its replica that is furthest behind. It is 0
+    /// while the consumer waits for the sequence at which it was told to start.
+    pub(super) delivered: Option<u64>,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,

@@ -15,8 +15,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use backlog::Backlog;
-use losses::Sequences;
-pub(crate) use losses::{Loss, LostStream};
+pub(crate) use losses::{ConsumersAhead, Loss, LostStream};
+use losses::{Continuity, Sequences};
 pub(crate) use own_health::{OwnHealth, Task};
 pub(crate) use survey::{Survey, Surveyed};
 
@@ -60,6 +60,10 @@ pub(crate) struct Inventory {
     /// The recent losses of messages, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) losses: Vec<Loss>,
+    #[serde(default)]
+    pub(crate) consumers_ahead: Arc<ConsumersAhead>,
+    #[serde(default)]
+    pub(crate) continuity: Continuity,
     /// The age of the youngest stream that has never had a message, so that its loss could not be seen.
     #[serde(skip)]
     pub(crate) youngest_empty: Option<Duration>,

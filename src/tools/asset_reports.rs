@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::decide::asset_words::unchecked_in_words;
 use crate::decide::impact::{AffectedAsset, AssetImpact, AssetReports, CatchUp, Harm, Selection};
+use crate::decide::lost_data::LostData;
 use crate::name::Name;
 use crate::stamp::human_duration;
 use crate::view::{ClusterView, PeerView};
@@ -30,6 +31,7 @@ pub(crate) struct ImpactList {
     offline: Vec<String>,
     unavailable: Vec<Listed>,
     no_margin: Vec<Listed>,
+    lost: Vec<Listed<LostData>>,
     catch_up: Vec<CatchUp>,
     /// What is usually checked and could not be this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -39,9 +41,9 @@ pub(crate) struct ImpactList {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed {
+struct Listed<T = AffectedAsset> {
     #[serde(flatten)]
-    asset: AffectedAsset,
+    asset: T,
     group: Name,
 }
 
@@ -61,6 +63,8 @@ impl ImpactList {
             let listed =
                 |harm| report.list(harm).into_iter().map(|asset| Listed { asset, group: key.clone() });
             list.unavailable.extend(listed(Harm::Unavailable));
+            list.lost
+                .extend(report.lost_data().into_iter().map(|asset| Listed { asset, group: key.clone() }));
             list.no_margin.extend(listed(Harm::Degraded));
             list.catch_up.extend(report.catch_up.values().cloned());
             let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
@@ -81,6 +85,9 @@ impl ImpactList {
             let consumers = list.iter().filter(|listed| listed.asset.consumer.is_some()).count();
             ((list.len() - consumers) as u64, consumers as u64)
         };
+        self.lost.retain(|Listed { asset, .. }| {
+            selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
+        });
         let AssetImpact { streams, consumers, .. } = &mut self.sums;
         (streams.unavailable, consumers.unavailable) = count(&mut self.unavailable);
         (streams.no_margin, consumers.no_margin) = count(&mut self.no_margin);
@@ -111,6 +118,17 @@ impl ImpactList {
                 let name = labelled(asset, self.several_groups.then_some(group));
                 let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
                 format!("  {name}: {} of {} online{reason}", asset.online, asset.replicas)
+            }));
+        }
+        if !self.lost.is_empty() {
+            lines.insert(
+                0,
+                "data was lost: see the list at the end, and `metawatch explain META_109`".to_owned(),
+            );
+            lines.push("\nLost data:".to_owned());
+            lines.extend(self.lost.iter().map(|Listed { asset, group }| {
+                let group = if self.several_groups { format!(" in {group}") } else { String::new() };
+                format!("  {asset}{group}: {}", asset.reason)
             }));
         }
         lines.join("\n") + "\n"

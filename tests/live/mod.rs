@@ -20,6 +20,7 @@ mod harness;
 mod helper;
 mod image;
 mod listen;
+mod losses;
 mod nsc;
 mod own_server;
 mod page;

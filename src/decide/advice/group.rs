@@ -78,13 +78,10 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
     }
     match cause {
         CauseKind::Renamed => vec![
+            say("if the servers were renamed, give all of them their old names back: the meta group then \
+                 recovers, but a server deletes its streams when it starts under a new name, so restore those"),
             say(
-                "if the servers were renamed, give all of them their old names back: JetStream then recovers \
-                 by itself",
-            ),
-            say(
-                "then keep those names, or rename them one after the other: a renamed server is a new member \
-                 without its one-replica streams, and its old name goes on counting as an offline peer",
+                "then keep those names: to change one, add a new server, and retire the old one as the manual says",
             ),
             remove_nobody(),
         ],

@@ -97,11 +97,11 @@ impl InventoryKeeper {
         self.inventories = inventories;
         self.paces.clear();
         self.own_health = OwnHealth::default();
-        for Inventory { taken_ns, holders, .. } in self.inventories.values_mut() {
+        for Inventory { taken_ns, holders, continuity, .. } in self.inventories.values_mut() {
             // Nobody has watched what the peers that were online then have been given since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
             for holder in holders.values_mut().filter(|holder| unwatched && holder.listed_ns == *taken_ns) {
-                (holder.outdated, holder.run) = (true, None);
+                (holder.outdated, holder.run, *continuity) = (true, None, Default::default());
             }
         }
     }
@@ -110,6 +110,8 @@ impl InventoryKeeper {
     pub(crate) fn follow(&mut self, view: &ClusterView, findings: &[Finding], alerts: &AlertTable) {
         self.inventories.retain(|key, _| !view.superseded.contains(key) && !is_too_large(view));
         for (key, inventory) in &mut self.inventories {
+            let now_ns = view.epoch.closed.wall_ns();
+            self.changed |= view.group(key).is_some_and(|group| inventory.continuity.follow(group, now_ns));
             for finding in check::peers_of(check::of_group(findings, key)) {
                 let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
                 let Some(holder) = inventory.holders.get_mut(&peer.id) else { continue };

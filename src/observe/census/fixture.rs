@@ -111,10 +111,11 @@ impl World {
             let consumers = own().filter_map(|(path, members)| {
                 let name = path.strip_prefix(name)?.strip_prefix('/')?;
                 let config = json!({"durable_name": (!name.starts_with("watch")).then_some(name),
-                    "inactive_threshold": 5_000_000_000_u64, "max_deliver": -1, "filter_subject": null});
+                    "inactive_threshold": 5_000_000_000_u64, "max_deliver": -1, "filter_subject": null,
+                    "deliver_policy": "all"});
                 Some(json!({"name": name, "cluster": self.group(server, path, members), "config": config,
-                    "delivered": {"consumer_seq": 1000}, "ack_floor": {"stream_seq": 0}, "num_pending": 0,
-                    "num_redelivered": 0}))
+                    "delivered": {"consumer_seq": 1000, "stream_seq": 0}, "ack_floor": {"stream_seq": 0},
+                    "num_pending": 0, "num_redelivered": 0}))
             });
             let mut stream = json!({"name": name, "cluster": self.group(server, name, members),
                 "created": "2020-01-01T00:00:00Z", "consumer_detail": consumers.collect::<Value>(),

@@ -151,6 +151,8 @@ struct Consumer {
 #[derive(Deserialize)]
 struct ConsumerConfig {
     durable_name: Option<IgnoredAny>,
+    #[serde(default)]
+    deliver_policy: Name,
     /// 0 for as many as its stream has.
     #[serde(default)]
     num_replicas: usize,
@@ -345,6 +347,10 @@ impl Census {
             consumer_detail.into_iter().filter(durable)
         {
             let asset = self.assets.entry(AssetKey { consumer: Some(name), ..key.clone() }).or_default();
+            let begins_at_the_end = config.as_ref().is_some_and(|it| it.deliver_policy.as_str() == "new");
+            let position =
+                if delivered.consumer_seq > 0 || begins_at_the_end { delivered.stream_seq } else { 0 };
+            asset.delivered = Some(asset.delivered.map_or(position, |other| other.min(position)));
             let inherits = config.is_some_and(|config| [0, configured].contains(&config.num_replicas));
             if inherits && own.replicas.len() == cluster.replicas.len() {
                 asset.config.replicas = asset.config.replicas.max(configured);

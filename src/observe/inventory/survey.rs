@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{BROKEN_AFTER, Backlog, Holder, Inventory, LOSS_SHOWN, Loss, LostStream, Placement, Sequences};
+use super::{
+    BROKEN_AFTER, Backlog, ConsumersAhead, Continuity, Holder, Inventory, LOSS_SHOWN, Loss, LostStream,
+    Placement, Sequences,
+};
 use crate::name::{Name, PeerId};
 use crate::observe::census::{AccountNames, AssetKey, Census, Health, Raftz, Reporter, Target};
 use crate::observe::replication::{self, Change, Condition, Excuse, JudgedAsset, ReplicaState};
@@ -82,13 +85,14 @@ impl Survey {
     /// Returns the new inventory. `later` is a second census if the first left doubts, and else the first again.
     pub(crate) fn finish(self, census: &Census, later: &Census) -> Surveyed {
         let mut draft = Draft::new(&self, census);
-        replication::judge(census, later).for_each(|asset| draft.add_listed(&asset));
+        replication::judge(census, later).for_each(|asset| draft.add_listed(&asset, later));
         let mut kept = BTreeSet::new();
         let (streams, consumers): (Vec<_>, Vec<_>) =
             self.unlisted(census).partition(|(key, _)| key.consumer.is_none());
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
             kept.extend(draft.add_unlisted_stream(&key, placement).then_some(key));
         }
+        draft.lose_what_is_gone();
         // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
         for (key, placement) in consumers {
             let would_list = |peer| census.servers.get(peer).is_some_and(|server| server.led);
@@ -139,6 +143,12 @@ struct Draft<'a> {
     accounts: AccountNames,
     backlogs: BTreeMap<PeerId, Backlog>,
     sequences: Sequences,
+    ahead: ConsumersAhead,
+    /// Whether all servers have restarted since the streams were last accounted for.
+    is_after_full_restart: bool,
+    /// The streams that did not survive that, and whether it is still open for others.
+    gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
+    awaits_streams: bool,
     loss: Loss,
     in_doubt: BTreeSet<PeerId>,
     youngest_empty: Option<Duration>,
@@ -171,6 +181,10 @@ impl<'a> Draft<'a> {
             accounts: census.accounts.clone(),
             backlogs: BTreeMap::new(),
             sequences: Sequences::default(),
+            ahead: ConsumersAhead::default(),
+            is_after_full_restart: survey.before.continuity.is_broken(census),
+            gone: Vec::new(),
+            awaits_streams: census.servers.values().any(|server| !server.led),
             loss: Loss { found_ns: now_ns, ..Loss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,
@@ -190,14 +204,9 @@ impl<'a> Draft<'a> {
         self.placements.entry((members, condition, since_ns)).or_default().add(key);
     }
 
-    fn lose<'p>(
-        &mut self,
-        key: &AssetKey,
-        members: impl Iterator<Item = &'p PeerId>,
-        sequences: Option<(u64, u64)>,
-    ) {
+    fn lose<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
         let runs = members.filter_map(|peer| Some(self.census.servers.get(peer)?.run.clone()));
-        self.loss.add(LostStream { label: key.label(&self.accounts), sequences }, runs);
+        self.loss.add(stream, runs);
     }
 
     /// A replica that could not write stays so until its server restarts, or a reply shows otherwise.
@@ -229,7 +238,40 @@ impl<'a> Draft<'a> {
         condition
     }
 
-    fn add_listed(&mut self, asset: &JudgedAsset<'_>) {
+    fn lose_what_is_gone(&mut self) {
+        if self.survey.before.continuity.explains(self.gone.len()) {
+            return;
+        }
+        for (key, members) in std::mem::take(&mut self.gone) {
+            let stream = LostStream { in_full_restart: true, ..LostStream::new(&key, &self.accounts, None) };
+            self.lose(stream, members.iter());
+        }
+    }
+
+    /// Looks for signs that a listed stream has lost messages.
+    fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &Census) {
+        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.survey.before;
+        let earlier = self.sequences.follow(stream, sequences);
+        let delivered = self.ahead.follow(stream, [self.census, later], consumers_ahead);
+        if let Some(highest) = earlier.max(delivered) {
+            let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
+            if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
+                self.lose(lost, stream.replicas.keys());
+            }
+        }
+        // Many applications create a stream that they do not find.
+        if self.is_after_full_restart
+            && sequences.know_a_predecessor_of(stream)
+            && continuity.ended_before(stream.created_ns)
+        {
+            self.gone.push((stream.key.clone(), stream.replicas.keys().copied().collect()));
+        }
+        if self.sequences.are_ahead_of(stream) || self.ahead.doubts(stream.key) {
+            self.in_doubt.extend(stream.replicas.keys());
+        }
+    }
+
+    fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &Census) {
         self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), self.condition(asset));
         if asset.change == Some(Change::Created) {
             return self.sequences.keep(asset.key, &self.survey.before.sequences);
@@ -239,12 +281,7 @@ impl<'a> Draft<'a> {
             return;
         }
         Backlog::add(&mut self.backlogs, asset, self.now_ns);
-        if let Some(earlier) = self.sequences.follow(asset, &self.survey.before.sequences) {
-            self.lose(asset.key, asset.replicas.keys(), Some((earlier, asset.sequence)));
-        }
-        if self.sequences.are_ahead_of(asset) {
-            self.in_doubt.extend(asset.replicas.keys());
-        }
+        self.look_for_loss(asset, later);
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
     }
@@ -258,15 +295,22 @@ impl<'a> Draft<'a> {
         let all_know =
             members.iter().all(|peer| self.census.servers.get(peer).is_some_and(|server| server.led));
         match members.iter().find_map(|peer| self.census.health.get(&(key.clone(), *peer))) {
-            Some(Health::Unassigned) => return false,
+            Some(Health::Unassigned) => {
+                if self.is_after_full_restart && self.survey.before.continuity.has_watched(members) {
+                    self.gone.push((key.clone(), members.clone()));
+                }
+                return false;
+            }
             // Nothing would ever show that it was deleted, so it is told once and forgotten.
             None if all_know && between(self.since_ns(key, true), self.now_ns) >= BROKEN_AFTER => {
-                self.lose(key, members.iter(), None);
+                self.lose(LostStream::new(key, &self.accounts, None), members.iter());
                 return false;
             }
             Some(Health::Assigned(_)) | None => {}
         }
         self.sequences.keep(key, &self.survey.before.sequences);
+        self.ahead.keep(key, &self.survey.before.consumers_ahead);
+        self.awaits_streams |= members.iter().any(|peer| self.census.servers.contains_key(peer));
         self.add_unlisted(key.clone(), placement);
         true
     }
@@ -300,6 +344,8 @@ impl<'a> Draft<'a> {
         }
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
+        let is_undecided =
+            self.census.servers.is_empty() || (self.is_after_full_restart && self.awaits_streams);
         Inventory {
             taken_ns,
             holders,
@@ -319,7 +365,9 @@ impl<'a> Draft<'a> {
                 .unchecked()
                 .map(|(peer, why)| (peer, why.to_owned()))
                 .collect(),
-            suspects_loss: self.sequences.are_in_doubt(),
+            suspects_loss: self.sequences.are_in_doubt() || self.ahead.are_in_doubt(),
+            consumers_ahead: Arc::new(self.ahead),
+            continuity: if is_undecided { before.continuity.clone() } else { Continuity::of(self.census) },
             sequences: Arc::new(self.sequences),
             losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
             in_doubt: self.in_doubt,

@@ -15,7 +15,7 @@ use super::health;
 use crate::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports, HealthAnswers, HealthRound};
 use crate::observe::census::{Census, Detail};
-use crate::observe::inventory::{Inventories, Inventory, Survey, Surveyed, is_too_large};
+use crate::observe::inventory::{ConsumersAhead, Inventories, Inventory, Survey, Surveyed, is_too_large};
 use crate::observe::replication;
 use crate::observe::view::{ClusterView, GroupView};
 use crate::pipeline::Step;
@@ -63,7 +63,8 @@ impl Surveyor {
         let (census, patience) = (self.census(&survey, Detail::Configurations).await, self.config.timeout);
         let (doubts, vanished, mut census, survey) = aside(move || {
             survey.targets.retain(|target| census.servers.contains_key(&target.peer));
-            (replication::doubts(&census), survey.vanished(&census), census, survey)
+            let ahead = ConsumersAhead::are_suspected(&census).then_some(Detail::Streams);
+            (replication::doubts(&census).max(ahead), survey.vanished(&census), census, survey)
         })
         .await;
         let again = self.clock.instant(self.clock.now().plus(survey.allowance()));

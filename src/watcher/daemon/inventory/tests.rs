@@ -1,5 +1,6 @@
 mod broken;
 mod gate;
+mod losses;
 mod writes;
 
 use std::time::Duration;
