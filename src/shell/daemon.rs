@@ -110,12 +110,11 @@ pub(crate) async fn watch(
     let mut service_manager = ServiceManager::open(notify.as_ref());
     let mut page = Page::start(page)?;
     let interval = settings.rules.interval;
-    let config = &config.watching_every(interval);
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
     let (state, held) = StateFile::open(&state)?.unzip();
     let state_path = state.as_ref().map(|state| state.path().to_owned());
-    let config = &config.beside_state(state_path.as_deref());
+    let config = &config.watching_every(interval).beside_state(state_path.as_deref());
     let alerts = alerts.map(|alerts| alerts.beside_state(state_path.as_deref()));
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
@@ -128,7 +127,7 @@ pub(crate) async fn watch(
     let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
     let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
     link.spawn(crate::shell::nats::failover::return_home);
-    let follow_ups = FollowUpTask::on(link.roamer());
+    let follow_ups = FollowUpTask::on(link.roamer()).recorded_in(answers);
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -141,14 +140,12 @@ pub(crate) async fn watch(
     let daemon = Daemon::start(watcher, held.flatten(), annexes, clock.now());
     let connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
-    let (plans, planned) = mpsc::channel(1);
-    let (ended, epochs) = mpsc::channel(REPORTS_MAX);
-    let task = Epochs { poller, recorder, clock, inbox_prefix: config.inbox_prefix.clone() };
-    let task = task.start(planned, ended);
+    let inbox_prefix = config.inbox_prefix.clone();
+    let (task, plans, epochs) = Epochs { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
-        follow_ups: follow_ups.recorded_in(answers),
+        follow_ups,
         gate_reports: GateReports::subscribe(&client, &prefix).await,
         annex_files,
         inventory,

@@ -42,13 +42,7 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::LeaderDisputed => for_disagreement(),
         Situation::StreamsLost => for_lost_streams(),
         Situation::AssetsBroken => for_broken_assets(),
-        Situation::ReplicasCannotWrite => vec![
-            run("list the streams, with the error of each server", "metawatch impact"),
-            say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
-            say(
-                "then restart those servers, one at a time: a replica stays stopped even when there is room again",
-            ),
-        ],
+        Situation::ReplicasCannotWrite => for_stopped_replicas(),
         Situation::WatcherImpaired => vec![
             say("run `metawatch doctor` on the host of the watcher, with the same flags"),
             say("do not restart the watcher before that works: it may be unable to connect again"),
@@ -60,39 +54,15 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
             say("if a restart is the cure, restart only the faulty server, by hand"),
         ],
         Situation::CannotWrite => for_write_error(&name),
-        Situation::WithoutRoutes => vec![
-            say(format!(
-                "read in the log of {name} why its routes fail: the password or the certificate of the cluster \
-                 port, the name of the cluster, a firewall"
-            )),
-            say(format!("correct that and reload {name}; until then, its clients have no JetStream")),
-        ],
+        Situation::WithoutRoutes => for_lost_routes(&name),
         // Its own "not current" would advise to wait, but the leader has waited long enough.
-        Situation::CutOffFromLeader if judgement.verdict == Verdict::Fault || !is_diagnosed => vec![
-            say(format!(
-                "look for \"Critical write error\" in the log of {name}: if it is there, repair its disk and \
-                 restart it"
-            )),
-            say(format!("if not, check the network between {name} and the leader")),
-            raft(),
-        ],
+        Situation::CutOffFromLeader if judgement.verdict == Verdict::Fault || !is_diagnosed => {
+            for_lost_contact(&name)
+        }
         _ if is_diagnosed => by_cause(),
         Situation::CrashLoop => for_crash_loop(),
-        Situation::LameDuck => vec![
-            say(format!(
-                "{name} exits when its clients have left: wait for its restart before you stop another server"
-            )),
-            say(format!(
-                "if nobody meant to stop {name}, look at its supervisor: it must bring the server back after the exit"
-            )),
-        ],
-        Situation::RouteMissing => vec![
-            say(
-                "check the network between the two ends in both directions: a firewall, name resolution, the \
-                 advertised address, the certificates of the cluster port; their logs say why the route fails",
-            ),
-            run("see the routes of each server", "nats server request routes"),
-        ],
+        Situation::LameDuck => for_lame_duck(&name),
+        Situation::RouteMissing => for_missing_route(),
         Situation::OutOfSight | Situation::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && around.group.authority.is_none() =>
         {
@@ -129,6 +99,56 @@ fn for_write_error(name: &str) -> Vec<Advice> {
             "then restart {name}, which does not try to write again by itself; that empties its one-replica \
              memory streams"
         )),
+    ]
+}
+
+fn for_stopped_replicas() -> Vec<Advice> {
+    vec![
+        run("list the streams, with the error of each server", "metawatch impact"),
+        say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
+        say(
+            "then restart those servers, one at a time: a replica stays stopped even when there is room again",
+        ),
+    ]
+}
+
+fn for_lost_routes(name: &str) -> Vec<Advice> {
+    vec![
+        say(format!(
+            "read in the log of {name} why its routes fail: the password or the certificate of the cluster \
+                 port, the name of the cluster, a firewall"
+        )),
+        say(format!("correct that and reload {name}; until then, its clients have no JetStream")),
+    ]
+}
+
+fn for_lost_contact(name: &str) -> Vec<Advice> {
+    vec![
+        say(format!(
+            "look for \"Critical write error\" in the log of {name}: if it is there, repair its disk and \
+                 restart it"
+        )),
+        say(format!("if not, check the network between {name} and the leader")),
+        raft(),
+    ]
+}
+
+fn for_lame_duck(name: &str) -> Vec<Advice> {
+    vec![
+        say(format!(
+            "{name} exits when its clients have left: wait for its restart before you stop another server"
+        )),
+        say(format!(
+            "if nobody meant to stop {name}, look at its supervisor: it must bring the server back after the exit"
+        )),
+    ]
+}
+
+fn for_missing_route() -> Vec<Advice> {
+    vec![
+        say("check the network between the two ends in both directions: a firewall, name resolution, the \
+                 advertised address, the certificates of the cluster port; their logs say why the route fails"),
+        run("see the routes of each server", "nats server request routes"),
     ]
 }
 

@@ -212,6 +212,7 @@ fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
 }
 
 #[test]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
 fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
     let ask = |server| {
         let mut world = World { version: "2.12.8", ..orders() };

@@ -46,13 +46,11 @@ pub(super) struct Epochs {
 }
 
 impl Epochs {
-    /// Starts the task. It ends when `plans` is closed.
-    pub(super) fn start(
-        self,
-        plans: mpsc::Receiver<Plan>,
-        reports: mpsc::Sender<EpochReport>,
-    ) -> JoinHandle<Self> {
-        tokio::spawn(self.run(plans, reports))
+    /// Starts the task. Returns it with the channels for its plans and its reports. It ends when the first is closed.
+    pub(super) fn start(self) -> (JoinHandle<Self>, mpsc::Sender<Plan>, mpsc::Receiver<EpochReport>) {
+        let (plans, planned) = mpsc::channel(1);
+        let (ended, reports) = mpsc::channel(super::REPORTS_MAX);
+        (tokio::spawn(self.run(planned, ended)), plans, reports)
     }
 
     async fn run(mut self, mut plans: mpsc::Receiver<Plan>, reports: mpsc::Sender<EpochReport>) -> Self {

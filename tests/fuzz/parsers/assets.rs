@@ -56,6 +56,7 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     Envelope::<Gateways>::read(input).map(|reply| reply.has_gateway_to(&own[0].cluster)).ok();
 
     let (stop, mut lists) = (Stop { any: true, ..Stop::default() }, censuses.iter().cycle());
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
     let evidence = fixture::gather(&mut world, &stop, |world, request| match request {
         Request::Lists(census, ..) => *census = lists.next().expect("a census").clone(),
         Request::Explain(census, streams) => {

@@ -228,7 +228,7 @@ impl Judge {
             let has_stopped = server.has_stopped_raft() && now > truth.away.began + LIMITS.single_fault;
             truth.silent.take(!answers || has_stopped, now, 0);
             let member = leader.is_some_and(|leader| system.servers[leader].raft.is_member(who));
-            let gone = !answers && !(led && system.takes_part(who));
+            let gone = !(answers || (led && system.takes_part(who)));
             truth.due = if gone && member && stays { truth.due + TICK } else { 0 };
             if truth.due > told_within && !truth.is_told {
                 let what = format!("{} has been away for {} ms, and is not critical", server.name, truth.due);

@@ -181,7 +181,8 @@ fn traffic_neither_hides_a_hole_nor_makes_one() {
 
 #[test]
 fn streams_that_leave_no_room_for_a_hole_need_no_sample() {
-    let kinds: [(&str, Edit, fn(u64) -> [u64; 3]); 5] = [
+    type Counts = fn(u64) -> [u64; 3];
+    let kinds: [(&str, Edit, Counts); 5] = [
         ("growing", |_| {}, |last| [1, last, last]),
         ("a ring", |_| {}, |last| [last - 4_999, last, 5_000]),
         ("a hot key", |_| {}, |last| [1, last, 700]),
