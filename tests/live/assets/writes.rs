@@ -1,0 +1,147 @@
+//! Replicas that cannot write, and a watcher that cannot connect.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::{ADMIN, BINARY, ask, connect, eventually, next_event};
+use crate::cluster::application::Application;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, Layout, User};
+use crate::support::skipped;
+
+/// Returns three servers, their application, and the servers of its stream `TRACKS`, the leader first.
+async fn with_a_stream(layout: Layout) -> (Cluster, Application, Vec<String>) {
+    let cluster = Cluster::start(layout).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    let tracks = [("TRACKS".to_owned(), 3)];
+    app.create(&tracks, "file").await.unwrap();
+    app.fill(&tracks, 1).await.unwrap();
+    let info = app.insist("$JS.API.STREAM.INFO.TRACKS", &json!({})).await.unwrap();
+    let mut servers = cluster.names();
+    servers.sort_by_key(|name| info["cluster"]["leader"] != **name);
+    (cluster, app, servers)
+}
+
+/// Starts a watcher, and returns once it has its inventory.
+async fn watch(cluster: &Cluster, server: &str) -> (Sidecar, async_nats::Subscriber) {
+    let url = cluster.url(server);
+    let events = connect(&url, "admin").await.subscribe("metawatch.alert.>").await.unwrap();
+    let watcher = Sidecar::start(cluster, Path::new(BINARY), "watcher", &url, &[]).unwrap();
+    let saved = || fs::read_to_string(cluster.folder().join("watcher.state.inventory"));
+    eventually(async || (saved().is_ok_and(|text| text.contains("TRACKS")), json!(watcher.log()))).await;
+    (watcher, events)
+}
+
+/// Publishes while these servers can write no file above 500 kB, until the stream takes no more, and lifts the
+/// limit. Returns the last sequence that was acknowledged; `None` without `prlimit`.
+async fn fail_writes(cluster: &mut Cluster, app: &Application, servers: &[String]) -> Option<u64> {
+    let pids: Vec<u32> = servers.iter().map(|name| cluster.pid(name).unwrap()).collect();
+    let limit = async |bytes: &str| {
+        for pid in &pids {
+            let words = [format!("--pid={pid}"), format!("--fsize={bytes}:")];
+            assert!(Command::new("prlimit").args(words).status().await.ok()?.success());
+        }
+        Some(())
+    };
+    limit("500000").await?;
+    let (mut random, mut sequence) = (crate::support::Random::new(1), 0);
+    // Servers compress their Raft logs.
+    let mut noise = || (0..50_000).map(|_| char::from(b'0' + random.below(75) as u8)).collect();
+    while let Ok(ack) = app.ask("TRACKS", noise(), Duration::from_secs(5)).await {
+        sequence = ack["seq"].as_u64().unwrap();
+    }
+    limit("unlimited").await.map(|()| sequence)
+}
+
+async fn expect_check(urls: &str, login: &str, code: i32) -> Value {
+    eventually(async || {
+        let (found, report) = ask(urls, login, "check").await;
+        (found == code, report)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_stream_whose_followers_cannot_write_is_critical_until_they_restart() {
+    let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.15.1"))).await;
+    let (_watcher, mut events) = watch(&cluster, &servers[0]).await;
+    let Some(acknowledged) = fail_writes(&mut cluster, &app, &servers[1..]).await else {
+        return skipped("failed writes, because there is no prlimit");
+    };
+    let urls = cluster.urls();
+    for format in ["nagios", "text", "json", "prometheus"] {
+        // No watcher has this prefix.
+        let words = format!("check {ADMIN} --server {urls} --no-context --prefix other --format {format}");
+        eventually(async || {
+            let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
+            assert_ne!(output.status.code(), Some(0), "{output:?}");
+            (output.status.code() == Some(2), json!(format!("{output:?}")))
+        })
+        .await;
+    }
+    let event = next_event(&mut events, |it| it["check"] == "META_107" && it["severity"] == "critical").await;
+    let summary = event["summary"].as_str().unwrap();
+    assert!(summary.contains("APP/TRACKS unavailable") && summary.contains("(file too large)"), "{event:#}");
+    let (_, list) = ask(&urls, ADMIN, "impact").await;
+    assert!(list["unavailable"][0]["reason"].to_string().contains("write error: file too large"), "{list:#}");
+
+    for server in &servers[1..] {
+        cluster.stop(server).await.unwrap();
+        cluster.boot(server).unwrap();
+        cluster.wait_until_well().await.unwrap();
+    }
+    next_event(&mut events, |event| event["check"] == "META_107" && event["state"] == "resolved").await;
+    assert!(app.insist("TRACKS", &json!("again")).await.unwrap()["seq"].as_u64() > Some(acknowledged));
+    expect_check(&urls, ADMIN, 0).await;
+}
+
+#[tokio::test]
+async fn a_leader_that_hides_its_write_error_from_healthz_is_found_in_raftz() {
+    let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
+    if fail_writes(&mut cluster, &app, &servers[..1]).await.is_none() {
+        return skipped("failed writes, because there is no prlimit");
+    }
+    eventually(async || {
+        let (_, list) = ask(&cluster.urls(), ADMIN, "impact").await;
+        (list["unavailable"][0]["reason"].to_string().contains("node write error: file too large"), list)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn without_the_permission_a_check_is_ok_and_says_what_it_could_not_see() {
+    let publish = ["$SYS.REQ.SERVER.PING.JSZ", "metawatch.>"].map(str::to_owned).into();
+    let user = User { account: "SYS", name: "least", publish, subscribe: Vec::new() };
+    let (cluster, ..) = with_a_stream(Layout::cluster(3).version(Some("2.15.1")).user(user)).await;
+    let report = expect_check(&cluster.urls(), "--user least --password least", 0).await;
+    let note = "a write error on s1, s2, s3 may go unseen: no permission for $SYS.REQ.SERVER.*.HEALTHZ";
+    assert!(report["notes"].as_array().unwrap().contains(&json!(note)), "{report:#}");
+}
+
+#[tokio::test]
+async fn a_watcher_whose_server_takes_no_more_connections_says_so() {
+    let layout = Layout { extra: "max_connections: 12\n".to_owned(), ..Layout::cluster(3) };
+    let (cluster, ..) = with_a_stream(layout).await;
+    let (_watcher, mut events) = watch(&cluster, "s1").await;
+    let (url, mut clients) = (cluster.url("s1"), Vec::new());
+    // A connection that ends, such as that of an inventory, frees a place.
+    let fill = async {
+        loop {
+            let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+            match options.connect(&url).await {
+                Ok(client) => clients.push(client),
+                Err(_) => tokio::time::sleep(Duration::from_millis(500)).await,
+            }
+        }
+    };
+    let event = tokio::select! {
+        () = fill => unreachable!(),
+        event = next_event(&mut events, |event| event["check"] == "META_111") => event,
+    };
+    assert_eq!(event["severity"], "warning");
+    assert!(event["description"].to_string().contains("maximum connections"), "{event:#}");
+}
