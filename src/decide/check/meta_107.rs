@@ -172,7 +172,7 @@ impl<'a> Case<'a> {
         }
         // Consumers that come and go are no news.
         finding.occurrence =
-            Some((due_to.len() as u64).rotate_left(56) ^ unavailable.0.rotate_left(28) ^ degraded.0);
+            Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
         Judgement { due_to: due_to.into_iter().collect(), ..finding }
     }
 

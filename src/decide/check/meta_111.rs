@@ -36,7 +36,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         Task::TakeInventory => ("list the streams", "alerts may not name the streams that are affected"),
     };
     let reason = shortened(&printable(&failures.reason), REASON_MAX);
-    let words = format!("metawatch cannot {what}: {reason}");
+    // A page has no room for the server's address.
+    let brief =
+        reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
+    let words = format!("metawatch cannot {what}: {brief}");
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
     let finding = Judgement::new(check, group, None, Verdict::Fault);
     let mut finding = fault(finding, Situation::WatcherImpaired, words, because);

@@ -128,7 +128,7 @@ fn a_watcher_that_keeps_failing_warns_with_the_reason_until_it_succeeds() {
     type Edit = fn(&mut Watcher);
     let cases: [(Edit, &str); 2] = [
         (
-            |it| it.connect_error = Some("certificate expired"),
+            |it| it.connect_error = Some("tls://s1:4222: certificate expired"),
             "cannot open a new connection: certificate expired.",
         ),
         (
