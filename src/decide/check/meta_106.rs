@@ -15,7 +15,7 @@ pub(super) const CHECK: Check = Check {
     event: "catch_up_stalled",
     usual: true,
     about: Subject::Condition,
-    well: "the replicas of {} move again",
+    well: "the replicas of {} are moving",
     run: super::findings_only,
 };
 
@@ -27,8 +27,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     for peer in &group.peers {
         let finding = Judgement::new(check, group, Some(peer.id), Verdict::Unknown);
         let is_gone = |other: &Judgement| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
+        // In the epoch in which a peer is heard again, the inventory still shows it as it was while offline.
         let is_offline = |other: &Judgement| {
-            other.check == META_001 && other.peer == Some(peer.id) && other.verdict == Verdict::Fault
+            let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
+            other.check == META_001
+                && other.peer == Some(peer.id)
+                && (other.verdict == Verdict::Fault || is_back())
         };
         let answers = peer.answer == Answer::Member && !findings.iter().any(is_offline);
         let finding = match CatchUp::pending(peer, inventory).filter(|_| answers && peer.member) {

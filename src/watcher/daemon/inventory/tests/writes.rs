@@ -116,6 +116,21 @@ fn a_write_error_is_told_and_ends_while_another_peer_is_offline() {
 }
 
 #[test]
+fn a_peer_that_is_offline_although_it_answers_gets_one_alert_and_is_not_catching_up() {
+    let mut watcher = calm();
+    (watcher.world.unheard, watcher.errors) = (Some(3), vec![(3, "R1", NO_SPACE)]);
+    watcher.world.store(3, "R3", [1, 200, 200]);
+    let mut events = watcher.run(240);
+    let page = events.iter().find(|event| event["state"] == "firing").unwrap();
+    assert!(page["summary"].as_str().unwrap().ends_with(" Down: R1. 2 of 3 peers online."), "{page:#}");
+    assert!(watcher.report().catch_up.is_empty());
+    (watcher.world.unheard, watcher.errors, watcher.world.changes) = Default::default();
+    events.extend(watcher.run(40));
+    assert!(events.iter().all(|event| event["check"] == "META_001"), "{:#?}", pages(&events));
+    assert_eq!(events.last().unwrap()["catch_up"]["state"], "caught_up");
+}
+
+#[test]
 fn servers_that_refuse_or_are_too_old_raise_nothing_and_are_asked_ever_less() {
     let mut watcher = calm();
     (watcher.world.refuses_healthz, watcher.health_checks) = (true, 0);
