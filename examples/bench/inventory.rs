@@ -23,6 +23,8 @@ use crate::tools;
 const EVERY: f64 = 300.0;
 /// CPU is sampled in slices of one interval, so that the median leaves out the servers' garbage collections.
 const SLICE: Duration = Duration::from_secs(2);
+/// For how long three sidecars are measured: six health checks, and one of the garbage collections that Go forces.
+const WATCHED: Duration = Duration::from_secs(120);
 /// How often each of two programs runs a command.
 const TURNS: u32 = 30;
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -56,8 +58,10 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
         let _busy = clients::start(&Application(client_of(&cluster, "s1", "app").await?), "app").await?;
         let idle = load(&mut cluster).await?;
         let gate = "ok-to-stop s2";
-        let commands = [(0, "impact"), (1, "impact"), (0, gate), (1, gate), (1, "ok-to-stop --any")];
-        let mut commands = commands.map(|(index, words)| (index, words, Duration::ZERO, Samples::default()));
+        let of_both = ["check", "impact", gate].into_iter().flat_map(|words| [(0, words), (1, words)]);
+        let commands = of_both.chain([(1, "ok-to-stop --any")]);
+        let mut commands: Vec<_> =
+            commands.map(|(index, words)| (index, words, Duration::ZERO, Samples::default())).collect();
         let mut random = Random::new(1);
         for _ in 0..TURNS {
             // In a fixed order, the servers' garbage collections keep falling on the same command.
@@ -71,12 +75,12 @@ pub(crate) async fn compare(versions: &[&str], percent: usize, other: &Path) -> 
         commands.sort_by_key(|(index, words, ..)| (*words, *index));
         for (index, words, sum, times) in commands {
             let (program, used) = (programs[index].display(), (sum / TURNS).as_millis());
-            say(&format!("| {version} | {program} | `{words}` | {used} ms | {:.2} s |", times.median()))?;
+            say(&format!("| {version} | {program} | `{words}` | {used} ms | {:.3} s |", times.median()))?;
         }
-        for index in [0, 1, 1, 0] {
-            let share = (watched_by(&mut cluster, programs[index], index).await? - idle) * 100.0;
+        for (turn, index) in [0, 1, 1, 0].into_iter().enumerate() {
+            let share = watched_by(&mut cluster, programs[index], turn).await? * 100.0;
             let program = programs[index].display();
-            say(&format!("| {version} | {program} | epochs of three sidecars | {share:.2} % | |"))?;
+            say(&format!("| {version} | {program} | three sidecars | {share:.2} % | |"))?;
         }
     }
     Ok(())
@@ -98,7 +102,7 @@ async fn cost(
     Ok((cpu(cluster)?.saturating_sub(before).saturating_sub(took.mul_f64(idle)), took))
 }
 
-/// Returns the load of a server with three sidecars that have their inventory.
+/// Returns the mean share of a core that a server uses under three sidecars that have their inventory.
 async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io::Result<f64> {
     let mut sidecars = Vec::new();
     for server in SERVERS {
@@ -107,7 +111,9 @@ async fn watched_by(cluster: &mut Cluster, program: &Path, number: usize) -> io:
         let copy = cluster.folder().join(format!("{name}.state.inventory"));
         until("an inventory", || copy.exists().then_some(())).await?;
     }
-    load(cluster).await
+    let (before, begun) = (cpu(cluster)?, Instant::now());
+    sleep(WATCHED).await;
+    Ok(cpu(cluster)?.saturating_sub(before).div_duration_f64(begun.elapsed()))
 }
 
 /// Returns three servers, and the number of their assets.

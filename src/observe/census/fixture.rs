@@ -18,6 +18,8 @@ pub(crate) struct World {
     pub(crate) dead: BTreeSet<u8>,
     /// Servers that live, but do not answer us.
     pub(crate) mute: BTreeSet<u8>,
+    /// A server that answers us, but that the meta leader has not heard for a minute.
+    pub(crate) unheard: Option<u8>,
     /// The members of each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
     /// What a server reports of a stream instead of the usual value at a JSON pointer.
@@ -44,7 +46,19 @@ impl World {
         let (dead, mute, changes, restarts) = Default::default();
         let (now, version, voters) =
             (Stamp::new(0, 1_800_000_000_000_000_000), "2.15.1", Some(BTreeMap::new()));
-        Self { now, size, dead, mute, assets, changes, version, voters, refuses_healthz: false, restarts }
+        Self {
+            now,
+            size,
+            dead,
+            mute,
+            unheard: None,
+            assets,
+            changes,
+            version,
+            voters,
+            refuses_healthz: false,
+            restarts,
+        }
     }
 
     pub(crate) fn change(
@@ -90,7 +104,11 @@ impl World {
         let leader = *members.iter().find(|member| !self.dead.contains(member)).unwrap();
         let row = |other: &u8| {
             let offline = meta && self.dead.contains(other);
-            let active: i64 = if offline { 20_000_000_000 } else { 300_000_000 };
+            let active: i64 = match self.unheard {
+                Some(unheard) if meta && unheard == *other => 60_000_000_000 + self.now.steady_ns(),
+                _ if offline => 20_000_000_000,
+                _ => 300_000_000,
+            };
             json!({"name": format!("s{other}"), "peer": peer(*other), "current": !offline, "offline": offline,
                 "active": active, "lag": 0})
         };
