@@ -20,7 +20,7 @@ const GATES_MAX: usize = 64;
 /// One answer, in brief.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct GateReport {
-    /// The keys of the meta groups that were judged.
+    /// The key of the meta group. Release 0.3.0 sends one report for all groups that it has judged.
     pub(crate) groups: Vec<Name>,
     /// Callers with other flags get other answers, so their reports are kept apart.
     pub(crate) flags_hash: Name,

@@ -47,7 +47,7 @@ pub(crate) struct StopArgs {
     /// Also refuse if they hold a stream or durable consumer of one or two replicas
     #[arg(long)]
     strict: bool,
-    /// Also refuse if a memory stream would lose its messages because all its replicas stop
+    /// Also refuse if a memory stream would lose its messages, or the sequence that a mirror or source follows
     #[arg(long)]
     keep_messages: bool,
     /// Leave out an account, or a stream with its consumers; can be repeated
