@@ -5,6 +5,7 @@
 
 mod domains;
 mod election;
+mod gate;
 mod grey;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
