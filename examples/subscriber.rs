@@ -40,15 +40,24 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if let Ok(heartbeat) = serde_json::from_slice::<Heartbeat>(&message.payload) {
             let learned = incidents.heartbeat(&heartbeat, now);
             if learned.back {
-                say(&format!("all well metawatch is heard again {}", heartbeat.system.unwrap_or_default()))?;
+                say(&format!(
+                    "all well metawatch is heard again {}",
+                    heartbeat.system.as_deref().unwrap_or_default()
+                ))?;
             }
             for Missed { incident: one, .. } in learned.missed {
-                page(&mut paged, &one, &format!("{} {}, since {}", one.check, one.name, one.since))?;
+                let has_lost_quorum =
+                    heartbeat.active.iter().any(|it| it.check == "META_006" && it.group == one.group);
+                let words = format!("{} {}, since {}", one.check, one.name, one.since);
+                page(&mut paged, &one, has_lost_quorum && one.check == "META_001", &words)?;
             }
         } else if let Ok(event) = serde_json::from_slice::<AlertEvent>(&message.payload)
             && let Novelty::News { .. } = incidents.event(&event, now)
         {
-            page(&mut paged, &ActiveIncident::reported_by(&event), &event.summary)?;
+            // The typed event lacks the newer fields.
+            let is_folded =
+                serde_json::from_slice::<serde_json::Value>(&message.payload)?["quorum_incident"].is_string();
+            page(&mut paged, &ActiveIncident::reported_by(&event), is_folded, &event.summary)?;
         }
     }
 }
@@ -70,10 +79,11 @@ async fn connect(servers: &str) -> io::Result<Client> {
     }
 }
 
-/// Pages when an incident begins to fire or becomes critical, and reports the end of a paged one.
-fn page(paged: &mut BTreeSet<String>, one: &ActiveIncident, words: &str) -> io::Result<()> {
-    if one.state == State::Firing && one.severity == Severity::Critical && paged.insert(one.incident.clone())
-    {
+/// Pages when an incident begins to fire or becomes critical, and reports the end of a paged one. `is_folded` says
+/// that the page about a lost quorum covers it.
+fn page(paged: &mut BTreeSet<String>, one: &ActiveIncident, is_folded: bool, words: &str) -> io::Result<()> {
+    let is_critical = one.state == State::Firing && one.severity == Severity::Critical;
+    if is_critical && !is_folded && paged.insert(one.incident.clone()) {
         say(&format!("PAGE     {words}"))?;
     } else if one.state == State::Resolved && paged.remove(&one.incident) {
         say(&format!("all well {words}"))?;

@@ -32,6 +32,11 @@ function onHeartbeat(beat) {
   for (const one of beat.active) {
     const about = `${one.check} ${one.group} ${one.peer}`;
     listed.add(one.incident).add(about);
+    // Heartbeats do not say which alerts are part of a lost quorum. None is for over a minute after its end.
+    if (one.check === "META_006" && one.state === "firing") system.lost = { group: one.group, at: system.last };
+    if (one.check === "META_001" && one.group === system.lost?.group && system.last - system.lost.at < 60_000) {
+      one.quorum_incident = "unknown";
+    }
     // Its event may be on its way, so what only one heartbeat lists can wait for the next.
     const words = `${one.check} ${one.name}, since ${one.since}`;
     if (!system.listed.has(one.incident)) continue;
@@ -57,7 +62,7 @@ function onHeartbeat(beat) {
 }
 
 /** Takes in an event, or an incident that heartbeats list. */
-function learn({ incident, seq, state, severity }, words, about, source) {
+function learn({ incident, seq, state, severity, quorum_incident: isFolded }, words, about, source) {
   if (incidents.size > 1_000) for (const [one, { open }] of incidents) if (!open) incidents.delete(one);
   const known = incidents.get(incident) ?? { seq: 0, open: false };
   // Else a later one came before.
@@ -65,7 +70,7 @@ function learn({ incident, seq, state, severity }, words, about, source) {
   incidents.set(incident, Object.assign(known, source, { seq, about, seen: performance.now() }));
   if (state === "resolved") {
     close(incident, words);
-  } else if (state === "firing" && severity === "critical" && !known.open) {
+  } else if (state === "firing" && severity === "critical" && !known.open && !isFolded) {
     Object.assign(known, { open: true, words });
     console.log(`PAGE     ${words}`);
   }

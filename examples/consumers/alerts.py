@@ -15,6 +15,8 @@ import nats
 
 # A watcher may start without knowing what is open. After this many seconds it has seen every fault itself.
 SETTLED = 600
+# Heartbeats do not say which alerts are part of a lost quorum. None is for longer than this after its end.
+FOLDED = 60
 
 
 def say(line: str) -> None:
@@ -49,6 +51,10 @@ class Consumer:
         for one in beat["active"]:
             about = (one["check"], one["group"], one.get("peer"))
             listed |= {one["incident"], about}
+            if one["check"] == "META_006" and one["state"] == "firing":
+                system["lost"] = (one["group"], system["last"] + FOLDED)
+            elif one["check"] == "META_001" and one["group"] == system["lost"][0] and system["last"] < system["lost"][1]:
+                one["quorum_incident"] = "unknown"
             # Its event may be on its way, so what only one heartbeat lists can wait for the next.
             if one["incident"] in system["listed"]:
                 known = self.incidents.get(one["incident"])
@@ -79,6 +85,8 @@ class Consumer:
         known.update(source, seq=one["seq"], about=about, seen=time.monotonic())
         if one["state"] == "resolved":
             self.close(one["incident"], words)
+        elif "quorum_incident" in one:
+            pass  # The page about the lost quorum covers it.
         elif one["state"] == "firing" and one["severity"] == "critical" and not known["open"]:
             known.update(open=True, words=words)
             say(f"PAGE     {words}")
@@ -93,7 +101,7 @@ class Consumer:
         """Returns what is known of the system that a heartbeat is about."""
         now, ids = time.monotonic(), {system, *beat.get("system_aliases", [])}
         patience = told = min(14_400, max(10, 4 * beat.get("interval_ms", 0) / 1_000))
-        known = {"watcher": watcher, "since": now, "listed": set()}
+        known = {"watcher": watcher, "since": now, "listed": set(), "lost": ("", 0)}
         # It may have had another id, or none because its watchers had not seen it yet.
         for name in [name for name, one in self.systems.items() if name == "" or ids & one["ids"]]:
             before = self.systems.pop(name)

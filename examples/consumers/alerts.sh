@@ -24,6 +24,8 @@ def learn($one; $words; $about; $source; $now):
   | if $one.seq >= $known.seq then
       .incidents[$one.incident] = $known + $source + {seq: $one.seq, $about, seen: $now}
       | if $one.state == "resolved" then close($one.incident; $words)
+        # The page about the lost quorum covers it.
+        elif $one.quorum_incident then .
         elif $one.state == "firing" and $one.severity == "critical" and ($known.open | not) then
           .incidents[$one.incident] += {open: true, $words}
           | say("PAGE     " + $words)
@@ -58,8 +60,12 @@ def hear($beat; $source; $now):
 def on_heartbeat($beat; $now):
   {system: ($beat.system // ""), watcher: $beat.monitor.instance} as $source
   | hear($beat; $source; $now)
+  # Heartbeats do not say which alerts are part of a lost quorum. None is for over a minute after its end.
+  | reduce ($beat.active[] | select(.check == "META_006" and .state == "firing")) as $one (.;
+      .systems[$source.system].lost = {group: $one.group, until: ($now + 60)})
   | .systems[$source.system] as $system
-  | [$beat.active[] | . + {about: "\(.check) \(.group) \(.peer)"}] as $active
+  | [$beat.active[] | . + {about: "\(.check) \(.group) \(.peer)",
+      quorum_incident: (.check == "META_001" and .group == $system.lost.group and $now < $system.lost.until)}] as $active
   # Its event may be on its way, so what only one heartbeat lists can wait for the next.
   | reduce ($active[] | select($system.listed[.incident])) as $one (.;
       # No single event may hide what the heartbeats go on showing.

@@ -13,7 +13,8 @@
 route:
   receiver: nobody
   routes:
-    - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"']
+    # An alert with the label `quorum_incident` is part of the one about a lost quorum, which pages for all of them.
+    - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"', 'quorum_incident=""']
       receiver: pager
       # One group for each fault. Prometheus and `forward` repeat the end of an alert for minutes, and in a group with
       # an open alert these repetitions notify again.

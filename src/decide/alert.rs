@@ -8,6 +8,7 @@
 mod life;
 mod limits;
 mod planned;
+mod quorum;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use crate::stamp::Stamp;
 use crate::view::GroupView;
 
 use limits::{Groups, SHOWN_TRANSITIONS_MAX};
+use quorum::Standing;
 pub use saved::{InvalidAlert, SavedAlert};
 
 /// At most this many alerts are followed at once. Alerts over the limit are counted.
@@ -163,6 +165,7 @@ pub struct Alert {
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
     /// The last restart or removal ([`check::Judgement::occurrence`]).
     last_change: Option<u64>,
+    standing: Standing,
 }
 
 impl Alert {

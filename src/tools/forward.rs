@@ -9,11 +9,15 @@
 
 pub mod alertmanager;
 pub mod answer;
+mod audience;
 mod book;
 mod catch_up;
 mod connection;
+mod held;
+mod keys;
 pub(crate) mod message;
 mod notice;
+mod reach;
 mod receiver;
 mod saved;
 pub(crate) mod template;
@@ -33,12 +37,17 @@ use crate::name::printable;
 use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
+pub(crate) use audience::Audience;
+use audience::Told;
 use catch_up::CatchUp;
 use connection::Connection;
 pub(crate) use connection::Link;
+use held::{Arrival, Held};
+use keys::Sequences;
 use message::QUIET;
-use notice::{Notice, Silence};
-use receiver::{Backlog, Paged, Receiver};
+use notice::{Notice, Origin, QUORUM_INCIDENT, Silence};
+pub(crate) use reach::Manner;
+use receiver::{Backlog, Receiver};
 pub use saved::SavedForward;
 use webhook::Delivery;
 
@@ -46,6 +55,10 @@ use webhook::Delivery;
 const STANDING_MAX: usize = 1_000;
 /// If one system is heard and another has been silent for this long, the silent one is renamed or gone.
 const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// An alert that outlasts a lost quorum gets its own page. If its event has not come after this long, heartbeats count.
+const FOLDED_MAX: Duration = Duration::from_secs(75);
+/// A post that takes longer may be overtaken by a newer one of another forwarder.
+const IN_TIME: Duration = Duration::from_secs(2);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +107,8 @@ struct Standing {
 struct Followed {
     labels: Labels,
     system: Option<String>,
+    /// When it was last shown to be part of a lost quorum, if its labels say so.
+    folded_at: Stamp,
 }
 
 /// The state of everything that is forwarded.
@@ -119,7 +134,13 @@ pub struct Forward {
     names: BTreeMap<Option<String>, String>,
     catch_up: CatchUp,
     connection: Connection,
-    paged: Paged,
+    /// How many watchers the last heartbeat counted.
+    watchers: u64,
+    held: BTreeMap<String, Held>,
+    sequences: Sequences,
+    /// What pagers and chats were told of.
+    paged: Told,
+    shown: Told,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -145,27 +166,52 @@ impl Forward {
             names: BTreeMap::new(),
             catch_up: CatchUp::default(),
             connection: Connection::default(),
-            paged: Paged::default(),
+            watchers: 0,
+            held: BTreeMap::new(),
+            sequences: Sequences::default(),
+            paged: Told::default(),
+            shown: Told::default(),
             changes: 0,
             revision: 0,
             logged_full: false,
         }
     }
 
-    /// Lets a receiver get only critical alerts and their ends.
-    pub(crate) fn make_pager(&mut self, receiver: usize) {
+    /// Sets who is behind a receiver. Whoever calls this must send each post in its [`Self::manner`].
+    pub(crate) fn set_audience(&mut self, receiver: usize, audience: Audience) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
-            receiver.is_pager = true;
+            (receiver.audience, receiver.knows_manners) = (audience, true);
         }
     }
 
     /// Records the state of the connection on which alerts and heartbeats arrive.
     pub(crate) fn set_link(&mut self, link: Link, now: Stamp) {
         self.connection.set(link, now);
+        self.allow_for_takeover();
     }
 
     /// Handles a received alert event. `raw` is its original payload.
     pub fn event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
+        let arrival = if self.is_late(event, now) {
+            Arrival::Late
+        } else if self.incidents.lacks_beginning_of(event) {
+            Arrival::AfterGap
+        } else {
+            Arrival::InTime
+        };
+        self.receive(event, raw, arrival, now)
+    }
+
+    fn is_late(&self, event: &AlertEvent, now: Stamp) -> bool {
+        self.incidents.is_late(
+            &event.system,
+            &event.monitor.instance,
+            &event.timestamp,
+            now.since(self.started),
+        )
+    }
+
+    fn receive(&mut self, event: &AlertEvent, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
         let before = match self.incidents.event(event, now.since(self.started)) {
             Novelty::News { before } => before,
             Novelty::Duplicate => return Vec::new(),
@@ -174,7 +220,7 @@ impl Forward {
                 return vec![Line::warn(text).hint("check who else publishes on these subjects")];
             }
         };
-        self.take(Notice::of_event(event, raw, now), before, now)
+        self.report(Notice::of_event(event, raw, now), before, arrival, now)
     }
 
     /// Reports a test alert to all receivers.
@@ -188,6 +234,15 @@ impl Forward {
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
         self.revision += u64::from(self.incidents.expected() != expected);
         self.deaf = false;
+        self.watchers = heartbeat.watchers;
+        self.allow_for_takeover();
+        if heartbeat
+            .groups
+            .iter()
+            .any(|group| group.answering.zip(group.quorum).is_some_and(|(n, quorum)| n < quorum))
+        {
+            self.stop_repeating_ends();
+        }
         self.unheard.remove(&heartbeat.system);
         let mut lines = Vec::new();
         // Also under another id, if that was reported before a restart.
@@ -231,13 +286,37 @@ impl Forward {
         }
         for Missed { incident, before } in learned.missed {
             let mut notice = Notice::of_incident(&incident, heartbeat, now);
-            // If its end was false, receivers know this id already.
-            if before == Some(State::Resolved) {
+            // One seq can stand for several ends and beginnings, so receivers may know this id already.
+            if before == Some(State::Resolved) || incident.state == State::Resolved {
                 notice.revise(now);
             }
-            lines.extend(self.take(notice, before, now));
+            lines.extend(self.report(notice, before, Arrival::AfterGap, now));
         }
-        lines.extend(self.stand_again(heartbeat, now));
+        let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
+        if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
+            lines.extend(self.release_confirmed(heartbeat, now));
+            lines.extend(self.stand_again(heartbeat, now));
+            lines.extend(self.unfold(heartbeat, now));
+        }
+        lines
+    }
+
+    /// Pages for alerts that have outlasted a lost quorum, if the event that says so was missed.
+    fn unfold(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for incident in heartbeat.active.iter().filter(|incident| incident.state == State::Firing) {
+            let followed = self.followed.get_mut(&incident.incident);
+            let Some(followed) = followed.filter(|followed| is_folded(&followed.labels)) else { continue };
+            if notice::lost_quorum(incident, heartbeat).is_some() {
+                followed.folded_at = now;
+            } else if now.since(followed.folded_at) >= FOLDED_MAX
+                && !self.held.contains_key(&incident.incident)
+            {
+                let mut notice = Notice::of_incident(incident, heartbeat, now);
+                notice.revise(now);
+                lines.extend(self.take(notice, Some(State::Firing), now));
+            }
+        }
         lines
     }
 
@@ -246,6 +325,7 @@ impl Forward {
     fn stand_again(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         let is_missing = |incident: &&ActiveIncident| {
             !self.followed.contains_key(&incident.incident)
+                && !self.held.contains_key(&incident.incident)
                 && self.incidents.state_of(&incident.incident) == Some(incident.state)
                 && !(self.rules.only_firing && incident.state == State::Suspected)
         };
@@ -259,6 +339,7 @@ impl Forward {
         let expected = self.incidents.expected();
         let mut lines = self.miss_heartbeats(now);
         self.revision += u64::from(self.incidents.expected() != expected);
+        lines.extend(self.release_overdue(now));
         lines.extend(self.give_up(now));
         self.forget(now);
         lines
@@ -277,6 +358,17 @@ impl Forward {
     fn quiet_at(&self) -> Option<Stamp> {
         let overdue = self.incidents.quiet_at().filter(|_| !self.deaf)?;
         Some(self.connection.delayed(self.started.plus(overdue)))
+    }
+
+    /// Waits longer for heartbeats while another watcher may be taking over on our side of a cut. Its page about the
+    /// lost quorum says more, and would be a further one. Beyond three watchers, only a reserve may be left.
+    fn allow_for_takeover(&mut self) {
+        self.incidents.extra_wait = Duration::from_secs(match self.watchers {
+            _ if self.connection.link != Link::Up => 0,
+            0 | 1 => 0,
+            2 | 3 => 5,
+            4.. => 10,
+        });
     }
 
     /// Updates the alerts about missing heartbeats when the connection was lost or is back.
@@ -299,6 +391,7 @@ impl Forward {
         if !self.quiet_at().is_some_and(|at| now.has_reached(at)) {
             return lines;
         }
+        self.stop_repeating_ends();
         let link = self.connection.link;
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
             // This was reported before a restart, and no heartbeat has been received since.
@@ -379,21 +472,15 @@ impl Forward {
         if self.catch_up.holds_until.is_some_and(|until| !now.has_reached(until)) {
             return None;
         }
-        let book = &self.book;
-        for (number, receiver) in self.receivers.iter_mut().enumerate() {
-            if receiver.on_the_way || receiver.again_at.is_some_and(|at| !now.has_reached(at)) {
-                continue;
-            }
-            let post = match &mut receiver.backlog {
-                Backlog::States(posted) => posted.next(book, now).map(|body| (None, body.into())),
-                Backlog::Events(queue) => queue.next(now).map(|delivery| (Some(delivery.id), delivery.body)),
-            };
-            if let Some((key, body)) = post {
-                receiver.on_the_way = true;
-                return Some(Post { receiver: number, key, body });
-            }
-        }
-        None
+        let mut receivers = self.receivers.iter_mut().enumerate();
+        receivers.find_map(|(receiver, it)| {
+            it.next(&self.book, now).map(|(key, body)| Post { receiver, key, body })
+        })
+    }
+
+    /// Returns how to send the current post of a receiver.
+    pub(crate) fn manner(&self, receiver: usize) -> Manner {
+        self.receivers.get(receiver).map(|receiver| receiver.manner).unwrap_or_default()
     }
 
     /// Handles the answer to the current post of this receiver.
@@ -404,6 +491,9 @@ impl Forward {
         receiver.on_the_way = false;
         self.revision += 1;
         let lines = receiver.done(answer, now);
+        if receiver.next_at(&self.book, now).is_none_or(|at| !now.has_reached(at)) {
+            receiver.reach.clear();
+        }
         self.forget(now);
         lines
     }
@@ -427,14 +517,10 @@ impl Forward {
             self.quiet.values().map(|last| last.plus(self.rules.keep)).filter(|at| !now.has_reached(*at));
         let unheard = (!self.unheard.is_empty()).then(|| self.started.plus(self.rules.keep));
         let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
-            let next = match &receiver.backlog {
-                Backlog::States(posted) => posted.next_at(&self.book, now)?,
-                Backlog::Events(queue) => queue.next_at(now)?,
-            };
-            let pauses = receiver.again_at.into_iter().chain(self.catch_up.holds_until);
-            pauses.chain([next]).max_by_key(|at| at.steady_ns())
+            let next = receiver.next_at(&self.book, now)?;
+            receiver.pauses().chain(self.catch_up.holds_until).chain([next]).max_by_key(|at| at.steady_ns())
         });
-        quiet.chain(kept).chain(unheard).chain(posts).min_by_key(|at| at.steady_ns())
+        quiet.chain(kept).chain(unheard).chain(self.held_until()).chain(posts).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether every receiver has everything.
@@ -467,17 +553,27 @@ impl Forward {
         let was_forwarded = before == Some(State::Firing) || self.followed.contains_key(&notice.incident);
         let unwanted =
             self.rules.only_firing && (notice.state == State::Suspected || (is_end && !was_forwarded));
+        let has_gap = match notice.origin {
+            Origin::Event(seq) => self.sequences.has_gap_after(&notice.incident, Some(seq)),
+            Origin::Heartbeats => self.sequences.has_gap_after(&notice.incident, None),
+            Origin::Forward => false,
+        };
         let delivery = Delivery {
             id: notice.id.clone(),
             lane: notice.incident.clone(),
             is_end,
             is_warning: !is_critical(&notice.labels),
             body: notice.body.clone(),
+            has_own_key: notice.has_own_key,
+            has_gap,
+            in_time_until: (!notice.is_late).then(|| now.plus(IN_TIME)),
         };
-        let pages = self.paged.admits(&delivery);
-        for receiver in &mut self.receivers {
-            let is_wanted = if receiver.is_pager { pages } else { !unwanted };
-            if is_wanted && let Backlog::Events(queue) = &mut receiver.backlog {
+        let audiences = self.audiences(&notice, !unwanted);
+        for receiver in self.receivers.iter_mut().filter(|receiver| audiences.contains(&receiver.audience)) {
+            if is_end || !delivery.is_warning {
+                receiver.reach.expect(&notice);
+            }
+            if let Backlog::Events(queue) = &mut receiver.backlog {
                 queue.push(delivery.clone(), now);
             }
         }
@@ -490,6 +586,10 @@ impl Forward {
 
 fn is_quiet(labels: &Labels) -> bool {
     labels.get("alertname").is_some_and(|name| name == QUIET)
+}
+
+fn is_folded(labels: &Labels) -> bool {
+    labels.contains_key(QUORUM_INCIDENT)
 }
 
 fn is_critical(labels: &Labels) -> bool {

@@ -49,7 +49,7 @@ fn python() -> Option<Command> {
 fn pager() -> Option<Command> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
     let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
-    assert!(code.lines().count() <= 25, "{code}");
+    assert!(code.lines().count() <= 30, "{code}");
     python_with(&["-c", code])
 }
 

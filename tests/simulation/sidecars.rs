@@ -9,6 +9,7 @@
 mod assets;
 mod blackouts;
 mod files;
+mod forwarders;
 mod leader;
 mod many;
 mod node;
@@ -17,6 +18,7 @@ mod promises;
 mod published;
 mod reserves;
 mod routes;
+mod stalls;
 mod story;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,10 +107,11 @@ fn check_ended(story: &Story) {
 }
 
 /// Checks the incidents after a partition. If a fault returns within the flap window, it continues the same
-/// incident on both sides.
+/// incident on both sides. With every other seed, the links deliver afterwards what they held.
 fn check_partition(seed: u64, flap_window: Duration) {
     let mut story = Story::with_flap_window(seed, 4, flap_window);
-    story.partitions = true;
+    (story.partitions, story.links_stall) = (true, seed % 2 == 1);
+    (0..2).for_each(|host| story.start_forwarder(host, None));
     for _ in 0..6_000 / TICK {
         story.tick();
     }

@@ -101,7 +101,9 @@ impl AlertTable {
         shown: EpochCoverage<'_>,
         about: impl Fn(&Identity) -> SubjectInfo,
     ) -> Vec<Transition> {
-        self.apply(findings, &judgements_of(findings, None), now, rules, shown, about)
+        let mut transitions = self.apply(findings, &judgements_of(findings, None), now, rules, shown, about);
+        self.fold_into_lost_quorum(findings, &mut transitions, now);
+        transitions
     }
 }
 

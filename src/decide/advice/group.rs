@@ -1,10 +1,14 @@
 //! Advice on a meta group that cannot work.
 
+use std::collections::BTreeSet;
+
 use super::condition::for_condition;
 use super::{Advice, list, raft, run, say};
 use crate::check::CauseKind;
+use crate::check::unreachable::{may_work_elsewhere, names, silent};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
-use crate::name::join_some;
+use crate::name::{Name, join_some, printable};
+use crate::observe::view::{Answer, GroupView};
 
 /// The group that needs advice.
 #[derive(Clone, Debug, Default)]
@@ -44,16 +48,55 @@ impl GroupCase<'_> {
     }
 }
 
-/// Returns the advice to look at the network, if several members fell silent together. They may run, and only
-/// the side that metawatch sees has no quorum.
-fn check_network(case: &GroupCase<'_>) -> Option<Advice> {
-    let together = join_some(case.together.iter().cloned());
-    (!together.is_empty()).then(|| {
-        say(format!(
-            "check the network to {together} first: they fell silent together, so this side may be the one \
-             that is cut off"
-        ))
-    })
+/// Returns how to bring back members that do not answer. If several fell silent together, they may run, and only the
+/// side that metawatch sees has no quorum.
+fn for_missing_members(case: &GroupCase<'_>) -> Vec<Advice> {
+    let how = if case.together.is_empty() {
+        "JetStream recovers by itself once enough members run"
+    } else {
+        "start them if they are down, or repair the network. They fell silent together, so this side may be the one \
+         that is cut off"
+    };
+    let back = case.bring_back("the missing servers", |who| format!("bring back {who}: {how}"));
+    back.into_iter().chain([list(), remove_nobody(), rescue()]).collect()
+}
+
+/// Adds to the `steps` for a lost quorum that the silent members may have one of their own.
+pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Advice> {
+    let Some(missing) = names(silent(group)).filter(|_| may_work_elsewhere(group)) else { return steps };
+    let clusters = |is_silent: bool| -> BTreeSet<&Name> {
+        let members =
+            group.peers.iter().filter(|peer| peer.member && (peer.answer == Answer::None) == is_silent);
+        members.map(|peer| &peer.cluster).collect()
+    };
+    let (theirs, ours) = (clusters(true), clusters(false));
+    // The cluster of a server that has never answered is not known. A server that is alone is rarely a whole cluster.
+    let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
+    let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
+        (true, false) => {
+            let clusters = join_some(theirs.iter().map(|cluster| printable(cluster.as_str()).into_owned()));
+            (
+                0,
+                format!(
+                    "this side may be cut off from cluster {clusters}: check the gateway to it, and run `metawatch check` there"
+                ),
+            )
+        }
+        (true, true) if group.answering > 1 => (
+            0,
+            format!(
+                "this side may be cut off: run `metawatch check` at {missing}. If they answer there, repair the gateway or the routes to them"
+            ),
+        ),
+        (true, true) | (false, _) => (
+            steps.len().min(1),
+            format!(
+                "run `metawatch check` at {missing}: if they answer there, the network between them and this side is at fault"
+            ),
+        ),
+    };
+    steps.insert(place, say(step));
+    steps
 }
 
 /// Without a majority, removing peers does not help.
@@ -110,12 +153,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             list(),
         ],
         CauseKind::HiddenFromUs => for_a_hidden_leader(),
-        _ => {
-            let bring =
-                |who: &str| format!("bring back {who}: JetStream recovers by itself once enough members run");
-            let back = case.bring_back("the missing servers", bring);
-            check_network(case).into_iter().chain(back).chain([list(), remove_nobody(), rescue()]).collect()
-        }
+        _ => for_missing_members(case),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+use super::quorum::Standing;
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
 use crate::check::{CauseKind, Finding, Grounds, Judgement, Severity, Situation, Verdict, Witness};
 use crate::name::{PeerId, base62};
@@ -56,6 +57,7 @@ impl Alert {
             last_event_at: now,
             announced_causes: Vec::new(),
             last_change: None,
+            standing: Standing::Unpaged,
         }
     }
 
@@ -205,6 +207,7 @@ impl Alert {
             self.fired = false;
             self.worst = Severity::Warning;
             self.merged.clear();
+            self.standing = Standing::Unpaged;
             self.announced_causes.clear();
         }
     }

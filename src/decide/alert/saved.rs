@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::quorum::Standing;
 use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
 use crate::base::code;
 use crate::check::{self, CauseKind, Grounds, Severity, Verdict};
@@ -60,6 +61,9 @@ pub struct SavedAlert {
     /// For lost streams: what was stored before, in bytes. Only that tells when the messages are back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_bytes: Option<u64>,
+    /// The incident of the lost quorum that it is part of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    quorum_incident: Option<String>,
 }
 
 /// Why a saved alert is rejected.
@@ -111,6 +115,7 @@ impl SavedAlert {
             asked: alert.followed_up.iter().copied().collect(),
             told_of: alert.announced_causes.clone(),
             lost_bytes: None,
+            quorum_incident: alert.quorum_incident().map(str::to_owned),
         }
     }
 
@@ -146,7 +151,11 @@ impl SavedAlert {
     pub fn restore(self, now: Stamp) -> Result<Alert, InvalidAlert> {
         let check = check::by_code(&self.check).ok_or(InvalidAlert::Check)?;
         let peer = self.peer.map(|id| PeerId::parse(&id).ok_or(InvalidAlert::Peer)).transpose()?;
-        if !std::iter::once(&self.incident).chain(&self.merged).all(|id| is_incident(id)) {
+        if !std::iter::once(&self.incident)
+            .chain(&self.merged)
+            .chain(&self.quorum_incident)
+            .all(|id| is_incident(id))
+        {
             return Err(InvalidAlert::Incident);
         }
         let too_long = self.merged.len() > MERGED_MAX
@@ -163,7 +172,7 @@ impl SavedAlert {
             return Err(InvalidAlert::Number);
         }
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
-        Ok(Alert {
+        let alert = Alert {
             domain: self.domain.unwrap_or_else(|| domain_of(&self.group)),
             identity: Identity { check: check.code, group: self.group, peer },
             incident: self.incident,
@@ -186,7 +195,11 @@ impl SavedAlert {
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
             last_change: None,
-        })
+            standing: Standing::Unpaged,
+        };
+        let standing =
+            self.quorum_incident.map_or(alert.own_standing(), |incident| Standing::PartOf(incident, now));
+        Ok(Alert { standing, ..alert })
     }
 }
 
@@ -241,6 +254,12 @@ impl AlertTable {
 impl Alert {
     fn merge(&mut self, mut other: Self) {
         if self.is_open() && other.is_open() {
+            // Of two incidents, the one that has paged goes on, so that nobody is paged again.
+            if self.quorum_incident().is_some() && other.standing == Standing::Paged {
+                std::mem::swap(self, &mut other);
+            }
+            let standing = self.standing.clone().max(other.standing.clone());
+            (self.standing, other.standing) = (standing.clone(), standing);
             // Their common end must reach those who receive only critical events and know one of the two.
             let (fired, worst) = (self.fired || other.fired, self.worst.max(other.worst));
             (self.fired, self.worst) = (fired, worst);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::returning::is_behind_a_catch_up;
+use super::unreachable::may_work_elsewhere;
 use super::{
     CauseKind, Check, Context, Finding, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict,
     Witness,
@@ -67,6 +68,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let disconnected = disconnected_since(group, context);
     let since =
         [leaderless, short].into_iter().flatten().map(|streak| streak.since).chain(disconnected).min();
+    let outnumbered = outnumbered_since(group, findings, context).filter(|_| since.is_none());
+    let since = since.or(outnumbered);
     let verdict = match since {
         Some(_) => Verdict::Fault,
         None if hidden.is_some() => Verdict::Suspect,
@@ -90,6 +93,14 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     if disconnected.is_some() {
         problem.witnesses.push(Witness::Disconnected);
         cause = cause.or_else(|| Some(without_routes(group, context)));
+    }
+    if outnumbered.is_some() {
+        problem.witnesses.push(Witness::Short);
+        cause = group
+            .unagreed_removal
+            .as_ref()
+            .and_then(|_| too_few_online(group))
+            .or(Some(too_few_answer(group)));
     }
     cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if verdict == Verdict::Fault {
@@ -117,10 +128,9 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
 fn without_routes(group: &GroupView, context: &Context<'_>) -> Cause {
     let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
     let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
-    let mut because = vec![format!("the connections to {lost} have closed"), answering(group)];
-    because.extend(switched_off(group));
-    because.extend(group.quorum.map(|quorum| format!("the quorum is {quorum}")));
-    (CauseKind::TooFewMembers.into(), because)
+    let (situation, mut because) = too_few_answer(group);
+    because.insert(0, format!("the connections to {lost} have closed"));
+    (situation, because)
 }
 
 fn answering(group: &GroupView) -> String {
@@ -128,11 +138,34 @@ fn answering(group: &GroupView) -> String {
     format!("{} of {size} members answer", group.answering)
 }
 
-/// Whether enough silent members for a quorum may still run, on the other side of a partition.
-fn may_work_elsewhere(group: &GroupView) -> bool {
-    let may_run =
-        |peer: &&PeerView| peer.member && peer.answer == Answer::None && !peer.is_known_to_be_down();
-    group.quorum.is_some_and(|quorum| group.peers.iter().filter(may_run).count() as u64 >= quorum)
+/// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
+/// later than theirs, or each of them would page by itself.
+fn outnumbered_since(group: &GroupView, findings: &[Judgement], context: &Context<'_>) -> Option<Stamp> {
+    let (size, quorum) =
+        group.size.zip(group.quorum).filter(|_| group.answering > 0 && group.quorum_gone())?;
+    let is_offline = |peer: &&PeerView| {
+        let mut faults =
+            findings.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
+        peer.member && peer.answer != Answer::Member && faults.any(|fault| fault.peer == Some(peer.id))
+    };
+    let mut lost: Vec<&PeerView> = group.peers.iter().filter(is_offline).collect();
+    // The leader does not lose all peers behind one cut in the same epoch.
+    let together = group.silenced_together();
+    if together.iter().any(is_offline) {
+        let lasts = |silence: Streak| silence.duration() >= context.rules.lost_contact / 2;
+        let others = together.into_iter().filter(|peer| !is_offline(peer));
+        lost.extend(others.filter(|peer| peer.symptoms.silence.is_some_and(lasts)));
+    }
+    let since = lost.iter().filter_map(|peer| peer.symptoms.down_since).max();
+    (size < quorum + lost.len() as u64).then(|| since.unwrap_or(context.opened))
+}
+
+fn too_few_answer(group: &GroupView) -> Cause {
+    let quorum = group.quorum.map(|quorum| format!("the quorum is {quorum}"));
+    (
+        CauseKind::TooFewMembers.into(),
+        [answering(group)].into_iter().chain(switched_off(group)).chain(quorum).collect(),
+    )
 }
 
 /// Servers that are cut off from a majority cannot tell whether it has a leader.

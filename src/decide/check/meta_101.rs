@@ -2,17 +2,23 @@
 //! published catalogue; the code is our own.
 //!
 //! Without an answer from any member, nothing is known about the peers, and no other check reports anything.
-//! If the other servers are in other clusters, this is only a suspicion about the whole group: the group may
+//! If the other servers are in other clusters, this is a suspicion and then a warning: the group may
 //! be lost, or the gateway or leaf connection to it, or our own path to it. If servers of the group's own
-//! cluster answer, no such connection is between them and the group. Then this is a fault, and critical.
+//! cluster answer, no such connection is between them and the group. Then this is critical.
+
+use std::time::Duration;
 
 use super::{CauseKind, Check, Context, Grounds, Judgement, Problem, Severity, Subject, Verdict, Witness};
+use crate::base::code;
 use crate::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
 use crate::stamp::human_duration;
 use crate::view::GroupView;
 
+/// A gateway or a leaf connection that was only interrupted is back by then.
+const WARNING_AFTER: Duration = Duration::from_secs(30);
+
 pub(super) const CHECK: Check = Check {
-    code: "META_101",
+    code: code::META_101,
     title: "NATS Meta Group Not Heard",
     category: "Health",
     severity: Severity::Warning,
@@ -28,7 +34,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
     let verdict = match lasting {
-        Some(_) if group.neighbours_answer => Verdict::Fault,
+        Some(streak) if group.neighbours_answer || streak.duration() >= WARNING_AFTER => Verdict::Fault,
         Some(_) => Verdict::Suspect,
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
@@ -38,7 +44,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers of its cluster" } else { "other servers" };
         let because = vec![format!("no member of the group has answered for {duration}, but {others} have")];
-        if verdict == Verdict::Fault {
+        if group.neighbours_answer {
             finding.severity = Severity::Critical;
         }
         let problem = Problem {

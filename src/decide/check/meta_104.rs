@@ -1,4 +1,4 @@
-//! META_104: two running members of one cluster have no route to each other. Their leader may hear both, while
+//! META_104: two running members of one cluster have no working route to each other. Their leader may hear both, while
 //! requests from the clients of one to the streams of the other time out. This check is in no published
 //! catalogue; the code is our own.
 
@@ -36,7 +36,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         let ends = join_some(mesh.missing().map(between).collect::<BTreeSet<_>>());
         let words = format!("a route is missing {ends}: requests from one to the other are lost");
         let because =
-            vec!["both ends were running with routes to other servers, but none to each other".to_owned()];
+            vec!["both ends were running with routes to other servers, but none to each other, or one that delivers nothing".to_owned()];
         let found = fault(finding(), Situation::RouteMissing, words, because).since(Some(since));
         findings.push(Judgement { rule: Some(CHECK.event), ..found });
     } else if mesh.doubtful(context.now).any(both_live) {

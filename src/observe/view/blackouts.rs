@@ -1,7 +1,8 @@
 //! Whether all servers of a group were down at once.
 //!
 //! Nobody can be asked or told meanwhile, and a cut network looks the same. But a server takes a new id at every
-//! start: if no run that was heard before the silence is heard after it, the servers were down.
+//! start: if no run that was heard before the silence is heard after it, all servers have restarted. They may have done
+//! so one after the other while the watcher was away or locked out, unless they come back without a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,10 +14,8 @@ use super::{Answer, ClusterView, GroupView, PeerView};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
 
-/// No rolling restart fits into a shorter gap ...
+/// No rolling restart fits into a shorter gap.
 const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
-/// ... and in a longer one, it is no coincidence that one took place while we could not see.
-const COINCIDENCE_MAX: Duration = Duration::from_secs(600);
 
 /// Why a group was not heard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -183,6 +182,11 @@ impl Group {
         if !is_pending && are_new().next().is_some() && are_new().all(|is_new| is_new) {
             self.last = self.possible_blackout(group, now).or(self.last.take());
         }
+        if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == Stage::Possible) {
+            // One server knows no leader for a moment in a rolling restart, too.
+            let is_telling = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
+            last.facts.is_certain |= is_telling && !group.led && !group.followed;
+        }
         self.last
             .take_if(|last| last.facts.stage == Stage::Possible && !last.facts.follow(group, answering()));
         if group.led {
@@ -194,16 +198,11 @@ impl Group {
 
     fn possible_blackout(&self, group: &GroupView, until: Stamp) -> Option<Blackout> {
         let since = self.heard?;
-        let lasted = until.since(since);
-        // After a rolling restart, a group has its leader.
-        let is_obvious = !group.led || lasted < ROLLING_RESTART_MIN;
-        let is_certain = match self.gap {
-            Gap::OnlyThisGroup => return None,
-            // Two requests by hand may be days apart.
-            Gap::BetweenEpochs if !is_obvious => return None,
-            Gap::BetweenEpochs | Gap::WatcherStopped => is_obvious,
-            Gap::NoServerAnswered | Gap::WatcherDied => is_obvious || lasted <= COINCIDENCE_MAX,
-        };
+        let is_certain = until.since(since) < ROLLING_RESTART_MIN;
+        // Two epochs may be days apart if somebody asks by hand.
+        if self.gap == Gap::OnlyThisGroup || (self.gap == Gap::BetweenEpochs && group.led && !is_certain) {
+            return None;
+        }
         let facts = BlackoutFacts {
             is_certain,
             was_watched: self.gap == Gap::NoServerAnswered,

@@ -1,5 +1,7 @@
 //! The routes that are missing between running members. A server passes no message on from one route to
-//! another, so each pair in a cluster needs its own.
+//! another, so each pair in a cluster needs its own. A route that delivers nothing counts as missing.
+
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +11,7 @@ use crate::epoch::EpochData;
 use crate::name::PeerId;
 use crate::stamp::Stamp;
 use crate::wire::Statsz;
+use stalls::Stalls;
 
 /// Routes are compared in groups of up to this many peers, and surveyed in systems of up to this many servers.
 pub(crate) const MESH_MAX: usize = 64;
@@ -19,6 +22,7 @@ const MISSING_MIN: Duration = Duration::from_secs(3);
 pub(crate) struct Mesh {
     /// By their ends, the smaller id first.
     gaps: BTreeMap<[PeerId; 2], Gap>,
+    stalls: Stalls,
     /// Whether we saw a missing route come back.
     mended: bool,
     /// The last epoch that showed that no route is missing.
@@ -60,7 +64,7 @@ impl Mesh {
     }
 
     pub(super) fn has_gaps(&self) -> bool {
-        !self.gaps.is_empty()
+        !self.gaps.is_empty() || self.stalls.is_in_doubt()
     }
 
     pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
@@ -85,7 +89,16 @@ impl Mesh {
         let is_alone = group.answering <= 1 && first.routes.is_empty() && first.gateways.is_empty();
         self.alone = is_alone.then_some((*id, first.active_servers == 1));
         let members: Vec<&PeerView> = group.peers.iter().filter(|peer| peer.member).collect();
-        let holds = |from: &PeerView, to: &PeerView| Some(reports.get(&from.id)?.route_to(to.id).is_some());
+        self.stalls.retain(|id| group.peer(id).is_some_and(|peer| peer.member));
+        for (receiver, report) in members.iter().filter_map(|peer| Some((*peer, reports.get(&peer.id)?))) {
+            for sender in &members {
+                let messages = report.route_to(sender.id).and_then(|route| route.received);
+                self.stalls.record([receiver, sender], messages, gathered);
+            }
+        }
+        let holds = |from: &PeerView, to: &PeerView| {
+            Some(reports.get(&from.id)?.route_to(to.id).is_some() && !self.stalls.is_stalled(from.id, to.id))
+        };
         // An end without any route is down or cut off, which is not the fault of one route.
         let is_linked = |end: &PeerView| {
             reports.get(&end.id).is_some_and(|own| !own.routes.is_empty())

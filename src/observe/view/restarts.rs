@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::ages::{HistoryTimes, Saved};
 use super::load::NewRun;
 use super::{Answer, GroupView, PeerView};
+use crate::epoch::EpochData;
 use crate::name::{Name, PeerId};
+use crate::rules::Rules;
 use crate::stamp::{Stamp, millis};
 use stops::Stops;
 
@@ -88,17 +90,17 @@ impl Restarts {
         }
     }
 
-    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen. `is_ours`: we
-    /// are connected to the peer.
+    /// `new`: the peer's last change of its run. `leader`: the last leader that was seen.
     pub(super) fn update(
         &mut self,
         group: &GroupView,
         peer: &PeerView,
         new: Option<&NewRun>,
         leader: Option<PeerId>,
-        is_ours: bool,
-        now: Stamp,
+        gathered: &EpochData,
+        rules: &Rules,
     ) {
+        let (is_ours, now) = (gathered.connected_to == Some(peer.id), gathered.closed);
         if peer.answer == Answer::None {
             if peer.symptoms.flag_announced {
                 // Without a reply the flag is an old one, and the recalled run may have begun since.
@@ -118,6 +120,14 @@ impl Restarts {
             (Some(new), _) if new.is_upgrade => {
                 self.announced.on_upgrade(&new.after);
                 return self.excuse(&new.after);
+            }
+            // Nobody has missed it in a long silence, so the watcher was away, and has heard no announcement either.
+            (Some(new), _)
+                if !is_ours
+                    && now.since(new.last_heard) > rules.gap_max()
+                    && peer.back_since < Some(new.last_heard) =>
+            {
+                return;
             }
             (Some(new), earlier) => {
                 let was_replaced =

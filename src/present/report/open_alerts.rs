@@ -4,7 +4,7 @@ use super::{CheckReport, FindingReport, Status, summary};
 use crate::base::code;
 use crate::base::rules::{Basis, Rules};
 use crate::decide::alert::{Alert, State};
-use crate::decide::check::{self, Severity, Verdict};
+use crate::decide::check::{self, Verdict};
 use crate::decide::open_alert::{Explanation, OpenAlert};
 use crate::present::assessment::{Assessment, Judged};
 use crate::publish::event::heartbeat::ActiveIncident;
@@ -38,7 +38,8 @@ pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
 }
 
 impl CheckReport {
-    /// Adds a watcher's critical alerts that the assessed look has not found itself. The `rules` of the look
+    /// Adds a watcher's critical alerts, and its warnings about silent groups and routes, if the assessed look has not
+    /// found them itself. The `rules` of the look
     /// hold: its choice of checks, its basis and its limits.
     pub(crate) fn with_alerts(
         mut self,
@@ -54,19 +55,26 @@ impl CheckReport {
             (finding.check, finding.group.clone(), finding.peer.as_ref().map(|peer| peer.id.clone()))
         };
         self.findings.retain(|own| added.iter().all(|finding| key(finding) != key(own)));
-        let at = self.findings.partition_point(|own| own.status() == Status::Critical);
-        self.findings.splice(at..at, added);
-        if self.status != Status::Critical {
-            let assessment = Assessment { status: Status::Critical, ..assessment.clone() };
+        let status = added.iter().map(FindingReport::status).fold(self.status, Status::max);
+        for finding in added {
+            let at = self.findings.iter().take_while(|own| own.status() >= finding.status()).count();
+            self.findings.insert(at, finding);
+        }
+        if status > self.status {
+            let assessment = Assessment { status, ..assessment.clone() };
             self.summary = summary::of_system(&assessment, &self.findings).0;
-            (self.status, self.code) = (Status::Critical, Status::Critical.code());
+            (self.status, self.code) = (status, status.code());
         }
         self
     }
 }
 
 fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Option<FindingReport> {
-    let check = check::by_code(&alert.check).filter(|check| alert.is_critical() && check.is_chosen(rules))?;
+    // One look does not know a group that never answers it, and is too short to see a route stand still.
+    let takes_time =
+        alert.state == State::Firing && [code::META_101, code::META_104].contains(&alert.check.as_str());
+    let check = check::by_code(&alert.check)
+        .filter(|check| (alert.is_critical() || takes_time) && check.is_chosen(rules))?;
     let group = assessment.group(&alert.group.as_str().into());
     let is_same = |Judged { finding, .. }: &Judged<'_>| {
         finding.check == check.code && finding.peer.as_ref().map(|id| id.as_str()) == alert.peer.as_deref()
@@ -75,7 +83,9 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
         Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
     });
     let is_settled = |own: &FindingReport| own.status() == Status::Critical || own.measure.is_some();
-    if own.as_ref().is_some_and(is_settled)
+    // A warning ends some seconds after the fault, and the look is newer.
+    let is_outdated = |own: &FindingReport| !alert.is_critical() && own.verdict != Verdict::Unknown;
+    if own.as_ref().is_some_and(|own| is_settled(own) || is_outdated(own))
         || (check.code == code::META_001 && rules.basis == Basis::Reported)
     {
         return None;
@@ -86,7 +96,7 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
         domain: group.map(|group| group.view.domain.as_str().to_owned()).unwrap_or_default(),
         peer: own.and_then(|own| own.peer),
         verdict: Verdict::Fault,
-        severity: Severity::Critical,
+        severity: alert.severity,
         measure: None,
         held: Some(State::Firing),
         basis: None,
@@ -109,6 +119,10 @@ mod tests {
 
     /// Returns the report on a healthy system, of which a watcher has this alert.
     fn report(rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
+        report_of("default", rules, check, peer, severity)
+    }
+
+    fn report_of(group: &str, rules: Rules, check: &str, peer: Option<&str>, severity: &str) -> CheckReport {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
@@ -118,7 +132,7 @@ mod tests {
         let assessment = Assessment::new(&outcome, pipeline.alert_table());
         // As a watcher of 0.2.0 lists it.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
-            "check": check, "group": "default", "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
+            "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),
             "state": "firing", "severity": severity, "incident": "a", "seq": 1, "since": "2026-01-31T22:00:00Z",
         }]));
         CheckReport::whole(&assessment, 1).with_alerts(&alerts.expect("alerts"), &assessment, &rules)
@@ -136,7 +150,23 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_the_look_hold_and_warnings_change_nothing() {
+    fn a_warning_about_a_group_or_a_route_that_one_look_cannot_see_is_mentioned() {
+        for (check, group, status) in [
+            ("META_101", "edge", Status::Warning),
+            ("META_101", "default", Status::Ok),
+            ("META_104", "default", Status::Warning),
+        ] {
+            let report = report_of(group, Rules::default(), check, None, "warning");
+            assert_eq!(
+                (report.status, report.summary.contains(group)),
+                (status, status != Status::Ok),
+                "{check}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_flags_of_the_look_hold_and_other_warnings_change_nothing() {
         let only = Rules { checks: Some(["META_001"].into()), ..Rules::default() };
         let reported = Rules { basis: Basis::Reported, ..Rules::default() };
         for report in [

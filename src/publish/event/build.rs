@@ -13,6 +13,7 @@ use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, Circumstances};
 use crate::decide::alert::Transition;
+use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Check, Finding, Impact, Judgement, Situation};
 use crate::decide::impact::{AssetImpact, AssetReports};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
@@ -69,6 +70,10 @@ pub(crate) fn build(
         advice::for_judgement(judgement, Circumstances { view, group, findings, impact, diagnosis, losses })
     };
     let mut details = Details::of_assets(transition, peer, assets);
+    if may_work_elsewhere(group) {
+        details.local_impact = details.impact.take();
+    }
+    details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
     let cause = reported.and_then(|finding| finding.situation).map(Situation::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));

@@ -28,6 +28,14 @@ pub(crate) struct Details {
     /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
+    /// Takes the place of `impact` while the silent servers may have a quorum of their own: what clients of the
+    /// answering servers cannot use. It may work elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) local_impact: Option<AssetImpact>,
+    /// The incident of the lost quorum (META_006) that this alert is part of. Page for that one alone. If the peer stays
+    /// away when the quorum is back, an event without this field follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) quorum_incident: Option<String>,
     /// Whether the replicas of a peer that is back have caught up; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) catch_up: Option<CatchUp>,
@@ -43,7 +51,8 @@ impl Details {
     /// under which `left_out` counts it.
     pub(super) fn cut(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
-        description.or_else(|| self.impact.as_mut()?.worst.pop().map(|_| "worst"))
+        description
+            .or_else(|| self.impact.as_mut().or(self.local_impact.as_mut())?.worst.pop().map(|_| "worst"))
     }
 }
 

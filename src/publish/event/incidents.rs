@@ -10,8 +10,10 @@
 //! says so, or another one of the same system that is active since that one fell silent. Times of different
 //! watchers are never compared. Silence is measured on the receiver's own clock. A system that gets another
 //! id goes on under it ([`Heartbeat::system_aliases`]). No single message hides what the next heartbeats show:
-//! after a few seconds they outweigh its numbers, and a new interval counts from its second heartbeat.
+//! after a few seconds they outweigh its numbers, and a new interval counts from its second heartbeat. Heartbeats
+//! that a stalled connection delivers late open no incident.
 
+mod delay;
 mod senders;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +82,8 @@ pub struct Incidents {
     caught_up_at: Duration,
     /// How many heartbeats came from systems that are not followed.
     unfollowed: u64,
+    /// How much longer than usual to wait for a heartbeat.
+    pub(crate) extra_wait: Duration,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -253,6 +257,23 @@ impl Incidents {
         over.is_some_and(|known| event.seq <= known.incident.seq || event.state == State::Resolved)
     }
 
+    /// Whether a message that this watcher wrote at `timestamp` took much longer than its heartbeats usually do.
+    pub(crate) fn is_late(
+        &self,
+        system: &Option<String>,
+        instance: &str,
+        timestamp: &str,
+        now: Duration,
+    ) -> bool {
+        self.systems.get(system).is_some_and(|system| system.delay_of(instance).is_late(timestamp, now))
+    }
+
+    /// Whether the event before this one has not arrived, and its incident is not known to be open.
+    pub(crate) fn lacks_beginning_of(&self, event: &AlertEvent) -> bool {
+        let known = self.known.get(&event.incident).map(|known| &known.incident);
+        known.map_or(event.seq > 1, |known| known.state == State::Resolved && event.seq > known.seq + 1)
+    }
+
     /// Handles a received event.
     pub fn event(&mut self, event: &AlertEvent, now: Duration) -> Novelty {
         if event.seq == 0 || event.seq > SEQ_MAX {
@@ -305,6 +326,7 @@ impl Incidents {
         system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
         let name = &heartbeat.monitor.name;
         let rival = system.record_sender(instance, name, now);
+        system.record_delay(instance, &heartbeat.timestamp, now);
         let rival = rival.map(|rival| OtherSender::Watcher { names: [rival, name.clone()] });
         if heartbeat.groups.iter().any(|group| group.leader.is_some()) {
             system.groups = heartbeat.groups.iter().take(LIST_MAX).cloned().collect();
@@ -319,6 +341,9 @@ impl Incidents {
             }
         }
         let mut reported = self.reported_by(heartbeat, now);
+        if self.is_late(&heartbeat.system, instance, &heartbeat.timestamp, now) {
+            reported.retain(|incident| incident.state == State::Resolved);
+        }
         let key = |incident: &ActiveIncident| (incident.incident.clone(), incident.state);
         let keys = reported.iter().map(key).collect();
         let confirmed = self.systems.get_mut(&heartbeat.system).map(|system| system.confirm(instance, keys));
@@ -347,7 +372,12 @@ impl Incidents {
         if self.systems.is_empty() {
             return (!self.nobody).then_some(FIRST_WITHIN);
         }
-        self.systems.values().filter(|system| !system.quiet).map(System::quiet_at).min()
+        self.systems
+            .values()
+            .filter(|system| !system.quiet)
+            .map(System::quiet_at)
+            .min()
+            .map(|at| at.saturating_add(self.extra_wait))
     }
 
     /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::forward::ReceiverKind;
 use crate::forward::message::Message;
 use crate::forward::template::Template;
+use crate::forward::{Audience, ReceiverKind};
 use crate::shell::config::Secret;
 
 /// What a receiver takes.
@@ -20,6 +20,14 @@ pub(super) enum Format {
 impl Format {
     pub(super) fn kind(&self) -> ReceiverKind {
         if matches!(self, Self::Alertmanager) { ReceiverKind::Alertmanager } else { ReceiverKind::Webhook }
+    }
+
+    pub(super) fn audience(&self) -> Audience {
+        match self {
+            Self::Alertmanager | Self::Webhook(None) => Audience::Program,
+            Self::Slack | Self::Webhook(Some(_)) => Audience::Chat,
+            Self::PagerDuty(_) => Audience::Pager,
+        }
     }
 
     /// Returns the flag of its address, and its word in messages.

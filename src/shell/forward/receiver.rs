@@ -12,8 +12,8 @@ use sha2::{Digest, Sha256};
 use url::{Host, Url};
 
 use super::format::Format;
-use crate::forward::Post;
 use crate::forward::answer::Answer;
+use crate::forward::{Manner, Post};
 use crate::name::{base62, printable, shortened};
 use crate::shell::config::{Env, Secret, pointed_to};
 use crate::shell::connect::{authorities, public_authorities};
@@ -25,6 +25,8 @@ use crate::stamp::Stamp;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How long it may take to connect. The addresses of a host share this time.
 const CONNECT_MAX: Duration = Duration::from_secs(9);
+/// The same for [`Manner::Impatient`].
+const CONNECT_SOON: Duration = Duration::from_secs(3);
 /// How many bytes of a refusal are read ...
 const REFUSAL_READ_MAX: usize = 8 << 10;
 /// ... and shown.
@@ -40,6 +42,7 @@ pub(super) struct Receiver {
     pub(super) format: Format,
     url: Url,
     client: Client,
+    impatient_client: Client,
     headers: Vec<Header>,
     env: Env,
 }
@@ -139,9 +142,12 @@ impl Receiver {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
-        let client =
-            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
-        Ok(Self { name, format, url, client, headers, env: env.clone() })
+        let client = |within| {
+            client(&url, tls, within)
+                .map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))
+        };
+        let (client, impatient_client) = (client(CONNECT_MAX)?, client(CONNECT_SOON)?);
+        Ok(Self { name, format, url, client, impatient_client, headers, env: env.clone() })
     }
 
     /// Returns what tells it from other receivers on its host, without giving its address away.
@@ -152,13 +158,16 @@ impl Receiver {
             .collect()
     }
 
-    /// Sends one post. `is_over` says that its incident has ended since.
-    pub(super) async fn post(&self, post: &Post, is_over: bool, now: Stamp) -> Outcome {
+    /// Sends one post.
+    pub(super) async fn post(&self, post: &Post, manner: Manner, now: Stamp) -> Outcome {
         let unanswered = |answer| Outcome { answer, clock_ns: None, response: None };
-        let Some(body) = self.format.body(&post.body, is_over) else {
+        if manner == Manner::Probe {
+            return unanswered(self.probe().await);
+        }
+        let Some(body) = self.format.body(&post.body, manner == Manner::AlreadyOver) else {
             return unanswered(Answer::Status { code: 204, retry_after: None });
         };
-        let response = match self.send(post.key.as_deref(), is_over, body).await {
+        let response = match self.send(post.key.as_deref(), manner, body).await {
             Ok(response) => response,
             Err(why) => return unanswered(Answer::None(why)),
         };
@@ -177,7 +186,15 @@ impl Receiver {
         Outcome { answer, clock_ns, response: Some(response) }
     }
 
-    async fn send(&self, key: Option<&str>, is_over: bool, body: String) -> Result<Response, String> {
+    /// Asks for the root of the host, because any request to the address itself may set something off.
+    async fn probe(&self) -> Answer {
+        match self.client.head(self.url.origin().ascii_serialization()).send().await {
+            Ok(response) => Answer::Status { code: response.status().as_u16(), retry_after: None },
+            Err(error) => Answer::None(in_words(error)),
+        }
+    }
+
+    async fn send(&self, key: Option<&str>, manner: Manner, body: String) -> Result<Response, String> {
         let mut headers = HeaderMap::new();
         for header in &self.headers {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
@@ -187,10 +204,11 @@ impl Receiver {
             headers.entry("idempotency-key").or_insert(key);
         }
         // The body of a plain webhook stays as it was published.
-        if is_over {
+        if manner == Manner::AlreadyOver {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
-        let request = self.client.post(self.url.clone()).headers(headers);
+        let client = if manner == Manner::Impatient { &self.impatient_client } else { &self.client };
+        let request = client.post(self.url.clone()).headers(headers);
         request.body(body).send().await.map_err(in_words)
     }
 
@@ -230,14 +248,14 @@ fn redacted(text: &str, secrets: &[String]) -> String {
     text.split_inclusive(is_gap).map(hide).collect()
 }
 
-fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
+fn client(url: &Url, tls: &ClientConfig, connect_within: Duration) -> reqwest::Result<Client> {
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.clone())
         .user_agent(concat!("metawatch/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())
         // A page must not wait for a connection that a firewall has forgotten.
         .pool_max_idle_per_host(0)
-        .connect_timeout(CONNECT_MAX)
+        .connect_timeout(connect_within)
         .timeout(ANSWER_MAX);
     let is_local = url.host().is_some_and(|host| match host {
         Host::Domain(name) => name == "localhost",
@@ -319,7 +337,7 @@ mod tests {
         let receiver =
             Receiver::parse(Format::Webhook(None), &Secret::from(address.as_str()), Vec::new(), &tls, &env);
         let post = Post { receiver: 0, key: None, body: "{}".into() };
-        receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
+        receiver.expect("a receiver").post(&post, Manner::Usual, Stamp::new(0, 0)).await.answer
     }
 
     #[test]

@@ -156,6 +156,11 @@ impl PostedStates {
         book.values().filter_map(|standing| self.due_at(standing, now)).min_by_key(|at| at.steady_ns())
     }
 
+    /// Whether the current state of an alert was accepted.
+    pub(super) fn has_taken(&self, standing: &Standing) -> bool {
+        self.taken.get(&standing.labels).is_some_and(|(state, _)| *state == standing.state)
+    }
+
     /// Whether this alert needs no further post.
     pub(super) fn has_done_with(&self, standing: &Standing, now: Stamp) -> bool {
         self.due_at(standing, now).is_none()

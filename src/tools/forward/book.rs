@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::alertmanager::{Annotations, Labels};
-use super::notice::Notice;
+use super::notice::{Notice, QUORUM_INCIDENT};
 use super::receiver::{Backlog, Receiver};
-use super::{Followed, Forward, STANDING_MAX, Standing, urgency};
+use super::{Followed, Forward, STANDING_MAX, Standing, is_critical, is_folded, urgency};
 use crate::daemon::Line;
 use crate::stamp::Stamp;
 
@@ -19,6 +19,10 @@ impl Forward {
             let is_fixed = |name: &str| ["peer", "group", "system"].contains(&name);
             let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
             labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
+            // With this label, a page that is open would end.
+            if is_critical(&known.labels) && !is_folded(&known.labels) {
+                labels.remove(QUORUM_INCIDENT);
+            }
             if known.labels != labels {
                 self.leave(&notice.incident, now);
             }
@@ -57,7 +61,7 @@ impl Forward {
             standing.state = self.changes;
         }
         standing.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, Followed { labels, system: notice.system });
+        self.followed.insert(notice.incident, Followed { labels, system: notice.system, folded_at: now });
         lines
     }
 
@@ -97,6 +101,20 @@ impl Forward {
             .map(|standing| standing.labels.clone())
             .collect();
         over.iter().for_each(|labels| self.remove(labels));
+    }
+
+    /// Forgets the ends that every Alertmanager has accepted. While we may be cut off, a forwarder on the other side
+    /// may have opened the same alert again, and our old end would close it.
+    pub(super) fn stop_repeating_ends(&mut self) {
+        let is_told = |standing: &&Standing| {
+            self.receivers.iter().all(|receiver| match &receiver.backlog {
+                Backlog::States(posted) => posted.has_taken(standing),
+                Backlog::Events(_) => true,
+            })
+        };
+        let ended = self.book.values().filter(|standing| standing.ended.is_some()).filter(is_told);
+        let ended: Vec<Labels> = ended.map(|standing| standing.labels.clone()).collect();
+        ended.iter().for_each(|labels| self.remove(labels));
     }
 
     /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may

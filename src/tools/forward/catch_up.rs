@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::alertmanager::Labels;
+use super::held::{Arrival, YOUNG};
 use super::message::over_in_words;
-use super::receiver::Backlog;
 use super::{Forward, STANDING_MAX};
 use crate::alert::State;
 use crate::check::Severity;
@@ -93,7 +93,12 @@ impl Forward {
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
             let unseen = labels(self)
                 .filter(|labels| event.state == State::Resolved && before.as_ref() != Some(labels));
-            lines.extend(self.event(&event, raw.get(), now));
+            // The history can have an event before it is published. Only heartbeats show whether it is that new.
+            let is_new = self.last_beats.contains_key(&event.system)
+                && now.since(self.started) > YOUNG
+                && !self.is_late(&event, now);
+            let arrival = if is_new { Arrival::InTime } else { Arrival::AfterGap };
+            lines.extend(self.receive(&event, raw.get(), arrival, now));
             if let Some(labels) = unseen {
                 self.tell_belatedly(&labels, now);
             }
@@ -118,12 +123,6 @@ impl Forward {
         self.changes += 1;
         (standing.state, standing.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
         self.book.insert(standing.labels.clone(), standing);
-    }
-
-    /// Whether the incident of a receiver's current post has ended since. Such a post must wake nobody.
-    pub(crate) fn is_over(&self, receiver: usize) -> bool {
-        let backlog = self.receivers.get(receiver).map(|receiver| &receiver.backlog);
-        matches!(backlog, Some(Backlog::Events(queue)) if queue.is_over())
     }
 
     /// Holds all posts until the watchers have told whether the restored alerts are still open. Call this after

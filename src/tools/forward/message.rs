@@ -54,6 +54,9 @@ pub(crate) struct Message {
     pub(super) impact: String,
     down: String,
     degraded: String,
+    /// What is down for the clients of the answering servers, if it may work elsewhere.
+    #[serde(skip)]
+    out_of_reach: String,
     advice: Vec<String>,
     /// The command that explains an open alert.
     pub(super) explain: String,
@@ -90,7 +93,8 @@ impl Message {
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_cut = headline.chars().count() > HEADLINE_MAX;
         let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
-        let [down, degraded] = affected(&event).map(|assets| sentence(&assets));
+        let [down, degraded] = affected(&event["impact"]).map(|assets| sentence(&assets));
+        let [out_of_reach, _] = affected(&event["local_impact"]).map(|assets| sentence(&assets));
         let advice: Vec<Advice> = list("/advice")
             .filter(|_| state != "resolved")
             .filter_map(|advice| Advice::deserialize(advice).ok())
@@ -109,7 +113,14 @@ impl Message {
             since: first(&["/since"], ""),
             cause: first(&["/cause/kind"], ""),
             because: list("/cause/because").filter_map(Value::as_str).map(sentence).collect(),
-            impact: sentence(&labelled(&[("down: ", &down), ("degraded: ", &degraded)]).join("; ")),
+            impact: sentence(
+                &labelled(&[
+                    ("down: ", &down),
+                    ("degraded: ", &degraded),
+                    ("out of reach from this side: ", &out_of_reach),
+                ])
+                .join("; "),
+            ),
             description: description.unwrap_or_default(),
             explain: String::new(),
             advice: advice.iter().map(|advice| sentence(&advised(advice))).collect(),
@@ -121,6 +132,7 @@ impl Message {
             summary,
             down,
             degraded,
+            out_of_reach,
             event,
         };
         if message.event["type"] == QUIET_TYPE {
@@ -147,6 +159,7 @@ impl Message {
         let mut lines = labelled(&[
             (down, &self.down),
             (degraded, &self.degraded),
+            ("Out of reach from this side: ", &self.out_of_reach),
             (then, &self.description),
             ("Because: ", &because),
             ("", &labelled(&place).join(", ")),
@@ -213,10 +226,8 @@ pub(super) fn advised(advice: &Advice) -> String {
 }
 
 /// Returns what is down and what is degraded, as in `3 streams (APP/LOGS, APP/JOBS, …)`; empty for nothing.
-fn affected(event: &Value) -> [String; 2] {
-    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) =
-        AssetImpact::deserialize(&event["impact"])
-    else {
+fn affected(impact: &Value) -> [String; 2] {
+    let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(impact) else {
         return Default::default();
     };
     // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.

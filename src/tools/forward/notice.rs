@@ -10,9 +10,9 @@ use super::connection::Link;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
 use crate::alert::State;
 use crate::base::code;
-use crate::check::{self, Severity};
+use crate::check::{self, CauseKind, Severity};
 use crate::event::heartbeat::ActiveIncident;
-use crate::event::{AlertEvent, Heartbeat};
+use crate::event::{AlertEvent, Details, Heartbeat};
 use crate::name::{printable, shortened};
 use crate::publish::event::brief::{Brief, HEADLINE_MAX, clipped};
 use crate::publish::system::looks_generated;
@@ -21,6 +21,31 @@ use crate::stamp::{Stamp, human_duration, parse_wall_ns};
 /// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
 const NAME_MAX: usize = 1 << 10;
 const TEXT_MAX: usize = 8 << 10;
+/// The label of an alert that is part of a lost quorum. Its value is the incident of that.
+pub(super) const QUORUM_INCIDENT: &str = "quorum_incident";
+/// The causes that a cut network has, too.
+const LIKE_A_CUT: [CauseKind; 7] = {
+    use CauseKind::*;
+    [
+        FrozenOrPartitioned,
+        PartlyCutOff,
+        HiddenFromUs,
+        CrashedOrUnreachable,
+        TooFewMembers,
+        ElectionUnderWay,
+        GroupUnheard,
+    ]
+};
+
+/// Where a notice comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    /// An event with this seq.
+    Event(u64),
+    Heartbeats,
+    /// It is about missing heartbeats, or a test.
+    Forward,
+}
 
 /// Something to report.
 #[derive(Clone, Debug)]
@@ -36,6 +61,13 @@ pub(super) struct Notice {
     pub(super) annotations: Annotations,
     /// The body for a webhook.
     pub(super) body: Arc<str>,
+    pub(super) origin: Origin,
+    /// Whether another forwarder may have posted it long ago.
+    pub(super) is_late: bool,
+    /// Whether no other post has its id.
+    pub(super) has_own_key: bool,
+    /// Whether a cut network would explain it.
+    pub(super) may_be_a_cut: bool,
 }
 
 /// A time without heartbeats.
@@ -57,6 +89,8 @@ struct IncidentDocument<'a> {
     summary: &'a str,
     #[serde(flatten)]
     incident: &'a ActiveIncident,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quorum_incident: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     system: Option<&'a str>,
 }
@@ -92,12 +126,18 @@ impl Notice {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
+        let mut labels = labels(&event.check, event.severity, &event.group.name, peer, system.as_deref());
+        labels.extend(quorum_label(Details::of_payload(raw.as_bytes()).quorum_incident.as_deref()));
         Self {
+            origin: Origin::Event(event.seq),
+            is_late: false,
+            has_own_key: false,
+            may_be_a_cut: event.cause.as_ref().is_some_and(|cause| LIKE_A_CUT.contains(&cause.kind)),
             id: event.id.clone(),
             incident: event.incident.clone(),
             state: event.state,
             since: moment(&event.since, now),
-            labels: labels(&event.check, event.severity, &event.group.name, peer, system.as_deref()),
+            labels,
             annotations,
             body: raw.into(),
             system,
@@ -119,21 +159,29 @@ impl Notice {
         let summary =
             Brief { system: &name, headline: &headline, server: server.as_deref(), ..Brief::default() }
                 .line();
+        let quorum_incident = lost_quorum(incident, heartbeat);
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
             id: &id,
             timestamp: &heartbeat.timestamp,
             summary: &summary,
             incident,
+            quorum_incident,
             system: system.as_deref(),
         };
         // Strings and numbers can always be serialized.
         let body = serde_json::to_string(&document).unwrap_or_default();
+        let mut labels = labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref());
+        labels.extend(quorum_label(quorum_incident));
         Self {
+            origin: Origin::Heartbeats,
+            is_late: true,
+            has_own_key: false,
+            may_be_a_cut: [code::META_001, code::META_006].contains(&incident.check.as_str()),
             incident: incident.incident.clone(),
             state: incident.state,
             since: moment(&incident.since, now),
-            labels: labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref()),
+            labels,
             annotations: annotations(&body, &incident.check, &incident.incident),
             body: body.into(),
             id,
@@ -148,11 +196,8 @@ impl Notice {
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.
     pub(super) fn revise(&mut self, now: Stamp) {
-        self.id = format!("{}.{}", self.id, now.wall_ns() / 1_000_000);
-        if let Ok(Value::Object(mut body)) = serde_json::from_str(&self.body) {
-            body.insert("id".to_owned(), self.id.clone().into());
-            self.body = Value::Object(body).to_string().into();
-        }
+        (self.id, self.body) = with_own_id(&self.id, &self.body, now);
+        self.has_own_key = true;
     }
 
     /// Creates the notice that somebody is watching again.
@@ -185,6 +230,10 @@ impl Notice {
         };
         let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
+            origin: Origin::Forward,
+            is_late: false,
+            has_own_key: false,
+            may_be_a_cut: false,
             state: State::Firing,
             since: now,
             labels: labels(code::META_001, Severity::Critical, "test", Some("test"), None),
@@ -224,8 +273,47 @@ impl Notice {
         let body = serde_json::to_string(&document).unwrap_or_default();
         let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
-        Self { state, since, labels, annotations, body: body.into(), id, incident, system }
+        Self {
+            origin: Origin::Forward,
+            is_late: false,
+            has_own_key: false,
+            may_be_a_cut: true,
+            body: body.into(),
+            state,
+            since,
+            labels,
+            annotations,
+            id,
+            incident,
+            system,
+        }
     }
+}
+
+/// Returns an id that no other post has, and the body with that id.
+pub(super) fn with_own_id(id: &str, body: &Arc<str>, now: Stamp) -> (String, Arc<str>) {
+    let id = format!("{id}.{}", now.wall_ns() / 1_000_000);
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(body) else { return (id, body.clone()) };
+    fields.insert("id".to_owned(), id.clone().into());
+    (id, Value::Object(fields).to_string().into())
+}
+
+/// Returns the incident of the lost quorum that an offline peer in a heartbeat is part of.
+pub(super) fn lost_quorum<'a>(incident: &ActiveIncident, heartbeat: &'a Heartbeat) -> Option<&'a str> {
+    let is_it = |other: &&ActiveIncident| {
+        other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
+    };
+    heartbeat
+        .active
+        .iter()
+        .find(is_it)
+        .filter(|_| incident.check == code::META_001)
+        .map(|it| it.incident.as_str())
+}
+
+fn quorum_label(incident: Option<&str>) -> Labels {
+    let value = incident.filter(|id| !id.is_empty()).map(|id| shortened(&printable(id), NAME_MAX));
+    value.into_iter().map(|value| (QUORUM_INCIDENT.into(), value)).collect()
 }
 
 fn labels(check: &str, severity: Severity, group: &str, peer: Option<&str>, system: Option<&str>) -> Labels {

@@ -1,11 +1,15 @@
 //! A single receiver: what it still has to get, and how its answers change that.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::ReceiverKind;
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning, pause};
-use super::webhook::{Delivery, LANES_MAX, Queue, Refusal};
+use super::audience::Audience;
+use super::keys::Doubts;
+use super::reach::{Manner, PROBE_EVERY, Reach};
+use super::webhook::{Delivery, Queue, Refusal};
+use super::{ReceiverKind, Standing};
 use crate::daemon::Line;
 use crate::name::printable;
 use crate::stamp::Stamp;
@@ -19,31 +23,19 @@ pub(super) enum Backlog {
     Events(Queue),
 }
 
-/// The open incidents that pagers were told of.
-#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
-pub(super) struct Paged(BTreeSet<String>);
-
-impl Paged {
-    /// Returns whether pagers get this event. The end of a page can be a warning, if an earlier end was missed.
-    pub(super) fn admits(&mut self, delivery: &Delivery) -> bool {
-        if delivery.is_end {
-            return self.0.remove(&delivery.lane) || !delivery.is_warning;
-        }
-        if !delivery.is_warning && self.0.insert(delivery.lane.clone()) && self.0.len() > LANES_MAX {
-            self.0.pop_first();
-        }
-        !delivery.is_warning
-    }
-}
-
 /// A receiver.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
     pub(super) name: String,
     /// A digest of its whole address; empty if unknown.
     pub(super) fingerprint: String,
-    /// Whether everything that it gets wakes somebody.
-    pub(super) is_pager: bool,
+    pub(super) audience: Audience,
+    /// Whether its posts are sent in their [`Manner`]. Programs that use the library know none.
+    pub(super) knows_manners: bool,
+    /// That of the current post.
+    pub(super) manner: Manner,
+    pub(super) reach: Reach,
+    doubts: Doubts,
     pub(super) backlog: Backlog,
     pub(super) on_the_way: bool,
     pub(super) failures: u32,
@@ -63,7 +55,11 @@ impl Receiver {
                 ReceiverKind::Alertmanager => Backlog::States(PostedStates::default()),
                 ReceiverKind::Webhook => Backlog::Events(Queue::default()),
             },
-            is_pager: false,
+            audience: Audience::Program,
+            knows_manners: false,
+            manner: Manner::Usual,
+            reach: Reach::default(),
+            doubts: Doubts::default(),
             on_the_way: false,
             failures: 0,
             again_at: None,
@@ -72,14 +68,62 @@ impl Receiver {
         }
     }
 
+    /// When the next post is due, whatever the pauses.
+    pub(super) fn next_at(&self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<Stamp> {
+        match &self.backlog {
+            Backlog::States(posted) => posted.next_at(book, now),
+            Backlog::Events(queue) => queue.next_at(now),
+        }
+    }
+
+    /// Returns the times before which nothing is posted.
+    pub(super) fn pauses(&self) -> impl Iterator<Item = Stamp> {
+        self.again_at.into_iter().chain(self.reach.waits_until())
+    }
+
+    /// Returns the key and the body of the next post, if one is due, and counts it as being sent.
+    pub(super) fn next(
+        &mut self,
+        book: &BTreeMap<Labels, Standing>,
+        now: Stamp,
+    ) -> Option<(Option<String>, Arc<str>)> {
+        if self.on_the_way || self.pauses().any(|until| !now.has_reached(until)) {
+            return None;
+        }
+        self.manner = if self.knows_manners { self.reach.manner() } else { Manner::Usual };
+        let is_due =
+            self.manner == Manner::Probe && self.next_at(book, now).is_some_and(|at| now.has_reached(at));
+        let post = match &mut self.backlog {
+            _ if self.manner == Manner::Probe => is_due.then(|| (None, "".into())),
+            Backlog::States(posted) => posted.next(book, now).map(|body| (None, body.into())),
+            Backlog::Events(queue) => {
+                let post = queue.next(now).map(|delivery| (Some(delivery.id), delivery.body));
+                if queue.is_over() {
+                    self.manner = Manner::AlreadyOver;
+                }
+                post
+            }
+        };
+        self.on_the_way = post.is_some();
+        post
+    }
+
     /// Handles the answer to the current post.
     pub(super) fn done(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
+        self.reach.record(self.manner, answer, now);
+        if self.manner == Manner::Probe {
+            self.again_at = matches!(answer, Answer::None(_)).then(|| now.plus(PROBE_EVERY));
+            return Vec::new();
+        }
+        // Only a program looks at the keys.
+        let counts = self.audience == Audience::Program && self.manner != Manner::AlreadyOver;
+        let is_repeated = |delivery: &Delivery| counts && self.doubts.needs_repetition(delivery, now);
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
             (Backlog::States(posted), Meaning::Taken) => posted.done(true, now),
             (Backlog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => posted.done(false, now),
-            (Backlog::Events(queue), Meaning::Taken) => queue.taken(),
+            (Backlog::Events(queue), Meaning::Taken) => queue.taken(is_repeated, now),
             (Backlog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => queue.not_taken(),
             (Backlog::States(posted), Meaning::Refused) => {
                 lines.extend(posted.refused(now).map(|labels| self.refused_alert(&labels, answer)));

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::alertmanager::{Annotations, Labels};
-use super::receiver::{Backlog, Paged};
+use super::audience::Told;
+use super::receiver::Backlog;
 use super::webhook::Delivery;
 use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet};
 use crate::daemon::Line;
@@ -41,7 +42,9 @@ pub struct SavedForward {
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
     #[serde(default)]
-    paged: Paged,
+    paged: Told,
+    #[serde(default)]
+    shown: Told,
 }
 
 /// An alert in its current state.
@@ -79,6 +82,12 @@ impl Forward {
 
     /// Returns the state to save.
     pub fn save(&self) -> SavedForward {
+        // After a restart, all posts wait for the history instead.
+        if let Some(until) = self.held_until() {
+            let mut released = self.clone();
+            released.release(|_, _| true, until);
+            return released.save();
+        }
         let system =
             |incident: &String| self.followed.get(incident).and_then(|followed| followed.system.clone());
         let standing = self.book.values().map(|standing| SavedStanding {
@@ -107,6 +116,7 @@ impl Forward {
             receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
             known_until: self.catch_up.known_until.clone(),
             paged: self.paged.clone(),
+            shown: self.shown.clone(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             names: self.names.clone().into_iter().collect(),
@@ -121,7 +131,7 @@ impl Forward {
             self.changes += 1;
             let labels = standing.labels.clone();
             for (incident, system) in &standing.incidents {
-                let followed = Followed { labels: labels.clone(), system: system.clone() };
+                let followed = Followed { labels: labels.clone(), system: system.clone(), folded_at: now };
                 self.followed.insert(incident.clone(), followed);
             }
             let standing = Standing {
@@ -142,7 +152,7 @@ impl Forward {
         let systems = open.map(|followed| &followed.system);
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
         self.catch_up.known_until = saved.known_until;
-        self.paged = saved.paged;
+        (self.paged, self.shown) = (saved.paged, saved.shown);
         self.last_beats = saved.last_beats.into_iter().collect();
         self.names = saved.names.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.

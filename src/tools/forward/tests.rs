@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::answer::Answer;
 use super::message::Message;
 use super::webhook::LANE_MAX;
-use super::{Forward, ForwardRules, Post, ReceiverKind};
+use super::{Audience, Forward, ForwardRules, Manner, Post, ReceiverKind};
 use crate::alert::State;
 use crate::check::Severity;
 use crate::daemon::Line;
@@ -16,6 +16,7 @@ use crate::event::heartbeat::ActiveIncident;
 use crate::event::{AlertEvent, Heartbeat};
 use crate::stamp::Stamp;
 
+mod cuts;
 mod gaps;
 mod refusals;
 mod restart;
@@ -108,7 +109,9 @@ impl Stage {
         self.tell(lines);
         for _ in 0..10_000 {
             let Some(post) = self.forward.next(at(self.now)) else { return };
-            self.over.extend(post.key.clone().filter(|_| self.forward.is_over(post.receiver)));
+            self.over.extend(
+                post.key.clone().filter(|_| self.forward.manner(post.receiver) == Manner::AlreadyOver),
+            );
             let lines = self.forward.done(post.receiver, &answer(&post), at(self.now));
             self.tell(lines);
             self.posts.push((self.now, post));
@@ -293,7 +296,7 @@ fn whoever_wants_only_firing_alerts_gets_the_end_though_an_earlier_end_was_misse
     stage.now = 9;
     stage.event("a", 4, State::Resolved);
     stage.post(|_| OK);
-    assert_eq!(stage.keys(), ["a.1", "a.4"]);
+    assert_eq!(stage.keys(), ["a.1", "a.4", "a.4.1795380231000"]);
     assert_eq!(stage.alerts().last().unwrap().2, wall(9));
 }
 
@@ -478,7 +481,11 @@ fn after_a_restart_what_is_open_is_learned_from_two_heartbeats() {
     stage.post(|_| OK);
     assert_eq!(stage.keys(), ["a.7", "a.8"]);
     stage.run(60, &[], |_| OK);
-    assert_eq!(stage.keys(), ["a.7", "a.8", "a.8.resolved"], "over on the word of two heartbeats");
+    assert_eq!(
+        stage.keys(),
+        ["a.7", "a.8", "a.8.resolved.1795380230000"],
+        "over on the word of two heartbeats"
+    );
     assert_eq!(stage.alerts().last().unwrap().2, wall(8));
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{PAUSE_MAX, parked};
+use super::notice::with_own_id;
 use crate::stamp::Stamp;
 
 /// The largest number of waiting events of one incident ...
@@ -38,6 +39,15 @@ pub(super) struct Delivery {
     pub(super) is_warning: bool,
     /// The body, shared by all receivers.
     pub(super) body: Arc<str>,
+    /// Whether no other post has its id.
+    #[serde(default)]
+    pub(super) has_own_key: bool,
+    /// Whether an earlier event of its incident was missed or came twice.
+    #[serde(default)]
+    pub(super) has_gap: bool,
+    /// Until when its post is in time; `None` if it is late already.
+    #[serde(skip)]
+    pub(super) in_time_until: Option<Stamp>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -166,10 +176,15 @@ impl Queue {
             .is_some_and(|end| end > 0)
     }
 
-    /// Records that the current event was accepted.
-    pub(super) fn taken(&mut self) {
+    /// Records that the current event was accepted. If `is_repeated` says so, it is posted again with an id of its own.
+    pub(super) fn taken(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
         let Some(name) = self.on_the_way.take() else { return };
-        self.pop(&name);
+        let first = self.lanes.get_mut(&name).and_then(|lane| lane.waiting.front_mut());
+        let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
+        self.bytes -= first.body.len();
+        (first.id, first.body) = with_own_id(&first.id, &first.body, now);
+        first.has_own_key = true;
+        self.bytes += first.body.len();
     }
 
     /// Removes the first event of a lane.

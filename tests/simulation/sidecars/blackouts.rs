@@ -39,6 +39,13 @@ impl Story {
         (0..SERVERS).for_each(|at| self.restart_server(at));
     }
 
+    /// Servers that start together need seconds to elect a leader.
+    fn elect(&mut self) {
+        let leader = self.world.groups[0].leader.take();
+        self.calm(4_000);
+        self.world.groups[0].leader = leader;
+    }
+
     /// Returns the different events, after every watcher in turn has been the active one.
     fn events_after_takeovers(&mut self) -> Vec<AlertEvent> {
         self.calm(12_000);
@@ -76,6 +83,7 @@ fn watchers_that_outlive_all_servers_report_that_once() {
         let mut story = calm(seed, watchers);
         story.hear_nothing(LASTS);
         story.restart_all_servers();
+        story.elect();
         story.has_one_blackout(Severity::Critical, 4_000);
     }
 }
@@ -88,6 +96,7 @@ fn sidecars_that_die_with_their_servers_report_that_once_whichever_starts_first(
         story.calm(LASTS);
         story.restart_all_servers();
         story.start_again(first);
+        story.elect();
         // The others have only their old files when the incident is long over.
         story.calm(10_000);
         (0..watchers).filter(|who| *who != first).for_each(|who| story.start_again(who));
@@ -103,6 +112,36 @@ fn a_watcher_that_was_stopped_cannot_tell_a_blackout_from_a_rolling_restart_and_
     story.restart_all_servers();
     story.start_again(0);
     story.has_one_blackout(Severity::Warning, 4_000);
+}
+
+#[test]
+fn a_watcher_that_was_killed_or_locked_out_cannot_tell_either() {
+    for is_killed in [true, false] {
+        let mut story = calm(10, 1);
+        story.nodes[0].running = !is_killed;
+        story.hear_nothing(LASTS);
+        story.restart_all_servers();
+        if is_killed {
+            story.start_again(0);
+        }
+        story.has_one_blackout(Severity::Warning, 8_000);
+    }
+}
+
+#[test]
+fn a_rolling_restart_that_a_watcher_missed_and_one_crash_are_no_crash_loop() {
+    for is_killed in [true, false] {
+        let mut story = calm(11, 1);
+        (story.nodes[0].running, story.nodes[0].server) = (!is_killed, Some("s1".to_owned()));
+        story.hear_nothing(LASTS);
+        story.restart_all_servers();
+        if is_killed {
+            story.start_again(0);
+        }
+        story.calm(6_000);
+        story.restart_server(1);
+        assert!(story.events_after_takeovers().iter().all(|event| event.check != "META_103"));
+    }
 }
 
 #[test]

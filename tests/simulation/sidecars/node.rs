@@ -8,7 +8,7 @@ use metawatch::alert::AlertRules;
 use metawatch::daemon::{Daemon, LinkNews, Mode, Options, Wake};
 use metawatch::election::{PeerMessage, Role};
 use metawatch::epoch::{Epoch, EpochData, EpochInput, Plan};
-use metawatch::event::{Monitor, PREFIX};
+use metawatch::event::{Heartbeat, Monitor, PREFIX};
 use metawatch::outbox::Dispatched;
 use metawatch::pipeline::Settings;
 use metawatch::replicated_state::{ReplicatedState, StateVersion};
@@ -37,7 +37,7 @@ pub(super) enum Pending {
     Say(Box<PeerMessage>),
     Tell(Vec<PeerMessage>),
     HearAll(bool),
-    Heartbeat(String),
+    Heartbeat(Box<Heartbeat>),
     Publish(Vec<Dispatched>, u64, bool),
     Store(Box<Dispatched>, u64),
 }

@@ -77,6 +77,14 @@ pub(super) fn pages(trial: &Trial) -> Verdict {
     Ok(())
 }
 
+/// When all is well again, every page has ended, also at a receiver that drops repeated keys.
+pub(super) fn pages_end(story: &Story) -> Verdict {
+    let open = story.pagers.open.first();
+    open.map_or(Ok(()), |(pager, id)| {
+        Err(format!("pages end: {id} is open at pager {pager}\n{}", story.history_of(id)))
+    })
+}
+
 /// An impact that is called complete is true, and a lasting outage gets one.
 pub(super) fn impact(trial: &Trial) -> Verdict {
     for outage in &trial.outages {

@@ -12,7 +12,9 @@ use metawatch::stamp::Stamp;
 
 use super::assets::Stream;
 use super::files::AnnexFiles;
+use super::forwarders::{Forwarder, Message, Pagers};
 use super::node::{Node, Pending, Way, stamp};
+use super::stalls::Cut;
 use super::{SERVERS, TICK, promises};
 use crate::simulation::model::{Answers, Group, Said, World, server};
 use crate::support::Random;
@@ -59,6 +61,13 @@ pub(super) struct Story {
     pub(super) unrouted: Option<[usize; 2]>,
     /// A watcher whose messages to and from others take this much longer.
     pub(super) lagging: Option<(usize, i64)>,
+    /// Whether a link that does not work holds its messages, and delivers them when it works again.
+    pub(super) links_stall: bool,
+    /// What such links between watchers hold, with its sender and its receiver.
+    pub(super) stalled: Vec<(usize, usize, Wake)>,
+    pub(super) cut: Option<Cut>,
+    pub(super) forwarders: Vec<Forwarder>,
+    pub(super) pagers: Pagers,
     /// The log lines, with the watcher that wrote them.
     pub(super) lines: Vec<(usize, String)>,
 }
@@ -122,6 +131,11 @@ impl Story {
             loses: None,
             unrouted: None,
             lagging: None,
+            links_stall: false,
+            stalled: Vec::new(),
+            cut: None,
+            forwarders: Vec::new(),
+            pagers: Pagers::default(),
             lines: Vec::new(),
         }
     }
@@ -312,7 +326,7 @@ impl Story {
             }
             Effect::Stop => self.nodes[who].running = false,
             Effect::Deliver(Order::Heartbeat(heartbeat)) => {
-                self.later(who, after, Pending::Heartbeat(heartbeat.monitor.instance));
+                self.later(who, after, Pending::Heartbeat(heartbeat));
             }
             Effect::Log(line) => {
                 self.lines.push((who, line.text));
@@ -333,7 +347,8 @@ impl Story {
             }
             Pending::Epoch(..) if node.stuck => return,
             Pending::Epoch(plan, opened) => {
-                let gathered = node.gathered(&self.world, *plan, opened, now);
+                let seen = self.cut.map(|cut| cut.seen_by(who, self.world.clone(), self.now));
+                let gathered = node.gathered(seen.as_ref().unwrap_or(&self.world), *plan, opened, now);
                 let news = std::mem::take(&mut node.news);
                 Wake::EpochEnded(Box::new(EpochEnd {
                     gathered,
@@ -363,7 +378,10 @@ impl Story {
                 return;
             }
             Pending::Heartbeat(_) if node.without_heartbeats => return,
-            Pending::Heartbeat(instance) => return self.spread_heartbeat(who, &instance),
+            Pending::Heartbeat(heartbeat) => {
+                self.tell_forwarders(who, || Message::Heartbeat(heartbeat.clone()));
+                return self.spread_heartbeat(who, &heartbeat.monitor.instance);
+            }
             Pending::Publish(batch, generation, _) if node.refused => {
                 return self.refuse(who, batch, generation);
             }
@@ -413,7 +431,7 @@ impl Story {
     }
 
     /// Returns the extra delay from one watcher to another; `None` if nothing arrives.
-    fn route(&self, from: usize, to: usize) -> Option<i64> {
+    pub(super) fn route(&self, from: usize, to: usize) -> Option<i64> {
         let is_missing = self.unrouted.is_some_and(|ends| ends == [from, to] || ends == [to, from]);
         let lag = self.lagging.filter(|(who, _)| (from == *who) != (to == *who)).map_or(0, |(_, lag)| lag);
         (self.nodes[from].side == self.nodes[to].side && !is_missing).then_some(lag)
@@ -423,13 +441,17 @@ impl Story {
     fn spread_heartbeat(&mut self, from: usize, instance: &str) {
         for to in 0..self.nodes.len() {
             let node = &self.nodes[to];
-            if let Some(lag) = self.route(from, to).filter(|_| node.running && !node.deaf) {
-                self.later(to, lag, Pending::Wake(Wake::Heartbeat(instance.to_owned())));
+            let wake = Wake::Heartbeat(instance.to_owned());
+            match self.route(from, to) {
+                _ if !node.running || node.deaf => {}
+                Some(lag) => self.later(to, lag, Pending::Wake(wake)),
+                None => self.stalled.extend(self.links_stall.then_some((from, to, wake))),
             }
         }
     }
 
     pub(super) fn arrive(&mut self, who: usize, outgoing: Outgoing) {
+        self.tell_forwarders(who, || Message::Event(Box::new(outgoing.clone())));
         self.arrived.push((self.now, who, outgoing));
     }
 
@@ -440,7 +462,14 @@ impl Story {
             for to in 0..self.nodes.len() {
                 let node = &self.nodes[to];
                 let hears = message.audience == Audience::All || node.subscribes_to_all || to == from;
-                let Some(lag) = self.route(from, to).filter(|_| hears && node.running) else { continue };
+                if !hears || !node.running {
+                    continue;
+                }
+                let Some(lag) = self.route(from, to) else {
+                    self.stalled
+                        .extend(self.links_stall.then(|| (from, to, Wake::Peers(vec![message.clone()]))));
+                    continue;
+                };
                 if self.loses.is_some_and(|part| self.random.one_in(part)) {
                     continue;
                 }
@@ -490,9 +519,11 @@ impl Story {
 
     pub(super) fn tick(&mut self) {
         self.now += TICK;
+        self.resume_links();
         for who in 0..self.nodes.len() {
             self.act(who);
         }
+        self.run_forwarders();
         let (seed, active) = (self.seed, self.active());
         assert!(
             self.partitions || active.len() <= 1,
@@ -548,5 +579,6 @@ impl Story {
             assert_eq!(&node.disk, node.daemon.kept(), "seed {seed}: {} has saved all it knows", node.name);
         }
         assert_eq!(promises::history(self, &[]), Ok(()), "seed {seed}");
+        assert_eq!(promises::pages_end(self), Ok(()), "seed {seed}");
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::FIRST_WITHIN;
+use super::delay::Delay;
 use crate::alert::State;
 use crate::event::EventGroup;
 use crate::rules::UNSHOWN_MAX;
@@ -70,6 +71,7 @@ struct HeartbeatSender {
     turns: BTreeMap<String, u32>,
     /// The watchers that are active at the same time, without either knowing of the other.
     rivals: BTreeSet<String>,
+    delay: Delay,
 }
 
 impl System {
@@ -182,11 +184,12 @@ impl System {
             .filter(|(other, sender)| *other != instance && since.is_some_and(|since| sender.last > since))
             .map(|(other, sender)| (other.clone(), sender.name.clone()))
             .collect();
+        let delay = self.delay_of(instance);
         if before.is_none() {
             self.make_room();
         }
         let sender =
-            self.senders.entry(instance.to_owned()).or_insert_with(|| HeartbeatSender::new(name, now));
+            self.senders.entry(instance.to_owned()).or_insert_with(|| HeartbeatSender::new(name, delay, now));
         sender.last = now;
         if since.is_none() {
             sender.turns.clear();
@@ -204,6 +207,17 @@ impl System {
         let (other, name) = rival?;
         let new = self.senders.get_mut(&other).is_some_and(|other| other.rivals.insert(instance.to_owned()));
         new.then_some(name)
+    }
+
+    /// Returns how long the messages of a watcher usually take. A new one is measured against the one that was heard
+    /// last. If their clocks differ, its first messages seem late.
+    pub(super) fn delay_of(&self, instance: &str) -> Delay {
+        let last = || self.senders.values().max_by_key(|sender| sender.last);
+        self.senders.get(instance).or_else(last).map(|sender| sender.delay).unwrap_or_default()
+    }
+
+    pub(super) fn record_delay(&mut self, instance: &str, timestamp: &str, now: Duration) {
+        self.senders.get_mut(instance).into_iter().for_each(|sender| sender.delay.record(timestamp, now));
     }
 
     /// Makes room for another watcher by forgetting the one that has been silent for longest.
@@ -264,7 +278,7 @@ impl System {
 }
 
 impl HeartbeatSender {
-    fn new(name: &str, now: Duration) -> Self {
+    fn new(name: &str, delay: Delay, now: Duration) -> Self {
         Self {
             name: name.to_owned(),
             began: now,
@@ -272,6 +286,7 @@ impl HeartbeatSender {
             awaited: BTreeSet::new(),
             turns: BTreeMap::new(),
             rivals: BTreeSet::new(),
+            delay,
         }
     }
 }

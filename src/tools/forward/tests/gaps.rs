@@ -88,7 +88,7 @@ fn a_page_that_was_saved_or_that_waited_for_its_receiver_wakes_nobody_once_it_is
         }
         stage.now += 1;
         stage.ask(&[("a", Some(1))]);
-        assert_eq!(stage.keys(), ["a.1", "a.2"]);
+        assert_eq!(stage.keys(), ["a.1", "a.2", "a.2.1795380823000"][..2 + usize::from(restarts)]);
         stage.assert_nobody_is_woken();
     }
 }
@@ -112,7 +112,7 @@ fn what_heartbeats_have_told_from_beginning_to_end_pages_nobody_again() {
     stage.run(4, &[&event("a", 1, State::Firing)], |_| OK);
     stage.run(10, &[], |_| OK);
     stage.ask(&[("a", Some(5))]);
-    assert_eq!(stage.keys(), ["a.1", "a.1.resolved"]);
+    assert_eq!(stage.keys(), ["a.1", "a.1.resolved.1795380230000"]);
 }
 
 #[test]

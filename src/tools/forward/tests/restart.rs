@@ -58,7 +58,7 @@ fn what_ended_while_nobody_forwarded_is_told_to_all_that_knew_of_it() {
     stage.posts.clear();
     let began = stage.now;
     stage.run(began + 20, &[], |_| OK);
-    assert_eq!(stage.keys(), ["a.1.resolved"]);
+    assert_eq!(stage.keys(), ["a.1.resolved.1795380836000"]);
     let last = stage.alerts().pop().expect("its end");
     assert_eq!(last.2, wall(began + 4), "with the second heartbeat that lists it no more");
 }
@@ -175,7 +175,7 @@ fn a_pager_gets_no_warning_but_the_end_of_every_page() {
         ("overdue", 5, State::Resolved, Severity::Warning),
     ] {
         stage.restart(&[ReceiverKind::Webhook], 1);
-        stage.forward.make_pager(0);
+        stage.forward.set_audience(0, Audience::Pager);
         stage.forward.event(&AlertEvent { severity, ..event(incident, seq, state) }, "{}", at(stage.now));
     }
     stage.post(|_| OK);

@@ -262,9 +262,10 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     stage.hear_nothing(Link::Up, 60);
     stage.run(70, &[], |_| OK);
     let (said, keys) = (stage.summaries(), stage.all_keys());
-    let words = ["no server can be reached", "nobody watches", "arrive again"];
-    assert!(said.len() == 3 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
-    assert_ne!(keys[0], keys[1]);
+    let words = ["no server can be reached", "nobody watches", "arrive again", "arrive again"];
+    assert!(said.len() == 4 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
+    // Another forwarder may have posted the end before the second beginning.
+    assert!(keys[0] != keys[1] && keys[2] != keys[3], "{keys:?}");
 }
 
 #[test]
@@ -285,7 +286,7 @@ fn watchers_get_time_to_come_back_with_their_servers_but_not_for_ever() {
 #[test]
 fn a_forged_end_pages_again_and_the_real_end_arrives() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
-    stage.forward.make_pager(0);
+    stage.forward.set_audience(0, Audience::Pager);
     let open = event("a", 1, State::Firing);
     stage.event("a", 1, State::Firing);
     stage.run(10, &[&open], |_| OK);

@@ -1,0 +1,262 @@
+//! Outages on a network that drops packets, judged at the receivers.
+//!
+//! Each host is a network namespace with a server and a sidecar, and two hosts also run `forward`. Dropped packets
+//! stall a connection, which later delivers what it held. A relay that closes connections does not show that.
+
+mod hosts;
+mod receivers;
+mod site;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use crate::figures::{Samples, progress, say};
+use crate::support::Random;
+use hosts::{OUTSIDE, Rule};
+use receivers::{PAGERS, Page};
+use site::{FORWARDERS, Site, TRIES};
+
+/// How long a cut lasts: at least the first, and at most both together.
+const LASTS: [Duration; 2] = [Duration::from_secs(18), Duration::from_secs(10)];
+/// How long a cut between two hosts lasts. The servers would close their route after a minute.
+const PAIR_LASTS: Duration = Duration::from_secs(40);
+/// The most pages for one outage: the true one, and one from the other side.
+const PAGES_MAX: usize = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    CutOff,
+    CutOffFromPagerToo,
+    Dead,
+    ReceivesNothing,
+    SendsNothing,
+    FullSplit,
+    TwoFollowers,
+    LeaderAndFollower,
+    Blip,
+    Loss,
+}
+
+const FAULTS: [(Fault, &str); 10] = [
+    (Fault::CutOff, "lost host: cut off, reaches the pager"),
+    (Fault::CutOffFromPagerToo, "lost host: cut off from the pager too"),
+    (Fault::Dead, "lost host: dead"),
+    (Fault::ReceivesNothing, "lost host: receives nothing"),
+    (Fault::SendsNothing, "lost host: sends nothing"),
+    (Fault::FullSplit, "full split"),
+    (Fault::TwoFollowers, "pair: two followers"),
+    (Fault::LeaderAndFollower, "pair: the leader and a follower"),
+    (Fault::Blip, "harmless: a blip of 1 s"),
+    (Fault::Loss, "harmless: 25 % loss"),
+];
+
+/// What a fault must be reported as.
+enum Expected {
+    /// A page about this host.
+    Offline(usize),
+    /// A page about the lost quorum.
+    QuorumLost,
+    /// A warning about the route.
+    RouteMissing,
+    /// The servers may elect another leader or lose one of these two hosts, so a page is neither wrong nor needed.
+    EitherOf([usize; 2]),
+    Nothing,
+}
+
+/// What to measure.
+pub(crate) struct Plan<'a> {
+    pub(crate) sizes: &'a [usize],
+    pub(crate) rounds: usize,
+    pub(crate) seed: u64,
+    /// Only faults whose name holds one of these texts, which commas separate.
+    pub(crate) fault: &'a str,
+    pub(crate) version: Option<&'a str>,
+    /// A folder for the logs and for all that the receivers got.
+    pub(crate) record: Option<&'a Path>,
+}
+
+/// The results of one kind of fault.
+#[derive(Default)]
+struct Tally {
+    trials: usize,
+    seconds: Samples,
+    most_pages: usize,
+    missed: usize,
+    too_many: usize,
+    wrong: usize,
+    after_heal: usize,
+    left_open: usize,
+}
+
+impl Tally {
+    fn failures(&self) -> usize {
+        self.missed + self.too_many + self.wrong + self.after_heal + self.left_open
+    }
+}
+
+/// Makes the faults in a random order, prints a table, and fails if any was reported wrongly.
+pub(crate) async fn run(plan: &Plan<'_>) -> io::Result<()> {
+    let server = metawatch::shell::demo::binary::nats_server(plan.version)?;
+    if !hosts::is_isolated()? {
+        return hosts::run_isolated().await;
+    }
+    if plan.sizes.iter().any(|size| !(3..=9).contains(size)) {
+        return Err(io::Error::other("a system has 3 to 9 hosts"));
+    }
+    let (mut tallies, mut lost_tries) = (BTreeMap::<usize, Tally>::new(), Vec::new());
+    for &size in plan.sizes {
+        let mut random = Random::new(plan.seed ^ size as u64);
+        let mut site = Site::start(size, &server, plan.record).await?;
+        let is_wanted = |kind: &usize| plan.fault.split(',').any(|text| FAULTS[*kind].1.contains(text));
+        let mut kinds: Vec<usize> = (0..FAULTS.len()).filter(is_wanted).collect();
+        for _ in 0..plan.rounds {
+            random.shuffle(&mut kinds);
+            for &kind in &kinds {
+                trial(&mut site, FAULTS[kind], &mut random, tallies.entry(kind).or_default()).await?;
+            }
+        }
+        lost_tries.append(&mut site.lost_tries);
+    }
+    say(
+        "| fault | trials | median | longest | most pages | missed | healthy called offline | after the heal | left open |",
+    )?;
+    say("|---|---|---|---|---|---|---|---|---|")?;
+    for (kind, tally) in &tallies {
+        let Tally { trials, seconds, most_pages, missed, wrong, after_heal, left_open, .. } = tally;
+        let times = match seconds.count() {
+            0 => "| ".to_owned(),
+            _ => format!("{:.1} s | {:.1} s", seconds.median(), seconds.max()),
+        };
+        let name = FAULTS[*kind].1;
+        say(&format!(
+            "| {name} | {trials} | {times} | {most_pages} | {missed} | {wrong} | {after_heal} | {left_open} |"
+        ))?;
+    }
+    let [all, first, every] =
+        [0, 1, TRIES].map(|least| lost_tries.iter().filter(|lost| **lost >= least).count());
+    say(&format!(
+        "Of {all} requests on the healthy side, {first} lost their first try, and {every} all {TRIES}."
+    ))?;
+    match tallies.values().map(Tally::failures).sum() {
+        0 => Ok(()),
+        failures => Err(io::Error::other(format!("{failures} wrong results"))),
+    }
+}
+
+/// Returns the packets that a fault drops, and what it must be reported as.
+fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec<Rule>, Expected) {
+    let mut followers: Vec<usize> = (1..=size).filter(|host| *host != leader).collect();
+    random.shuffle(&mut followers);
+    // The side that is cut off can page only if it has a forwarder.
+    let has_forwarder = matches!(fault, Fault::CutOff | Fault::CutOffFromPagerToo);
+    let host = 1 + random.below(if has_forwarder { FORWARDERS } else { size });
+    let others = move |host| (1..=size).filter(move |other| *other != host);
+    let both_ways = |one, other| [Rule::all(one, other), Rule::all(other, one)];
+    let around = || others(host).flat_map(|other| both_ways(host, other));
+    let lost = Expected::Offline(host);
+    match fault {
+        Fault::CutOff => (around().collect(), lost),
+        Fault::CutOffFromPagerToo | Fault::Dead => (around().chain(both_ways(host, OUTSIDE)).collect(), lost),
+        Fault::ReceivesNothing => (others(host).map(|other| Rule::all(other, host)).collect(), lost),
+        Fault::SendsNothing => (others(host).map(|other| Rule::all(host, other)).collect(), lost),
+        Fault::FullSplit => {
+            let rules = (1..=size).flat_map(|from| others(from).map(move |to| Rule::all(from, to)));
+            (rules.collect(), Expected::QuorumLost)
+        }
+        Fault::TwoFollowers => (both_ways(followers[0], followers[1]).into(), Expected::RouteMissing),
+        Fault::LeaderAndFollower => {
+            (both_ways(leader, followers[0]).into(), Expected::EitherOf([leader, followers[0]]))
+        }
+        Fault::Blip => (around().collect(), Expected::Nothing),
+        Fault::Loss => {
+            let rules = others(host).map(|from| Rule { from, to: host, percent: 25 });
+            (rules.collect(), Expected::Nothing)
+        }
+    }
+}
+
+async fn trial(
+    site: &mut Site,
+    (fault, name): (Fault, &str),
+    random: &mut Random,
+    tally: &mut Tally,
+) -> io::Result<()> {
+    let leader = site.leader().await?;
+    let (rules, expected) = choose(fault, site.size(), leader, random);
+    let lasts = match expected {
+        Expected::RouteMissing | Expected::EitherOf(_) => PAIR_LASTS,
+        Expected::Nothing if fault == Fault::Blip => Duration::from_secs(1),
+        Expected::Offline(_) | Expected::QuorumLost | Expected::Nothing => {
+            LASTS[0] + LASTS[1] * random.below(100) as u32 / 100
+        }
+    };
+    let lost = if let Expected::Offline(host) = expected { Some(host) } else { None };
+    let dead = lost.filter(|_| fault == Fault::Dead);
+    // A fault may begin at any time between two polls.
+    sleep(Duration::from_millis(random.below(2_000) as u64)).await;
+    let at = lost.map(|host| format!(", s{host}")).unwrap_or_default();
+    let title = format!("{} hosts, {name}{at}, led by s{leader}, for {lasts:.0?}", site.size());
+    site.receivers.note(&title);
+    site.hosts.drop_packets(&rules).await?;
+    let began = Instant::now();
+    dead.into_iter().for_each(|host| site.kill(host));
+    match lost {
+        Some(host) => site.ask_for(lasts, host % site.size() + 1).await?,
+        None => sleep(lasts).await,
+    }
+    let healed = Instant::now();
+    site.hosts.drop_packets(&[]).await?;
+    site.receivers.note("healed");
+    dead.into_iter().try_for_each(|host| site.boot(host))?;
+    site.wait_until_calm().await?;
+    progress(&title);
+    judge(site, &expected, [began, healed], tally);
+    Ok(())
+}
+
+/// Compares what each pager got with what has happened.
+fn judge(site: &Site, expected: &Expected, [began, healed]: [Instant; 2], tally: &mut Tally) {
+    let (pages, left_open) = site.receivers.take();
+    let is_about = |page: &Page, host: &usize| page.check == "META_001" && page.peer == format!("s{host}");
+    let is_true = |page: &&Page| match expected {
+        Expected::Offline(host) => is_about(page, host),
+        Expected::QuorumLost => page.check == "META_006",
+        Expected::RouteMissing => page.check == "META_104",
+        Expected::EitherOf(hosts) => hosts.iter().any(|host| is_about(page, host)),
+        Expected::Nothing => false,
+    };
+    let (needed_at, allowed) = match expected {
+        Expected::Offline(_) | Expected::QuorumLost => (&PAGERS[..], PAGES_MAX),
+        // Of these receivers, only the webhook gets warnings.
+        Expected::RouteMissing => (&["webhook"][..], 0),
+        Expected::EitherOf(_) => (&[][..], PAGES_MAX),
+        Expected::Nothing => (&[][..], 0),
+    };
+    let first =
+        |pager: &&str| pages.iter().filter(is_true).find(|page| page.pager == *pager && page.at < healed);
+    let critical = || pages.iter().filter(|page| page.is_critical);
+    let most = PAGERS.iter().map(|pager| critical().filter(|page| page.pager == *pager).count()).max();
+    let most = most.unwrap_or_default();
+    let failures = tally.failures();
+    tally.trials += 1;
+    needed_at.first().and_then(first).into_iter().for_each(|page| tally.seconds.push(page.at - began));
+    tally.most_pages = tally.most_pages.max(most);
+    tally.too_many += usize::from(most > allowed);
+    tally.missed += usize::from(needed_at.iter().any(|pager| first(pager).is_none()));
+    tally.wrong += usize::from(critical().any(|page| page.check == "META_001" && !is_true(&page)));
+    // A blip is over before anything can be said about it, and its pages count as too many.
+    tally.after_heal += usize::from(allowed > 0 && critical().any(|page| page.at >= healed));
+    tally.left_open += usize::from(!left_open.is_empty());
+    let is_wrong = tally.failures() > failures;
+    let is_shown = |page: &&Page| is_wrong || page.pager == PAGERS[0] || !page.is_critical;
+    for Page { at, pager, summary, .. } in pages.iter().filter(is_shown) {
+        progress(&format!("  {:5.1} s {pager}: {summary}", (*at - began).as_secs_f64()));
+    }
+    if is_wrong {
+        progress(&format!("  WRONG; left open: {left_open:?}"));
+    }
+}

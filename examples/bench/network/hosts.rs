@@ -1,0 +1,124 @@
+//! Hosts that are network namespaces, joined by a bridge.
+//!
+//! The benchmark first runs itself again in namespaces of its own, for the network and for processes. So it changes
+//! nothing on the machine, and the kernel removes every link, rule and process when it ends, however it ends.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::{env, fs, io};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, Command};
+
+/// The number of the place where the receivers and the clients are. Hosts count from 1.
+pub(super) const OUTSIDE: usize = 254;
+/// The network namespace in which the benchmark was started.
+const STARTED_IN: &str = "BENCH_STARTED_IN";
+
+pub(super) fn address(host: usize) -> String {
+    format!("10.42.0.{host}")
+}
+
+fn own_namespace() -> io::Result<PathBuf> {
+    fs::read_link("/proc/self/ns/net")
+}
+
+/// Whether this is the run that [`run_isolated`] has started.
+pub(super) fn is_isolated() -> io::Result<bool> {
+    let own = own_namespace()?;
+    Ok(std::process::id() == 1 && env::var_os(STARTED_IN).is_some_and(|outer| outer != own))
+}
+
+/// Runs this program again, with the same arguments, in new namespaces.
+pub(super) async fn run_isolated() -> io::Result<()> {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(env::current_exe()?);
+    command.args(env::args_os().skip(1)).env(STARTED_IN, own_namespace()?).kill_on_drop(true);
+    if command.status().await?.success() {
+        return Ok(());
+    }
+    Err(io::Error::other("the run has failed, as said above"))
+}
+
+/// Packets that are dropped.
+#[derive(Clone, Copy)]
+pub(super) struct Rule {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) percent: u8,
+}
+
+impl Rule {
+    pub(super) fn all(from: usize, to: usize) -> Self {
+        Self { from, to, percent: 100 }
+    }
+}
+
+/// The processes that keep the namespaces of the hosts alive.
+pub(super) struct Hosts(Vec<Child>);
+
+impl Hosts {
+    pub(super) async fn start(size: usize) -> io::Result<Self> {
+        // The bridge of an earlier system is still there.
+        Command::new("ip").args(["link", "delete", "switch"]).stderr(Stdio::null()).status().await?;
+        let outside = address(OUTSIDE);
+        let bridge =
+            format!("link set lo up\nlink add switch up type bridge\naddress add {outside}/24 dev switch\n");
+        feed(Command::new("ip").args(["-batch", "-"]), &bridge).await?;
+        let mut hosts = Self(Vec::new());
+        for host in 1..=size {
+            let mut command = Command::new("unshare");
+            command.args(["--net", "sh", "-c", "echo; exec sleep infinity"]);
+            let mut holder = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+            // It writes once it is in its namespace.
+            holder.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?.read_u8().await?;
+            let id = holder.id().unwrap_or_default();
+            hosts.0.push(holder);
+            let cable = format!("link add to{id} up master switch type veth peer name eth0 netns {id}\n");
+            feed(Command::new("ip").args(["-batch", "-"]), &cable).await?;
+            let own =
+                format!("link set lo up\nlink set eth0 up\naddress add {}/24 dev eth0\n", address(host));
+            feed(hosts.command(host, "ip").args(["-batch", "-"]), &own).await?;
+        }
+        Ok(hosts)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns a command that runs on a host.
+    pub(super) fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
+        if host == OUTSIDE {
+            return Command::new(program);
+        }
+        let mut command = Command::new("nsenter");
+        let id = self.0[host - 1].id().unwrap_or_default();
+        command.arg(format!("--net=/proc/{id}/ns/net")).arg(program);
+        command
+    }
+
+    /// Drops these packets from now on, and no others. They are dropped where they arrive, so that their sender
+    /// gets no error.
+    pub(super) async fn drop_packets(&self, rules: &[Rule]) -> io::Result<()> {
+        let apply = async |host: usize| {
+            let drop = |Rule { from, percent, .. }: &Rule| match percent {
+                100 => format!("ip saddr {} drop\n", address(*from)),
+                _ => format!("ip saddr {} numgen random mod 100 < {percent} drop\n", address(*from)),
+            };
+            let drops: String = rules.iter().filter(|rule| rule.to == host).map(drop).collect();
+            let chain = format!("chain input {{\ntype filter hook input priority 0\n{drops}}}");
+            let script = format!("flush ruleset\ntable ip faults {{\n{chain}\n}}\n");
+            feed(self.command(host, "nft").args(["--file", "-"]), &script).await
+        };
+        futures_util::future::try_join_all((1..=self.count()).chain([OUTSIDE]).map(apply)).await.map(drop)
+    }
+}
+
+/// Runs a command with this input.
+async fn feed(command: &mut Command, input: &str) -> io::Result<()> {
+    let mut child = command.stdin(Stdio::piped()).spawn()?;
+    child.stdin.take().ok_or_else(|| io::Error::other("no pipe"))?.write_all(input.as_bytes()).await?;
+    if child.wait().await?.success() { Ok(()) } else { Err(io::Error::other(format!("refused: {input}"))) }
+}

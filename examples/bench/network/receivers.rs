@@ -1,0 +1,162 @@
+//! Three pagers behind one HTTP server: PagerDuty's Events API, a plain webhook that drops repeated keys, and the
+//! receiver of a real Alertmanager.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime};
+
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+/// The names of the pagers, which are also their paths.
+pub(super) const PAGERS: [&str; 3] = ["pagerduty", "webhook", "alertmanager"];
+
+/// An alert that went from closed to firing at a pager.
+pub(super) struct Page {
+    pub(super) at: Instant,
+    pub(super) pager: &'static str,
+    /// A warning wakes nobody.
+    pub(super) is_critical: bool,
+    pub(super) check: String,
+    pub(super) peer: String,
+    pub(super) summary: String,
+}
+
+struct Received {
+    pages: Vec<Page>,
+    /// Whether each open alert is critical, by pager and key.
+    open: BTreeMap<(&'static str, String), bool>,
+    idempotency_keys: BTreeSet<String>,
+    log: File,
+}
+
+pub(super) struct Receivers {
+    pub(super) port: u16,
+    received: Arc<Mutex<Received>>,
+    _server: JoinSet<()>,
+}
+
+impl Receivers {
+    /// Starts the server, which writes every request to `log`.
+    pub(super) async fn start(log: &Path) -> io::Result<Self> {
+        let listener = TcpListener::bind("0.0.0.0:0").await?;
+        let (port, log) = (listener.local_addr()?.port(), File::create(log)?);
+        let received =
+            Received { pages: Vec::new(), open: BTreeMap::new(), idempotency_keys: BTreeSet::new(), log };
+        let (received, mut server) = (Arc::new(Mutex::new(received)), JoinSet::new());
+        let shared = received.clone();
+        server.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(serve(stream, shared.clone()));
+            }
+        });
+        Ok(Self { port, received, _server: server })
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        lock(&self.received).note(text);
+    }
+
+    pub(super) fn have_open_pages(&self) -> bool {
+        lock(&self.received).open.values().any(|is_critical| *is_critical)
+    }
+
+    /// Returns the pages since the last call and the keys of those that are open, and forgets both.
+    pub(super) fn take(&self) -> (Vec<Page>, Vec<(&'static str, String)>) {
+        let mut received = lock(&self.received);
+        let open = std::mem::take(&mut received.open).into_iter().filter(|(_, is_critical)| *is_critical);
+        (std::mem::take(&mut received.pages), open.map(|(key, _)| key).collect())
+    }
+}
+
+fn lock(received: &Mutex<Received>) -> MutexGuard<'_, Received> {
+    received.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn serve(stream: TcpStream, received: Arc<Mutex<Received>>) -> io::Result<()> {
+    let sender = stream.peer_addr()?.ip();
+    let (mut stream, mut request, mut line) = (BufReader::new(stream), String::new(), String::new());
+    stream.read_line(&mut request).await?;
+    let mut headers = BTreeMap::new();
+    while stream.read_line(&mut line).await? > 2 {
+        headers
+            .extend(line.split_once(':').map(|(name, value)| (name.to_lowercase(), value.trim().to_owned())));
+        line.clear();
+    }
+    let mut body = vec![0; headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
+    stream.read_exact(&mut body).await?;
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let (key, is_over) = (headers.remove("idempotency-key"), headers.contains_key("metawatch-already-over"));
+    {
+        let mut received = lock(&received);
+        received.note(&format!("{sender} {} key={key:?} over={is_over} {body}", request.trim()));
+        match request.split(' ').take(2).collect::<Vec<_>>()[..] {
+            ["POST", "/pagerduty"] => received.at_pagerduty(&body),
+            ["POST", "/webhook"] => received.at_webhook(&body, key.unwrap_or_default(), is_over),
+            ["POST", "/alertmanager"] => received.behind_alertmanager(&body),
+            _ => {}
+        }
+    }
+    stream.write_all(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+impl Received {
+    fn note(&mut self, text: &str) {
+        writeln!(self.log, "{} {text}", humantime::format_rfc3339_millis(SystemTime::now())).ok();
+    }
+
+    fn at_pagerduty(&mut self, body: &Value) {
+        let (key, alert) = ((PAGERS[0], text(&body["dedup_key"])), &body["payload"]);
+        if body["event_action"] == "trigger" {
+            self.fire(key, true, [&alert["class"], &alert["source"], &alert["summary"]]);
+        } else {
+            self.open.remove(&key);
+        }
+    }
+
+    fn at_webhook(&mut self, body: &Value, idempotency_key: String, is_over: bool) {
+        if !self.idempotency_keys.insert(idempotency_key) {
+            return;
+        }
+        // The alert about missing heartbeats has no incident.
+        let key = (PAGERS[1], text(body.get("incident").unwrap_or(&body["system"])));
+        if body["state"] == "resolved" {
+            self.open.remove(&key);
+        } else if body["state"] == "firing" && !is_over && body["quorum_incident"].is_null() {
+            let peer = body.pointer("/peer/name").unwrap_or(&body["name"]);
+            self.fire(key, body["severity"] == "critical", [&body["check"], peer, &body["summary"]]);
+        }
+    }
+
+    fn behind_alertmanager(&mut self, body: &Value) {
+        let key = (PAGERS[2], text(&body["groupKey"]));
+        match body["alerts"].as_array().into_iter().flatten().find(|alert| alert["status"] == "firing") {
+            Some(alert) => {
+                let labels = &alert["labels"];
+                self.fire(
+                    key,
+                    true,
+                    [&labels["alertname"], &labels["peer"], &alert["annotations"]["summary"]],
+                );
+            }
+            None => drop(self.open.remove(&key)),
+        }
+    }
+
+    fn fire(&mut self, key: (&'static str, String), is_critical: bool, words: [&Value; 3]) {
+        let (pager, [check, peer, summary]) = (key.0, words.map(text));
+        if self.open.get(&key) < Some(&is_critical) {
+            self.open.insert(key, is_critical);
+            self.pages.push(Page { at: Instant::now(), pager, is_critical, check, peer, summary });
+        }
+    }
+}

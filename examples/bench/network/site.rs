@@ -1,0 +1,236 @@
+//! What runs on the hosts: servers with TLS and a stream, sidecars with the shipped user, and forwarders.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use async_nats::{Client, ConnectOptions};
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::hosts::{Hosts, OUTSIDE, address};
+use super::receivers::Receivers;
+use crate::tools::{self, on_path};
+
+/// The first hosts, so many, run `forward`.
+pub(super) const FORWARDERS: usize = 2;
+/// A trial is over when all has been well for this long, so that a late page counts against the right one.
+const CALM_FOR: Duration = Duration::from_secs(12);
+/// TCP waits longer and longer before it sends again, and `forward` up to a minute.
+const CALM_WITHIN: Duration = Duration::from_secs(150);
+/// How long a request to the service may take.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// How often the manual's recipe sends it.
+pub(super) const TRIES: usize = 6;
+
+pub(super) struct Site {
+    pub(super) hosts: Hosts,
+    pub(super) receivers: Receivers,
+    /// For each request to the service, how many of its tries got no answer.
+    pub(super) lost_tries: Vec<usize>,
+    server: PathBuf,
+    logs: PathBuf,
+    processes: BTreeMap<usize, Vec<Child>>,
+    application: JoinSet<()>,
+    folder: TempDir,
+}
+
+impl Site {
+    pub(super) async fn start(size: usize, server: &Path, record: Option<&Path>) -> io::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
+        let logs = record.unwrap_or(folder.path()).join(format!("{size}-hosts"));
+        fs::create_dir_all(&logs)?;
+        let mut site = Self {
+            hosts: Hosts::start(size).await?,
+            receivers: Receivers::start(&logs.join("receivers.log")).await?,
+            lost_tries: Vec::new(),
+            server: server.to_owned(),
+            logs,
+            processes: BTreeMap::new(),
+            application: JoinSet::new(),
+            folder,
+        };
+        site.configure()?;
+        site.start_alertmanager()?;
+        (1..=size).try_for_each(|host| site.boot(host))?;
+        site.wait_until_calm().await?;
+        site.start_application().await?;
+        site.wait_until_calm().await?;
+        site.receivers.take();
+        Ok(site)
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.hosts.count()
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn configure(&self) -> io::Result<()> {
+        let hosts = || (1..=self.size()).map(address);
+        let names: Vec<String> = hosts().chain(["127.0.0.1".to_owned()]).collect();
+        let identity = rcgen::generate_simple_self_signed(names).map_err(io::Error::other)?;
+        fs::write(self.file("cert.pem"), identity.cert.pem())?;
+        fs::write(self.file("key.pem"), identity.signing_key.serialize_pem())?;
+        let accounts = include_str!("../../deploy/user.conf")
+            .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
+            .replace("password: $", "password: ");
+        let routes: Vec<String> = hosts().map(|host| format!("nats://{host}:6222")).collect();
+        let tls = "tls { cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, timeout: 10 }";
+        for host in 1..=self.size() {
+            let (own, routes) = (address(host), routes.join(", "));
+            let cluster =
+                format!("cluster {{ name: c1, listen: \"{own}:6222\", {tls}, routes: [{routes}] }}");
+            let jetstream = format!("jetstream {{ store_dir: s{host}, max_mem: 64MB, max_file: 256MB }}");
+            let text = format!("server_name: s{host}\n{jetstream}\n{tls}\n{cluster}\n{accounts}");
+            fs::write(self.file(&format!("s{host}.conf")), text)?;
+        }
+        Ok(())
+    }
+
+    fn start_alertmanager(&mut self) -> io::Result<()> {
+        let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
+        let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
+        let receiver = format!("127.0.0.1:{}/alertmanager", self.receivers.port);
+        let shipped = include_str!("../../deploy/alertmanager.yml");
+        fs::write(self.file("alertmanager.yml"), shipped.replace("127.0.0.1:5001/", &receiver))?;
+        let mut command = self.hosts.command(OUTSIDE, program);
+        command.args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="]);
+        command.arg(format!("--web.listen-address=:{}", self.alertmanager_port()));
+        self.spawn(OUTSIDE, "alertmanager", command)
+    }
+
+    /// The Alertmanager of an earlier system may not have ended yet.
+    fn alertmanager_port(&self) -> usize {
+        9_100 + self.size()
+    }
+
+    /// Starts all programs of a host. Like the shipped units, metawatch knows only the server of its own host.
+    pub(super) fn boot(&mut self, host: usize) -> io::Result<()> {
+        let mut server = self.hosts.command(host, &self.server);
+        server.arg(format!("--config=s{host}.conf"));
+        self.spawn(host, &format!("s{host}"), server)?;
+        let (outside, port) = (address(OUTSIDE), self.receivers.port);
+        let run = "run --planned-grace=5m".to_owned();
+        let forward = format!(
+            "forward --pagerduty={} --pagerduty-url=http://{outside}:{port}/pagerduty \
+             --webhook=http://{outside}:{port}/webhook --alertmanager=http://{outside}:{}",
+            "0".repeat(32),
+            self.alertmanager_port()
+        );
+        for (role, words) in
+            [("watch", run), ("forward", forward)].into_iter().take(1 + usize::from(host <= FORWARDERS))
+        {
+            let name = format!("{role}-s{host}");
+            let mut command = self.hosts.command(host, tools::metawatch()?);
+            command.args(words.split(' ')).args(["--server=tls://127.0.0.1:4222", "--tlsca=cert.pem"]);
+            command.args(["--user=metawatch", "--password=METAWATCH_PASSWORD", "--inbox-prefix=_METAWATCH"]);
+            command.args([format!("--connection-name={name}"), format!("--state={name}.state")]);
+            self.spawn(host, &name, command)?;
+        }
+        Ok(())
+    }
+
+    fn spawn(&mut self, host: usize, name: &str, mut command: Command) -> io::Result<()> {
+        let log = File::options().create(true).append(true).open(self.logs.join(format!("{name}.log")))?;
+        tools::prepare(&mut command, self.folder.path());
+        let child = command.current_dir(self.folder.path()).stderr(log).spawn()?;
+        self.processes.entry(host).or_default().push(child);
+        Ok(())
+    }
+
+    /// Kills all programs of a host.
+    pub(super) fn kill(&mut self, host: usize) {
+        self.processes.remove(&host);
+    }
+
+    async fn client(&self, host: usize, user: &str, password: &str) -> io::Result<Client> {
+        let options = ConnectOptions::with_user_and_password(user.to_owned(), password.to_owned());
+        let options = options.add_root_certificates(self.file("cert.pem")).ignore_discovered_servers();
+        let options = options.retry_on_initial_connect();
+        options.connect(format!("tls://{}:4222", address(host))).await.map_err(io::Error::other)
+    }
+
+    /// Creates a stream of three replicas, and publishes to it all the time.
+    async fn start_application(&mut self) -> io::Result<()> {
+        let client = self.client(self.size(), "app", "APP_PASSWORD").await?;
+        let stream = json!({"name": "ORDERS", "subjects": ["orders"], "num_replicas": 3, "max_msgs": 1_000});
+        let created = request(&client, "$JS.API.STREAM.CREATE.ORDERS", &stream).await?;
+        if let Some(error) = created.get("error") {
+            return Err(io::Error::other(format!("cannot create a stream: {error}")));
+        }
+        self.application.spawn(async move {
+            while client.publish("orders", "an order".into()).await.is_ok() {
+                sleep(Duration::from_millis(200)).await;
+            }
+        });
+        Ok(())
+    }
+
+    /// Returns the host of the meta leader.
+    pub(super) async fn leader(&self) -> io::Result<usize> {
+        let client = self.client(1, "admin", "admin").await?;
+        let reply = request(&client, "$SYS.REQ.SERVER.PING.JSZ", &json!({})).await?;
+        let leader = reply["data"]["meta_cluster"]["leader"].as_str();
+        leader
+            .and_then(|name| name.strip_prefix('s')?.parse().ok())
+            .ok_or_else(|| io::Error::other("no leader"))
+    }
+
+    /// Asks the service through this host again and again, for so long.
+    pub(super) async fn ask_for(&mut self, time: Duration, host: usize) -> io::Result<()> {
+        let (client, began) = (self.client(host, "admin", "admin").await?, Instant::now());
+        // Every try ends before the heal, which would deliver it.
+        while began.elapsed() + ANSWER_WITHIN * (TRIES as u32) < time {
+            let mut tries = 0;
+            // All requests go through the same queue group, and this one is answered at once.
+            while tries < TRIES
+                && timeout(ANSWER_WITHIN, client.request("metawatch.alerts", "".into())).await.is_err()
+            {
+                tries += 1;
+            }
+            self.lost_tries.push(tries);
+            sleep(ANSWER_WITHIN).await;
+        }
+        sleep(time.saturating_sub(began.elapsed())).await;
+        Ok(())
+    }
+
+    /// Waits until heartbeats have said `ok` and no page has been open for a while. Pages that stay open are left to
+    /// the judge.
+    pub(super) async fn wait_until_calm(&self) -> io::Result<()> {
+        let client = self.client(1, "admin", "admin").await?;
+        let mut heartbeats = client.subscribe("metawatch.heartbeat").await.map_err(io::Error::other)?;
+        let (mut is_ok, mut troubled) = (false, Instant::now());
+        let calm = async {
+            while let Some(heartbeat) = heartbeats.next().await {
+                is_ok =
+                    serde_json::from_slice::<Value>(&heartbeat.payload).is_ok_and(|it| it["status"] == "ok");
+                if !is_ok || self.receivers.have_open_pages() {
+                    troubled = Instant::now();
+                } else if troubled.elapsed() >= CALM_FOR {
+                    break;
+                }
+            }
+        };
+        timeout(CALM_WITHIN, calm).await.ok();
+        if is_ok {
+            Ok(())
+        } else {
+            Err(io::Error::other("the system does not recover; use --record to see why"))
+        }
+    }
+}
+
+async fn request(client: &Client, subject: &'static str, body: &Value) -> io::Result<Value> {
+    let reply = client.request(subject, body.to_string().into()).await.map_err(io::Error::other)?;
+    Ok(serde_json::from_slice(&reply.payload).unwrap_or_default())
+}

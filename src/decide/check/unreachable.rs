@@ -1,0 +1,71 @@
+//! What can be said about servers that are not heard from here. They may be down, or work on the other side of a cut.
+
+use std::collections::BTreeSet;
+
+use super::{CauseKind, Context, Judgement, Situation};
+use crate::base::code;
+use crate::base::name::join_some;
+use crate::observe::view::{Answer, GroupView, PeerView};
+
+/// The causes that only say that nothing is heard of a peer.
+const UNHEARD: [CauseKind; 4] = {
+    use CauseKind::*;
+    [FrozenOrPartitioned, CrashedOrUnreachable, PartlyCutOff, DownBeforeTerm]
+};
+
+/// Returns the members that do not answer.
+pub(crate) fn silent(group: &GroupView) -> impl Iterator<Item = &PeerView> {
+    group.peers.iter().filter(|peer| peer.member && peer.answer == Answer::None)
+}
+
+/// Whether enough silent members for a quorum may still run, on the other side of a partition.
+pub(crate) fn may_work_elsewhere(group: &GroupView) -> bool {
+    let may_run = silent(group).filter(|peer| !peer.is_known_to_be_down()).count() as u64;
+    group.quorum_gone() && group.quorum.is_some_and(|quorum| may_run >= quorum)
+}
+
+pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<String> {
+    Some(join_some(peers.map(PeerView::label).collect::<BTreeSet<_>>())).filter(|names| !names.is_empty())
+}
+
+/// Returns the names of the servers that answer.
+pub(crate) fn our_side(group: &GroupView) -> Option<String> {
+    names(group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None))
+}
+
+/// Returns who is missing from a quorum, as in `s3 down, s2 unreachable from s1`.
+pub(crate) fn absentees(group: &GroupView) -> Option<String> {
+    let down = names(silent(group).filter(|peer| peer.is_known_to_be_down()));
+    let unheard = names(silent(group).filter(|peer| !peer.is_known_to_be_down())).zip(our_side(group));
+    let unheard = unheard.map(|(names, side)| format!("{names} unreachable from {side}"));
+    let parts: Vec<String> = down.map(|names| format!("{names} down")).into_iter().chain(unheard).collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+/// Returns our own server if it alone receives nothing from a peer that does not answer. A busy peer would be slow for
+/// all servers, so the route between the two is probably cut.
+pub(super) fn deaf_end<'a>(
+    group: &'a GroupView,
+    peer: &PeerView,
+    context: &Context<'_>,
+) -> Option<&'a PeerView> {
+    let (own, receivers) = (context.history.own_server(group)?, &peer.symptoms.still_receive);
+    let is_deaf = !receivers.is_empty() && own.name.as_ref().is_some_and(|name| !receivers.contains(name));
+    (is_deaf && own.id != peer.id && !context.history.is_flooding(group, peer)).then_some(own)
+}
+
+/// Gives the findings about such peers words that do not call them offline.
+pub(super) fn reword(findings: &mut [Judgement], group: &GroupView) {
+    let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
+    let is_unheard = |finding: &&mut Judgement| {
+        finding.check == code::META_001
+            && UNHEARD.iter().any(|kind| finding.situation == Some(Situation::Plain(*kind)))
+    };
+    for finding in findings.iter_mut().filter(is_unheard) {
+        let peer = finding.peer.and_then(|id| group.peer(id));
+        if let Some(peer) = peer.filter(|peer| peer.answer == Answer::None && !peer.is_known_to_be_down()) {
+            let words = format!("{} is unreachable from {side}", peer.label());
+            finding.problem.change(|problem| problem.words = Some(words));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Routes that stay open, but deliver nothing. If a network drops the packets between two servers, they keep their
+//! route until its pings fail, for about 90 s.
+//!
+//! Every server sends its statistics to all others every 10 s, or every 30 s before 2.10.21 (nats-server
+//! `server/events.go`, `statsHBInterval`). So the number of messages received over a route never stands still for
+//! longer, even between two followers in an idle system.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::view::PeerView;
+use crate::observe::wire::version;
+
+/// The longest time between two messages on a route that works (measured: 12.5 s) ...
+const IDLE_MAX: Duration = Duration::from_secs(13);
+/// ... and the same for old servers.
+const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
+
+/// What one server has received from another.
+#[derive(Clone, Copy, Debug)]
+struct Count {
+    messages: u64,
+    /// Since when it has stood still while both servers ran; `None` until it has been seen to grow.
+    since: Option<Stamp>,
+    /// Whether the last report repeated it.
+    is_repeated: bool,
+    is_stalled: bool,
+}
+
+/// The counts, by receiver and sender.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stalls(BTreeMap<[PeerId; 2], Count>);
+
+impl Stalls {
+    pub(super) fn is_stalled(&self, receiver: PeerId, sender: PeerId) -> bool {
+        self.0.get(&[receiver, sender]).is_some_and(|count| count.is_stalled)
+    }
+
+    /// Whether a route may turn out to have stalled, so that every epoch should ask.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.0.values().any(|count| count.is_repeated && count.since.is_some())
+    }
+
+    pub(super) fn retain(&mut self, is_member: impl Fn(PeerId) -> bool) {
+        self.0.retain(|ends, _| ends.iter().all(|end| is_member(*end)));
+    }
+
+    /// Takes in the report of `receiver`. `messages` is `None` if it shows no route, or no number.
+    pub(super) fn record(
+        &mut self,
+        [receiver, sender]: [&PeerView; 2],
+        messages: Option<u64>,
+        gathered: &EpochData,
+    ) {
+        let ends = [receiver.id, sender.id];
+        let (before, Some(messages)) = (self.0.remove(&ends), messages) else { return };
+        let mut count = Count { messages, since: None, is_repeated: false, is_stalled: false };
+        match before {
+            None => {}
+            Some(before) if before.messages != messages => count.since = Some(gathered.closed),
+            // The routes to a server that is frozen or cut off from all others stand still, too.
+            Some(before) if !super::runs(sender) => {
+                count =
+                    Count { since: before.since.and(Some(gathered.closed)), is_repeated: false, ..before };
+            }
+            Some(before) => {
+                let has_lasted = before
+                    .since
+                    .is_some_and(|since| gathered.opened.since(since) > idle_max(sender, receiver));
+                count = Count { is_repeated: true, is_stalled: before.is_stalled || has_lasted, ..before };
+            }
+        }
+        self.0.insert(ends, count);
+    }
+}
+
+/// If the sender does not answer us, its version is taken to be that of the receiver.
+fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
+    let load = sender.load.as_ref().or(receiver.load.as_ref());
+    let is_new =
+        load.and_then(|load| version(load.version.as_str())).is_some_and(|it| it >= (2, 10, 21, true));
+    if is_new { IDLE_MAX } else { IDLE_MAX_OF_OLD }
+}

@@ -1,0 +1,80 @@
+//! Recognizes messages that a stalled connection delivers late.
+//!
+//! The clocks of a watcher and a listener need not agree. So the difference between the time in a message and the
+//! time of its arrival is only compared with that of the heartbeat before.
+
+use std::time::Duration;
+
+use crate::base::stamp::parse_wall_ns;
+
+/// A message is late if it took this much longer than usual. Events can wait 2 s for their replication, and are
+/// repeated 3 s after a stop.
+const LATE_MIN: Duration = Duration::from_secs(4);
+/// If heartbeats stay equally late for this long, a clock was changed or the way has become longer. What a stalled
+/// connection held arrives all at once.
+const STEADY_FOR: Duration = Duration::from_secs(3);
+
+/// How long the messages of one watcher take, plus the unknown difference of the clocks, in nanoseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delay {
+    usual: Option<i128>,
+    /// The delay of the late heartbeats, and when the first of them arrived.
+    late: Option<(i128, Duration)>,
+}
+
+fn delay_of(timestamp: &str, now: Duration) -> Option<i128> {
+    Some(i128::try_from(now.as_nanos()).ok()? - i128::from(parse_wall_ns(timestamp)?))
+}
+
+impl Delay {
+    /// Whether a message with this timestamp that arrives now is late.
+    pub(super) fn is_late(&self, timestamp: &str, now: Duration) -> bool {
+        let both = delay_of(timestamp, now).zip(self.usual);
+        both.is_some_and(|(delay, usual)| delay > usual && delay.abs_diff(usual) > LATE_MIN.as_nanos())
+    }
+
+    /// Takes in a heartbeat.
+    pub(super) fn record(&mut self, timestamp: &str, now: Duration) {
+        let Some(delay) = delay_of(timestamp, now) else { return };
+        let same = self.late.filter(|(before, _)| before.abs_diff(delay) <= LATE_MIN.as_nanos() / 2);
+        let is_steady = same.is_some_and(|(_, since)| now.saturating_sub(since) >= STEADY_FOR);
+        if self.is_late(timestamp, now) && !is_steady {
+            self.late = same.or(Some((delay, now)));
+        } else {
+            *self = Self { usual: Some(delay), late: None };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::stamp::Stamp;
+
+    /// Returns which of these heartbeats are late. Each has the second in which it was written, and that of its
+    /// arrival.
+    fn late(heartbeats: &[(i64, u64)]) -> Vec<i64> {
+        let mut delay = Delay::default();
+        let is_late = |(written, arrived): &&(i64, u64)| {
+            let timestamp = Stamp::new(0, (1_795_380_222 + written) * 1_000_000_000).to_string();
+            delay.record(&timestamp, Duration::from_secs(*arrived));
+            delay.is_late(&timestamp, Duration::from_secs(*arrived))
+        };
+        heartbeats.iter().filter(is_late).map(|(written, _)| *written).collect()
+    }
+
+    #[test]
+    fn what_a_stalled_connection_held_is_late_whatever_the_clocks_show() {
+        for clock in [0, -3_600, 3_600] {
+            let stalled = [(0, 0), (2, 12), (4, 12), (6, 12), (8, 12), (10, 12), (12, 12), (14, 14)];
+            let wanted = [2, 4, 6].map(|written| written + clock);
+            assert_eq!(late(&stalled.map(|(written, arrived)| (written + clock, arrived))), wanted);
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_makes_two_heartbeats_late_and_one_that_is_set_forward_none() {
+        assert_eq!(late(&[(100, 0), (2, 2), (4, 4), (6, 6), (8, 8)]), [2, 4]);
+        assert!(late(&[(0, 0), (102, 2), (104, 4)]).is_empty());
+    }
+}

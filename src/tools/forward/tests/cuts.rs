@@ -1,0 +1,207 @@
+//! What is posted during a cut and after it.
+
+use super::*;
+
+const AUDIENCES: [Audience; 3] = [Audience::Program, Audience::Chat, Audience::Pager];
+
+fn with_audiences() -> Stage {
+    let mut stage =
+        Stage::new(&[[ReceiverKind::Webhook; 3].as_slice(), &[ReceiverKind::Alertmanager]].concat());
+    AUDIENCES
+        .into_iter()
+        .enumerate()
+        .for_each(|(number, audience)| stage.forward.set_audience(number, audience));
+    stage
+}
+
+/// Returns an event that is written now, as of a frozen or partitioned peer.
+fn unheard(incident: &str, seq: u64, state: State, now: u64) -> Value {
+    let mut event = json!(AlertEvent { timestamp: wall(now), ..event(incident, seq, state) });
+    event["cause"]["kind"] = "frozen_or_partitioned".into();
+    event
+}
+
+impl Stage {
+    fn raw(&mut self, event: &Value) {
+        self.forward.event(&serde_json::from_value(event.clone()).unwrap(), &event.to_string(), at(self.now));
+    }
+
+    fn folded(&mut self, incident: &str, seq: u64, state: State) {
+        let mut event = unheard(incident, seq, state, self.now);
+        event["quorum_incident"] = "q".into();
+        self.raw(&event);
+        self.post(|_| OK);
+    }
+
+    fn keys_at(&self, receiver: usize) -> Vec<&str> {
+        self.posts
+            .iter()
+            .filter(|(_, post)| post.receiver == receiver)
+            .filter_map(|(_, it)| it.key.as_deref())
+            .collect()
+    }
+}
+
+#[test]
+fn people_get_no_alert_that_is_part_of_a_lost_quorum_until_it_outlasts_that() {
+    let mut stage = with_audiences();
+    stage.event("shown", 1, State::Suspected);
+    stage.folded("shown", 2, State::Firing);
+    stage.folded("shown", 3, State::Resolved);
+    stage.folded("brief", 1, State::Firing);
+    stage.folded("brief", 2, State::Resolved);
+    stage.folded("stays", 1, State::Firing);
+    let states = stage.posts.iter().filter(|(_, post)| post.receiver == 3);
+    let alerts: Vec<Value> =
+        states.flat_map(|(_, post)| serde_json::from_str::<Vec<Value>>(&post.body).unwrap()).collect();
+    let mut critical =
+        alerts.iter().map(|alert| &alert["labels"]).filter(|labels| labels["severity"] == "critical");
+    assert!(
+        critical.clone().count() >= 3 && critical.all(|labels| labels["quorum_incident"] == "q"),
+        "{alerts:#?}"
+    );
+    stage.event("stays", 2, State::Firing);
+    stage.event("stays", 3, State::Resolved);
+    stage.post(|_| OK);
+    assert_eq!(stage.keys_at(0).len(), 8);
+    assert_eq!(stage.keys_at(1), ["shown.1", "shown.3", "stays.2", "stays.3"]);
+    assert_eq!(stage.keys_at(2), ["stays.2", "stays.3"]);
+}
+
+#[test]
+fn heartbeats_fold_an_alert_and_page_for_it_if_it_outlasts_the_lost_quorum() {
+    let mut stage = with_audiences();
+    let peer = event("a", 1, State::Firing);
+    let quorum = AlertEvent { check: "META_006".to_owned(), peer: None, ..event("q", 1, State::Firing) };
+    stage.run(200, &[&quorum, &peer], |_| OK);
+    assert_eq!((stage.keys_at(0).len(), stage.keys_at(2)), (2, vec!["q.1"]));
+    stage.run(300, &[&peer], |_| OK);
+    let about_the_peer = stage.keys_at(2).into_iter().filter(|key| key.starts_with("a.1."));
+    assert_eq!(about_the_peer.count(), 1, "{:?}", stage.keys_at(2));
+}
+
+#[test]
+fn a_late_event_pages_only_if_it_is_confirmed_or_nothing_more_is_heard_of_it() {
+    let open = event("a", 1, State::Firing);
+    for (end, is_listed, pages_at) in
+        [(Some(24), true, None), (None, true, Some(28)), (None, false, Some(50))]
+    {
+        let mut stage = with_audiences();
+        stage.run(20, &[], |_| OK);
+        stage.raw(&unheard("a", 1, State::Firing, 8));
+        if is_listed {
+            stage.run(end.unwrap_or(40), &[&open], |_| OK);
+        }
+        stage.now = stage.now.max(end.unwrap_or(50));
+        end.into_iter().for_each(|end| stage.raw(&unheard("a", 2, State::Resolved, end)));
+        stage.post(|_| OK);
+        let posted = stage.posts.iter().find(|(_, post)| post.key.as_deref() == Some("a.1")).unwrap();
+        assert_eq!(Some(posted.0).filter(|_| stage.over.is_empty()), pages_at);
+    }
+}
+
+#[test]
+fn an_old_incident_that_heartbeats_list_only_for_a_moment_after_a_cut_wakes_nobody() {
+    let mut stage = with_audiences();
+    stage.run(30, &[], |_| OK);
+    stage.run(36, &[&event("a", 2, State::Firing)], |_| OK);
+    stage.run(50, &[], |_| OK);
+    assert_eq!(
+        (stage.keys_at(2).len(), stage.over.as_slice()),
+        (2, ["a.2"; 3].map(str::to_owned).as_slice())
+    );
+}
+
+#[test]
+fn a_side_without_a_quorum_repeats_no_old_end_to_an_alertmanager() {
+    let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+    stage.event("a", 1, State::Firing);
+    stage.event("a", 2, State::Resolved);
+    stage.run(20, &[], |_| OK);
+    let mut beat = heartbeat(20, "unknown", &[]);
+    beat.groups =
+        serde_json::from_value(json!([{"domain": "", "clusters": [], "answering": 1, "quorum": 2}])).unwrap();
+    stage.forward.heartbeat(&beat, at(20));
+    let posted = stage.posts.len();
+    stage.run(200, &[], |_| OK);
+    assert!(posted > 1 && stage.posts.len() == posted, "{:?}", stage.alerts());
+}
+
+#[test]
+fn another_watcher_gets_time_to_take_over_before_nobody_watches() {
+    for (watchers, pages_at) in [(1, 10), (3, 15), (5, 20)] {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        stage.forward.heartbeat(&Heartbeat { watchers, ..heartbeat(0, "ok", &[]) }, at(0));
+        while stage.posts.is_empty() {
+            stage.now += 1;
+            stage.post(|_| OK);
+        }
+        assert_eq!(stage.now, pages_at);
+    }
+}
+
+#[test]
+fn an_event_that_heartbeats_have_overtaken_pages_at_once() {
+    let mut stage = with_audiences();
+    stage.run(30, &[], |_| OK);
+    stage.run(34, &[&event("a", 1, State::Firing)], |_| OK);
+    stage.raw(&unheard("a", 1, State::Firing, 32));
+    stage.post(|_| OK);
+    assert_eq!(stage.keys_at(2), ["a.1"]);
+}
+
+#[test]
+fn a_held_event_survives_a_restart() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.run(20, &[], |_| OK);
+    stage.raw(&unheard("a", 1, State::Firing, 8));
+    stage.restart(&[ReceiverKind::Webhook], 1);
+    stage.run(30, &[&event("a", 1, State::Firing)], |_| OK);
+    assert_eq!(stage.keys(), ["a.1"]);
+}
+
+#[test]
+fn a_page_about_a_cut_waits_when_its_receiver_is_back_but_not_beside_a_crash() {
+    let open = event("a", 1, State::Firing);
+    for (crashes, pages_at) in [(false, 42), (true, 24)] {
+        let mut stage = with_audiences();
+        stage.raw(&unheard("a", 1, State::Firing, 0));
+        stage.post(|_| down());
+        stage.posts.clear();
+        stage.run(20, &[&open], |_| down());
+        stage.run(23, &[&open], |_| OK);
+        if crashes {
+            let mut crash = unheard("b", 1, State::Firing, 23);
+            crash["cause"]["kind"] = "crashed".into();
+            stage.raw(&crash);
+        }
+        stage.run(60, &[&open], |_| OK);
+        let paged = stage.posts.iter().find(|(_, post)| post.receiver == 2 && post.key.is_some());
+        assert_eq!(paged.unwrap().0, pages_at);
+    }
+}
+
+#[test]
+fn an_end_is_repeated_under_a_new_key_unless_its_incident_was_posted_whole_and_in_time() {
+    for (seqs, answer, repeats) in
+        [([1, 2], OK, 0), ([2, 3], OK, 1), ([1, 3], OK, 1), ([1, 2], status(503), 1)]
+    {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        stage.event("a", seqs[0], State::Firing);
+        stage.post(|_| answer.clone());
+        stage.now = 3;
+        stage.post(|_| OK);
+        stage.posts.clear();
+        stage.event("a", seqs[1], State::Resolved);
+        stage.post(|_| OK);
+        let (keys, id) = (stage.keys(), format!("a.{}", seqs[1]));
+        assert_eq!(keys, [id.clone(), format!("{id}.{}", at(3).wall_ns() / 1_000_000)][..=repeats]);
+        assert!(
+            stage
+                .posts
+                .iter()
+                .zip(keys)
+                .all(|((_, post), key)| post.body.contains(&format!(r#""id":"{key}""#)))
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! Real forwarders beside the watchers, and the pagers that all of them post to.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use metawatch::event::{Heartbeat, Outgoing};
+use serde_json::Value;
+
+use super::node::stamp;
+use super::story::Story;
+use crate::tools::forward::answer::Answer;
+use crate::tools::forward::{Audience, Forward, ForwardRules, Manner, Post, ReceiverKind, SavedForward};
+
+/// A webhook that drops repeated keys, and PagerDuty.
+pub(super) const PAGERS: [Audience; 2] = [Audience::Program, Audience::Pager];
+
+/// What a watcher publishes.
+#[derive(Clone)]
+pub(super) enum Message {
+    Event(Box<Outgoing>),
+    Heartbeat(Box<Heartbeat>),
+}
+
+pub(super) struct Forwarder {
+    forward: Forward,
+    /// The watcher on whose host it runs.
+    host: usize,
+    /// What is on its way from each watcher. A stalled link delivers it later.
+    inbox: BTreeMap<usize, VecDeque<Message>>,
+    pub(super) reaches_pagers: bool,
+}
+
+/// An incident that went from closed to critical at a pager.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) at: i64,
+    pub(super) pager: usize,
+    pub(super) summary: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pagers {
+    keys: BTreeSet<String>,
+    /// By pager and incident.
+    pub(super) open: BTreeSet<(usize, String)>,
+    pub(super) pages: Vec<Page>,
+}
+
+impl Pagers {
+    fn receive(&mut self, post: Post, manner: Manner, at: i64) {
+        let is_webhook = PAGERS[post.receiver] == Audience::Program;
+        if manner == Manner::Probe || (is_webhook && !self.keys.insert(post.key.unwrap())) {
+            return;
+        }
+        let body: Value = serde_json::from_str(&post.body).unwrap();
+        let key = (post.receiver, body["incident"].as_str().unwrap_or("quiet").to_owned());
+        let is_over = manner == Manner::AlreadyOver;
+        // PagerDuty pages for all that it gets. The webhook knows what is part of a lost quorum.
+        let is_folded = is_webhook && !body["quorum_incident"].is_null();
+        if body["state"] == "resolved" || (is_over && !is_webhook) {
+            self.open.remove(&key);
+        } else if body["severity"] == "critical" && !is_over && !is_folded && self.open.insert(key) {
+            self.pages.push(Page {
+                at,
+                pager: post.receiver,
+                summary: body["summary"].as_str().unwrap().to_owned(),
+            });
+        }
+    }
+}
+
+impl Story {
+    /// Starts a forwarder on the host of a watcher.
+    pub(super) fn start_forwarder(&mut self, host: usize, saved: Option<SavedForward>) {
+        let now = stamp(self.now, self.nodes[host].skew);
+        let receivers =
+            PAGERS.iter().map(|audience| (ReceiverKind::Webhook, format!("{audience:?}"))).collect();
+        let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(3_600) };
+        let mut forward = Forward::new(receivers, rules, now);
+        PAGERS.into_iter().enumerate().for_each(|(number, audience)| forward.set_audience(number, audience));
+        if let Some(saved) = saved {
+            forward.restore(saved, now);
+            forward.await_history(now);
+        }
+        self.forwarders.push(Forwarder { forward, host, inbox: BTreeMap::new(), reaches_pagers: true });
+    }
+
+    pub(super) fn save_forwarder(&self, which: usize) -> SavedForward {
+        self.forwarders[which].forward.save()
+    }
+
+    pub(super) fn tell_forwarders(&mut self, from: usize, message: impl Fn() -> Message) {
+        for which in 0..self.forwarders.len() {
+            if self.links_stall || self.route(from, self.forwarders[which].host).is_some() {
+                self.forwarders[which].inbox.entry(from).or_default().push_back(message());
+            }
+        }
+    }
+
+    pub(super) fn run_forwarders(&mut self) {
+        let mut forwarders = std::mem::take(&mut self.forwarders);
+        for Forwarder { forward, host, inbox, reaches_pagers } in &mut forwarders {
+            let now = stamp(self.now, self.nodes[*host].skew);
+            for (from, messages) in inbox.iter_mut().filter(|(from, _)| self.route(**from, *host).is_some()) {
+                messages.drain(..).for_each(|message| self.hand_over(message, *from, forward, now));
+            }
+            forward.wake(now);
+            while let Some(post) = forward.next(now) {
+                let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
+                if *reaches_pagers {
+                    self.pagers.receive(post, forward.manner(receiver), self.now);
+                    answer = Answer::Status { code: 200, retry_after: None };
+                }
+                forward.done(receiver, &answer, now);
+            }
+        }
+        self.forwarders = forwarders;
+    }
+
+    fn hand_over(&self, message: Message, from: usize, forward: &mut Forward, now: metawatch::stamp::Stamp) {
+        match message {
+            Message::Event(outgoing) => {
+                forward.event(&outgoing.event, &serde_json::to_string(&outgoing.document()).unwrap(), now);
+            }
+            Message::Heartbeat(heartbeat) => {
+                let (is_behind, node) = (forward.is_behind(&heartbeat, now), &self.nodes[from]);
+                forward.heartbeat(&heartbeat, now);
+                if is_behind && node.moves() {
+                    let history =
+                        node.daemon.history(&forward.query(now), usize::MAX, stamp(self.now, node.skew));
+                    forward.catch_up(&history.unwrap(), now);
+                }
+            }
+        }
+    }
+}

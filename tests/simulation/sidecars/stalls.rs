@@ -1,0 +1,195 @@
+//! A network that drops packets: links stall, and deliver what they held when the cut heals. One outage gives one
+//! page from each side, none after it is over, and every page ends.
+
+use std::time::Duration;
+
+use super::forwarders::PAGERS;
+use super::node::Pending;
+use super::story::Story;
+use super::{SERVERS, promises, seeds};
+use crate::simulation::model::{Answers, Said, World};
+
+/// How long a follower names a leader that it no longer hears.
+const ELECTION_TIMEOUT: i64 = 6_000;
+
+/// A host that is cut off with its server and its watcher. It is not that of the leader.
+#[derive(Clone, Copy)]
+pub(super) struct Cut {
+    host: usize,
+    since: i64,
+}
+
+impl Cut {
+    /// Returns the servers as a watcher sees them. All routes stay open.
+    pub(super) fn seen_by(self, who: usize, mut world: World, now: i64) -> World {
+        let (group, lasted) = (&mut world.groups[0], now - self.since);
+        for (host, server) in group.servers.iter_mut().enumerate() {
+            if (host == self.host) != (who == self.host) {
+                server.answers = Answers::Not;
+            } else if host == self.host && lasted > ELECTION_TIMEOUT {
+                server.follows = Some(None);
+            }
+        }
+        let away = Said { active_ms: lasted, current: lasted < 10_000, ..Said::WELL };
+        group.say("s0", &format!("s{}", self.host), |said| *said = away);
+        world
+    }
+}
+
+impl Story {
+    /// Delivers what stalled links between watchers held, where they work again.
+    pub(super) fn resume_links(&mut self) {
+        for (from, to, wake) in std::mem::take(&mut self.stalled) {
+            match self.route(from, to) {
+                Some(lag) => self.later(to, lag, Pending::Wake(wake)),
+                None => self.stalled.push((from, to, wake)),
+            }
+        }
+    }
+
+    fn cut_off(&mut self, host: usize) {
+        (self.cut, self.nodes[host].side) = (Some(Cut { host, since: self.now }), 1);
+    }
+
+    fn heal(&mut self) {
+        self.cut = None;
+        self.nodes.iter_mut().for_each(|node| node.side = 0);
+    }
+
+    fn report(&self) -> String {
+        let events = self
+            .arrived
+            .iter()
+            .map(|(at, who, it)| format!("{at} ms w{who}: {} {}\n", it.event.id, it.event.summary));
+        format!(
+            "seed {}: {:#?}\n{}{}",
+            self.seed,
+            self.pagers.pages,
+            events.collect::<String>(),
+            self.roles()
+        )
+    }
+
+    /// Returns the pages since the last call, which must be as many at each pager.
+    #[track_caller]
+    fn take_pages(&mut self) -> Vec<String> {
+        let pages = std::mem::take(&mut self.pagers.pages);
+        let at =
+            |pager| pages.iter().filter(move |page| page.pager == pager).map(|page| page.summary.clone());
+        assert!(
+            (0..PAGERS.len()).all(|pager| at(pager).count() == at(0).count()),
+            "seed {}: {pages:#?}",
+            self.seed
+        );
+        at(0).collect()
+    }
+}
+
+/// Returns a calm system whose links stall, with forwarders on these hosts.
+fn calm(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
+    let mut story = Story::with_flap_window(seed, watchers, Duration::from_secs(120));
+    (story.partitions, story.links_stall, story.rough) = (true, true, false);
+    for (host, node) in story.nodes.iter_mut().enumerate() {
+        node.server = Some(format!("s{}", host % SERVERS));
+    }
+    forwarders.iter().for_each(|host| story.start_forwarder(*host, None));
+    story.calm(8_000);
+    story
+}
+
+#[test]
+fn a_host_that_is_cut_off_gives_one_page_from_each_side_that_reaches_the_pager_and_none_after_the_heal() {
+    for seed in seeds(1, 6) {
+        let mut story = calm(seed, 3, &[0, 1]);
+        for _ in 0..3 {
+            let (host, reaches_pagers) = (1 + story.random.below(2), story.random.one_in(2));
+            story.forwarders[1].reaches_pagers = reaches_pagers || host != 1;
+            story.cut_off(host);
+            let began = story.now;
+            let lasts = 24_000 + story.random.below(10_000) as i64;
+            story.calm(lasts);
+            // TCP may wait long before it sends again, while a new connection to the pager succeeds at once.
+            story.forwarders[1].reaches_pagers = true;
+            let backoff = story.random.below(12_000) as i64;
+            story.calm(backoff);
+            let mut wanted =
+                vec![format!("c1: s{host} is offline (frozen or partitioned). 4 of 5 peers online.")];
+            if host == 1 && reaches_pagers {
+                wanted.push(
+                    "c1: quorum lost, JetStream API down. s0, s2, s3, s4 unreachable from s1.".to_owned(),
+                );
+            }
+            let first = story.pagers.pages.first().filter(|page| page.summary == wanted[0]);
+            assert!(
+                first.is_some_and(|page| page.at - began <= 8_000),
+                "cut at {began} ms: {}",
+                story.report()
+            );
+            assert_eq!(story.take_pages(), wanted, "seed {seed}");
+            story.heal();
+            story.calm(32_000);
+            assert!(story.pagers.pages.is_empty(), "a page after the heal: {}", story.report());
+            assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn heartbeats_that_a_stalled_link_delivers_do_not_page_an_incident_again() {
+    for seed in seeds(1, 4) {
+        let mut story = calm(seed, 3, &[]);
+        let behind = (story.active()[0] + 1) % 3;
+        story.start_forwarder(behind, None);
+        story.set_down("s4", true);
+        story.calm(8_000);
+        story.unrouted = Some([story.active()[0], behind]);
+        story.calm(14_000);
+        story.set_down("s4", false);
+        story.calm(18_000);
+        story.unrouted = None;
+        story.calm(20_000);
+        assert_eq!(story.take_pages().len(), 1, "seed {seed}");
+        assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_page_ends_although_an_outdated_state_file_uses_the_id_of_an_end_again() {
+    for has_state in [true, false] {
+        let mut story = calm(3, 1, &[0]);
+        story.set_down("s4", true);
+        story.calm(8_000);
+        let saved = story.save_forwarder(0);
+        story.nodes[0].disk_hangs_until = i64::MAX / 2;
+        for is_down in [false, true] {
+            story.set_down("s4", is_down);
+            story.calm(10_000);
+        }
+        assert_eq!(story.take_pages().len(), 2);
+        story.forwarders.clear();
+        story.start_forwarder(0, has_state.then_some(saved));
+        story.start_again(0);
+        story.calm(10_000);
+        story.set_down("s4", false);
+        story.calm(15_000);
+        assert_eq!(promises::pages_end(&story), Ok(()));
+    }
+}
+
+#[test]
+fn a_crash_before_the_quorum_went_keeps_its_page_and_one_that_outlasts_it_gets_its_own() {
+    let mut story = calm(1, 1, &[0]);
+    let mut pages_after = |changes: &[(&str, bool)], millis| {
+        changes.iter().for_each(|(server, is_down)| story.set_down(server, *is_down));
+        story.calm(millis);
+        (story.take_pages(), story.pagers.open.len() / PAGERS.len())
+    };
+    let one = |summary: &str, open| (vec![format!("c1: {summary}")], open);
+    assert_eq!(pages_after(&[("s4", true)], 6_000), one("s4 is offline (stopped). 4 of 5 peers online.", 1));
+    let lost = "quorum lost, JetStream API down. s1, s2, s3, s4 down.";
+    assert_eq!(pages_after(&[("s1", true), ("s2", true), ("s3", true)], 20_000), one(lost, 2));
+    // The third is slow to start, and pages only when it stays away.
+    assert_eq!(pages_after(&[("s1", false), ("s2", false)], 8_000), (Vec::new(), 1));
+    assert_eq!(pages_after(&[], 8_000), one("s3 is offline (stopped). 3 of 5 peers online.", 2));
+    assert_eq!(pages_after(&[("s3", false), ("s4", false)], 8_000), (Vec::new(), 0));
+}
