@@ -321,6 +321,9 @@ impl Pipeline {
         if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
             transitions.extend(self.alert_table.end_grace(grace, &findings, &self.judgements, now));
         }
+        if !self.standby {
+            self.alert_table.fold_into_lost_quorum(&findings, &mut transitions, now);
+        }
         let events = self.events(&view, &findings, &transitions, now);
         let heartbeat = self.heartbeat(&view, &findings);
         let Settings { rules, .. } = &self.settings;

@@ -30,6 +30,7 @@ mod fuzz;
 mod hardship;
 mod inventory;
 mod memory;
+mod network;
 mod pager;
 mod pages;
 mod rolls;
@@ -75,6 +76,9 @@ commands:
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
+  network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
+           counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a folder for the logs in
+           --record; about 20 minutes a round
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -93,7 +97,7 @@ commands:
 
 options:
   --rounds N     how often each fault is made [default: 5]
-  --fault TEXT   `faults`, `pages`, `disks` and `stops` make only those whose name holds this
+  --fault TEXT   `faults`, `network`, `pages`, `disks` and `stops` make only those whose name holds this
   --for TIME     how long `churn` lasts [default: 1h]
   --stress NAME  what `churn` does instead: pauses, flaps, load, wan, or disk (as root); NATS_SERVER chooses the server
   --streams N    how many streams exist throughout `churn` [default: 0]
@@ -102,7 +106,7 @@ options:
   --percent N    the size of `impact`, `rolls`, `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
   --against PATH another build of metawatch, with which `inventory` compares this one on the same servers
-  --seed N       other random choices for `churn` and `stops` [default: 1]
+  --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
   --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
   --seeds N      how many random runs `elections` makes [default: 10]
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
@@ -226,9 +230,9 @@ fn count(option: &str, value: &str) -> Result<usize, String> {
     value.parse().ok().filter(|number| *number > 0).ok_or_else(|| format!("{option} {value} is no count"))
 }
 
-/// Whether the command accepts numbers of watchers.
+/// Whether the command accepts numbers of watchers or hosts.
 fn takes_numbers(command: &str) -> bool {
-    matches!(command, "watchers" | "elections")
+    matches!(command, "watchers" | "elections" | "network")
 }
 
 async fn measure(arguments: &Arguments) -> io::Result<()> {
@@ -255,6 +259,12 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             } else {
                 stops::run(&versions, &plan).await
             }
+        }
+        "network" => {
+            let Arguments { rounds, fault, watchers, churn, version, .. } = arguments;
+            let sizes = if watchers.is_empty() { &[3, 5] } else { &watchers[..] };
+            let (rounds, seed, version) = (*rounds, churn.seed, version.as_deref());
+            network::run(&network::Plan { sizes, rounds, seed, fault, version, record }).await
         }
         "inventory" => match &arguments.against {
             Some(other) => inventory::compare(&versions, percent, other).await,

@@ -35,6 +35,7 @@ mod server_008;
 mod server_017;
 mod server_019;
 mod situation;
+pub(crate) mod unreachable;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -316,6 +317,7 @@ impl<'a> Context<'a> {
             judge(check, group, self, &mut found);
         }
         keep_announced(&mut found, group, self);
+        unreachable::reword(&mut found, group);
         found
     }
 

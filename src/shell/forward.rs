@@ -164,7 +164,7 @@ pub(crate) async fn test(
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
-        let outcome = receiver.post(&post, false, now).await;
+        let outcome = receiver.post(&post, forward.manner(post.receiver), now).await;
         let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
             Answer::None("its template writes nothing for a test".to_owned())
         } else {
@@ -188,9 +188,7 @@ fn forwarder(receivers: &[Receiver], options: &ForwardOptions, now: Stamp) -> Fo
     let mut forward = Forward::new(names(receivers), options.rules.clone(), now);
     for (number, receiver) in receivers.iter().enumerate() {
         forward.identify(number, &receiver.fingerprint());
-        if receiver.format.routing_key().is_some() {
-            forward.make_pager(number);
-        }
+        forward.set_audience(number, receiver.format.audience());
     }
     forward
 }
@@ -231,8 +229,8 @@ impl Driver {
         let now = self.clock.now();
         while let Some(post) = self.forward.next(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
-            let is_over = self.forward.is_over(post.receiver);
-            self.posts.spawn(async move { (post.receiver, receiver.post(&post, is_over, now).await) });
+            let manner = self.forward.manner(post.receiver);
+            self.posts.spawn(async move { (post.receiver, receiver.post(&post, manner, now).await) });
         }
         self.saver.save(&self.forward, &self.clock);
         let wakes = [self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];

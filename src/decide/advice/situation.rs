@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::group::check_own_routes;
+use super::group::{beside_a_cut, check_own_routes};
 use super::store::{
     for_broken_assets, for_full_memory, for_lost_messages, for_lost_streams, for_stuck_election,
 };
@@ -68,12 +68,8 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         {
             check_own_routes().into()
         }
-        Situation::MajorityUnreachable => {
-            let look = say(
-                "run `metawatch check` at one of the silent servers: if it answers, the network between them and \
-                 this side is at fault",
-            );
-            [look].into_iter().chain(by_cause()).collect()
+        Situation::MajorityUnreachable | Situation::Plain(CauseKind::TooFewMembers) => {
+            beside_a_cut(around.group, by_cause())
         }
         Situation::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         Situation::Busy => vec![

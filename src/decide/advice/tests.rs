@@ -175,10 +175,9 @@ fn who_was_removed_and_runs_with_jetstream_off_is_to_be_restarted() {
 }
 
 #[test]
-fn members_that_fell_silent_together_are_first_looked_for_behind_the_network() {
+fn members_that_fell_silent_together_may_be_down_or_behind_the_network() {
     let together = vec!["s2".to_owned(), "s3".to_owned()];
     let case = GroupCase { missing: together.clone(), together, ..GroupCase::default() };
-    let advice = for_group(CauseKind::TooFewMembers, &case);
-    assert!(advice[0].action.starts_with("check the network to s2, s3 first"), "{advice:?}");
-    assert!(advice[1].action.starts_with("bring back s2, s3"), "{advice:?}");
+    let first = &for_group(CauseKind::TooFewMembers, &case)[0].action;
+    assert!(first.starts_with("bring back s2, s3") && first.contains("repair the network"), "{first}");
 }

@@ -217,15 +217,7 @@ impl Merge<'_> {
                 }
             }
             let new = servers(peer.id).and_then(|server| server.runs.new_run());
-            let is_ours = self.gathered.connected_to == Some(peer.id);
-            group.restarts.update(
-                view,
-                peer,
-                new,
-                group.changes.last_leader(),
-                is_ours,
-                self.gathered.closed,
-            );
+            group.restarts.update(view, peer, new, group.changes.last_leader(), self.gathered, self.rules);
             if peer.symptoms.answers_statsz && view.peers.len() <= MESH_MAX {
                 let mut all = self.reply_index.statsz(&view.domain, &peer.cluster).iter();
                 let own = all.find(|own| own.server.peer == peer.id && own.unreadable_routes == 0);

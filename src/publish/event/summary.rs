@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::alert::{Alert, Reason, State};
 use crate::base::code;
+use crate::check::unreachable::{absentees, may_work_elsewhere};
 use crate::check::{CauseKind, Check, Grounds, Impact, Judgement, Situation, Witness, offline};
 use crate::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::name::{join_some, thousands};
@@ -119,9 +120,12 @@ pub(super) fn of_group(
 ) -> Words {
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
+        let headline = group_words(check, group, finding, diagnosis).0;
+        let is_short = finding.and_then(|finding| finding.cause()) == Some(CauseKind::TooFewMembers);
+        let absentees = absentees(group).filter(|_| is_short);
         return Words {
-            headline: group_words(check, group, finding, diagnosis).0.to_owned(),
-            peers: peers_answering(group),
+            peers: peers_answering(group).filter(|_| absentees.is_none()),
+            headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description: group_fault(check, group, finding, diagnosis),
         };
     }
@@ -297,7 +301,7 @@ fn group_words(
             "is out of sight: metawatch's server has no routes and may be the one that is cut off",
         ),
         Some(Situation::MajorityUnreachable) => (
-            "quorum lost, or metawatch's server is cut off",
+            "quorum lost, JetStream API down",
             "has lost its quorum, or metawatch's server is cut off from it; the JetStream API does not work there",
         ),
         Some(Situation::LeaderOverloaded) => (
@@ -384,6 +388,7 @@ fn peers_in_summary(group: &GroupView, impact: Impact) -> Option<String> {
         0.. => Some(format!("{online} of {size} peers online")),
         _ if !group.quorum_gone()
             || is_only_suspected
+            || may_work_elsewhere(group)
             || group.peers.iter().any(PeerView::contradicts_its_flag) =>
         {
             peers_answering(group)

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::facts::{Case, Fact, Fact::*, Facts, says_it_is_out, write_error};
 use crate::decide::check::CauseKind as Kind;
 use crate::decide::check::Situation::{self, Plain};
+use crate::decide::check::unreachable::deaf_end;
 use crate::name::{Name, join_some, printable};
 use crate::observe::view::ROUTE_TIMEOUT_MIN;
 use crate::rules::STANDING_EPOCHS_MIN;
@@ -95,6 +96,10 @@ fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
         Situation::ListDisputed => Some(format!("answers, but {}", disputed(case)?)),
         Situation::OutOfSight | Plain(Kind::HiddenFromUs) if case.facts.has(WeAreCutOff) => {
             Some(format!("is out of sight ({})", no_routes(case)?))
+        }
+        Plain(Kind::HiddenFromUs) => {
+            let own = deaf_end(case.group, case.peer, case.context)?.label();
+            Some(format!("does not reach {own}, but the leader hears it (their route is probably cut)"))
         }
         Situation::Busy | Situation::Overloaded => {
             say("runs, but does not answer in time (probably overloaded)")

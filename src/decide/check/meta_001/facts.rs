@@ -5,6 +5,7 @@ use std::time::Duration;
 use self::Fact::*;
 use crate::check::announced::STARTING_MAX;
 use crate::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
+use crate::check::unreachable::deaf_end;
 use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
 use crate::rules::{
     HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, LOST_CONTACT_ALONE_FACTOR, SILENCE_MIN,
@@ -179,8 +180,9 @@ impl<'a> Case<'a> {
         let votes = shown.leader_still_hears && peer.leader_heard.is_some_and(|ago| ago <= HEARD_LATELY);
         self.facts.set(RouteMissing, lacks_route && votes && meta_104::CHECK.is_chosen(rules));
         let sends = !shown.still_receive.is_empty() || history.is_flooding(group, peer);
-        self.facts
-            .set(Busy, (sends || peer.has_other_sign_of_life()) && history.is_within_reach(group, peer));
+        let is_reached =
+            history.is_within_reach(group, peer) && deaf_end(group, peer, self.context).is_none();
+        self.facts.set(Busy, (sends || peer.has_other_sign_of_life()) && is_reached);
         self.facts.set(CatchingUp, is_behind_a_catch_up(group, peer, self.context));
         self.facts.set(StillSending, may_miss_heartbeats(peer));
     }
