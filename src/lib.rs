@@ -91,6 +91,9 @@
 //!   everything else that a limit cuts off ([`daemon::LossKind`]).
 //! - No disk, connection or flood of messages delays an epoch, the lease or the shutdown ([`daemon`]).
 //! - Every queue, buffer and loop has a limit. A full table gives up its least severe entry.
+//! - A side without a quorum pages once: its alerts about silent peers name the incident of the lost quorum
+//!   (`decide::alert::quorum`).
+//! - A receiver that drops repeated keys sees the end of every page that it saw begin (`tools::forward::keys`).
 //! - No single message hides what the next heartbeats show ([`event::incidents`]).
 //! - Names are for people, peer ids are keys ([`name`]).
 //! - Every message names the system that it is about, and receivers use that to tell systems apart

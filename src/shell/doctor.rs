@@ -130,7 +130,7 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
 /// which a watcher does not need.
 async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) -> Option<Item> {
     if !info.is_some_and(|info| info.may(Operation::Publish, PING_SUBSZ)) {
-        return Some(forwarders::unknown("this user may not list subscriptions"));
+        return Some(forwarders::unknown("listing subscriptions needs a permission that this user lacks"));
     }
     let mut subscribers = async |subject: &str| {
         let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), Wanted::All).await;

@@ -153,7 +153,7 @@ fn outnumbered_since(group: &GroupView, findings: &[Judgement], context: &Contex
     let together = group.silenced_together();
     if together.iter().any(is_offline) {
         let lasts = |silence: Streak| silence.duration() >= context.rules.lost_contact / 2;
-        let others = together.into_iter().filter(|peer| !is_offline(peer));
+        let others = together.into_iter().filter(|peer| !is_offline(peer) && !peer.has_other_sign_of_life());
         lost.extend(others.filter(|peer| peer.symptoms.silence.is_some_and(lasts)));
     }
     let since = lost.iter().filter_map(|peer| peer.symptoms.down_since).max();
