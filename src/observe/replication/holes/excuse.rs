@@ -80,15 +80,18 @@ impl Pair<'_> {
     }
 
     /// A purge leaves a marker, so undoing it brings back no key. Each crash undoes other purges, whereas the
-    /// replicas that have lost nothing are equal.
+    /// replicas that have lost nothing are equal. So a large shortfall is excused only if the others differ among
+    /// themselves, by a part of it.
     fn is_purged(&self, shortfall: u64, all: &[u64]) -> bool {
         let (own, other) = self.latest();
         // A replica that has lost a block can keep its old number of subjects.
         let has_every_key = own.messages >= own.subjects
             && self.counts.iter().any(|(own, other)| own.subjects >= other.subjects.max(1));
-        let others_differ = all.iter().any(|it| it.abs_diff(shortfall) > shortfall / 20);
+        let among_others = all.iter().map(|it| it.abs_diff(shortfall)).max().unwrap_or(0);
+        // One rollup of a whole stream can remove any number of messages.
+        let parts = if shortfall <= other.messages / 4 { 20 } else { 4 };
         self.lists.before.config.keeps_revisions
             && has_every_key
-            && (shortfall <= FEW_REVISIONS || (others_differ && shortfall <= other.messages / 4))
+            && (shortfall <= FEW_REVISIONS || among_others > shortfall / parts)
     }
 }

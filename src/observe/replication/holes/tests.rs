@@ -132,6 +132,7 @@ fn purged_revisions_that_came_back_are_no_hole() {
     expect("one crash", &[bucket], messages([1014, 1014, 1018]), &[], purged);
     expect("two crashes", &[bucket], messages([1014, 1018, 1018]), &[], purged);
     expect("many purges", &[bucket], messages([1014, 1104, 1162]), &[], purged);
+    expect("a rollup of all", &[bucket], messages([354, 354, 927]), &[], purged);
     expect("a lost block", &[bucket], messages([1162, 1162, 1014]), &[3], None);
     expect("the lost half", &[bucket], messages([1162, 1100, 600]), &[3], purged);
     let lost_key: Edit = |world| world.change(1, "S", "/state/num_subjects", 299);
