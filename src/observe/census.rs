@@ -1,6 +1,7 @@
 //! A census: every replica of a stream or a durable consumer that the answering members of one meta group
 //! report. It holds what the servers say; [`super::replication`] judges it.
 
+mod counts;
 mod faults;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
@@ -12,10 +13,10 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(super) use counts::Counts;
 pub(crate) use faults::{Fault, Faults, HealthCheck};
 pub(crate) use reply::{Envelope, Gateways, Reply};
 pub(crate) use request::{Detail, Raftz, Target};
-pub(super) use sample::Counts;
 pub(crate) use sample::{Sample, Scope};
 
 use crate::name::{Name, PeerId, printable};

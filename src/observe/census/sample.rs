@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{AssetKey, Census, Reply, Target};
+use super::{AssetKey, Census, Counts, Reply, Target};
 use crate::name::PeerId;
 
 /// Each request makes a server read all its streams, so with more accounts one request for all is cheaper.
@@ -26,15 +26,6 @@ pub(crate) struct Sample {
 /// The counts of the replicas of one stream in one sample.
 pub(in crate::observe) type Moment = Vec<(PeerId, Counts)>;
 
-/// What one replica of a stream holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::observe) struct Counts {
-    pub(in crate::observe) first: u64,
-    pub(in crate::observe) last: u64,
-    pub(in crate::observe) messages: u64,
-    pub(in crate::observe) subjects: u64,
-}
-
 impl Scope {
     /// Returns the account of each request; `None` stands for all.
     pub(crate) fn requests(&self) -> Vec<Option<&str>> {
@@ -42,23 +33,6 @@ impl Scope {
             return vec![None];
         }
         self.accounts.iter().map(|account| Some(&**account)).collect()
-    }
-}
-
-impl Counts {
-    /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
-    pub(in crate::observe) fn removed(self) -> u64 {
-        self.last.saturating_sub(self.messages)
-    }
-
-    /// Whether messages are absent between its first and its last sequence.
-    pub(in crate::observe) fn has_gaps(self) -> bool {
-        self.messages > 0 && self.removed() >= self.first.max(1)
-    }
-
-    /// Returns the lowest sequence that it holds, or else the next one that it will get.
-    pub(in crate::observe) fn front(self) -> u64 {
-        if self.messages == 0 { self.last.saturating_add(1) } else { self.first.max(1) }
     }
 }
 

@@ -30,9 +30,10 @@ const AT_ONCE: usize = 8;
 const HEALTH_MAX: usize = 256;
 /// The pause before a sample, in which what was on its way in the last one arrives.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
-/// A sample of up to so many replicas, at about 1 kB each, is not compressed. That more than halves its cost for
-/// a server, and stays far below the default `max_pending`.
-const UNCOMPRESSED_MAX: u64 = 8_000;
+/// The most that a stream takes in a list without its consumers and its configuration.
+const STREAM_BYTES: u64 = 1_000;
+/// Replies of up to so many times `max_payload` are not compressed. By default, `max_pending` is 64 times that.
+const UNCOMPRESSED_MAX: u64 = 8;
 
 /// Runs work that grows with the number of assets on another thread.
 pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -88,12 +89,11 @@ pub(crate) async fn compare(
 /// gets a request of its own: one for all would also be answered from behind leaf links, which a reply can cut.
 pub(crate) async fn sample(link: &mut Link, scope: &Scope, targets: &[Target], patience: Duration) -> Sample {
     let targets: Vec<&Target> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
-    let streams = targets.iter().map(|target| target.totals.map_or(u64::MAX, |(streams, _)| streams));
-    let gzip = streams.fold(0, u64::saturating_add) > UNCOMPRESSED_MAX
-        || !targets.iter().all(|target| is_near(link, target));
     let (client, mut sample) = (link.client.clone(), Sample::default());
     sleep(SAMPLE_PAUSE).await;
     for account in scope.requests() {
+        // A list of all accounts also grows with their number.
+        let gzip = account.is_none() || needs_gzip(link, &targets);
         let asked = targets
             .iter()
             .map(|it| ask(&client, PING_JSZ, it.sample_request(account), &it.run, gzip, patience));
@@ -181,6 +181,14 @@ async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Durati
     }
     let replies = ask_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, patience).await?;
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
+}
+
+/// Whether the lists of the streams of these servers must be compressed. That more than doubles a server's cost.
+fn needs_gzip(link: &Link, targets: &[&Target]) -> bool {
+    let streams = targets.iter().map(|target| target.totals.map_or(u64::MAX, |(streams, _)| streams));
+    let size = streams.fold(0, u64::saturating_add).saturating_mul(STREAM_BYTES);
+    size > UNCOMPRESSED_MAX.saturating_mul(link.client.server_info().max_payload as u64)
+        || !targets.iter().all(|target| is_near(link, target))
 }
 
 /// Whether a server is in the cluster that we are connected to.

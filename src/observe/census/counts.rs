@@ -1,0 +1,27 @@
+//! What one replica of a stream holds, in the numbers that its server gives.
+
+/// The first and the last sequence of a replica, and its numbers of messages and subjects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::observe) struct Counts {
+    pub(in crate::observe) first: u64,
+    pub(in crate::observe) last: u64,
+    pub(in crate::observe) messages: u64,
+    pub(in crate::observe) subjects: u64,
+}
+
+impl Counts {
+    /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
+    pub(in crate::observe) fn removed(self) -> u64 {
+        self.last.saturating_sub(self.messages)
+    }
+
+    /// Whether messages are absent between its first and its last sequence.
+    pub(in crate::observe) fn has_gaps(self) -> bool {
+        self.messages > 0 && self.removed() >= self.first.max(1)
+    }
+
+    /// Returns the lowest sequence that it holds, or else the next one that it will get.
+    pub(in crate::observe) fn front(self) -> u64 {
+        if self.messages == 0 { self.last.saturating_add(1) } else { self.first.max(1) }
+    }
+}
