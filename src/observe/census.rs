@@ -110,7 +110,7 @@ pub(crate) struct Asset {
 /// What a consumer tells about the messages that its queue must keep.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reader {
-    /// The highest of its replicas, as a sequence of the stream.
+    /// The highest of its replicas, as a sequence of the stream. If it gives messages up: the last one delivered.
     pub(super) ack_floor: u64,
     /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
     pub(super) waiting: Option<(PeerId, u64)>,

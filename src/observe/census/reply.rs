@@ -275,6 +275,10 @@ impl Reader {
             self.gives_up |=
                 config.max_deliver == 1 || (config.max_deliver > 1 && consumer.num_redelivered > 0);
         }
+        // A message that was given up can hold the floor back for good, and servers remove those above it too.
+        if self.gives_up {
+            self.ack_floor = self.ack_floor.max(consumer.delivered.stream_seq);
+        }
     }
 }
 

@@ -14,6 +14,8 @@ pub(crate) enum Excuse {
     Acknowledged,
     /// After a crash, a replica has got back revisions that a purge of their key had removed.
     Purged,
+    /// After a crash, a replica keeps messages whose own time to live is over.
+    Expired,
     /// The difference was another one in nearly every list, so a small hole cannot be ruled out.
     Traffic,
 }
@@ -24,14 +26,24 @@ impl Excuse {
         match self {
             Self::Acknowledged => "a replica keeps messages that no consumer waits for",
             Self::Purged => "a replica has more revisions of the same keys, as after a purge and a crash",
+            Self::Expired => "a replica keeps messages whose time to live may be over",
             Self::Traffic => "its counts change too fast to rule out a small hole",
         }
     }
 }
 
+/// Returns by how many messages the replica of this shortfall differs from the others that are compared with.
+fn among_others(shortfall: u64, all: &[u64]) -> u64 {
+    all.iter().map(|it| it.abs_diff(shortfall)).max().unwrap_or(0)
+}
+
 impl Pair<'_> {
     /// Returns what explains this shortfall. `all` has the replica's shortfall against each of the others.
     pub(super) fn excuse(&self, shortfall: u64, all: &[u64]) -> Option<Excuse> {
+        // Replicas that have lost nothing are equal, unless a crash has left expired messages on one of them.
+        if self.lists.before.config.has_ttls && among_others(shortfall, all) > shortfall / 4 {
+            return Some(Excuse::Expired);
+        }
         match self.lists.before.config.retention {
             Retention::Limits => self.is_purged(shortfall, all).then_some(Excuse::Purged),
             Retention::Interest | Retention::WorkQueue => {
@@ -87,11 +99,10 @@ impl Pair<'_> {
         // A replica that has lost a block can keep its old number of subjects.
         let has_every_key = own.messages >= own.subjects
             && self.counts.iter().any(|(own, other)| own.subjects >= other.subjects.max(1));
-        let among_others = all.iter().map(|it| it.abs_diff(shortfall)).max().unwrap_or(0);
         // One rollup of a whole stream can remove any number of messages.
         let parts = if shortfall <= other.messages / 4 { 20 } else { 4 };
         self.lists.before.config.keeps_revisions
             && has_every_key
-            && (shortfall <= FEW_REVISIONS || among_others > shortfall / parts)
+            && (shortfall <= FEW_REVISIONS || among_others(shortfall, all) > shortfall / parts)
     }
 }

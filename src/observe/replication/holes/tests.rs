@@ -105,6 +105,19 @@ fn only_acknowledgements_excuse_a_difference_in_a_queue() {
     let swept = [[700, 702, 1], [600, 702, 6], [20, 702, 35]];
     expect("each sweeps at its own time", &[interest, flowing], swept, &[], acked);
     expect("so does a work queue", &[work_queue, flowing], swept, &[], acked);
+    let stuck: Edit = |world| {
+        consumer(world, 19, 5);
+        world.change_all("S", "/consumer_detail/0/delivered", json!({"stream_seq": 2278}));
+    };
+    let above_a_stuck_floor = [[20, 2278, 118], [1810, 2278, 27], [20, 2278, 118]];
+    expect(
+        "a given up message holds the floor",
+        &[interest, stuck, gives_up],
+        above_a_stuck_floor,
+        &[],
+        acked,
+    );
+    expect("an unacknowledged one does", &[interest, stuck], above_a_stuck_floor, &[2], None);
     let swept_and_holed = [[20, 702, 322], [401, 702, 302], [401, 702, 250]];
     expect("a sweep hides no hole", &[interest, backlog], swept_and_holed, &[3], acked);
     let one_keeps = [[20, 702, 322], [20, 702, 322], [20, 702, 325]];
@@ -141,6 +154,14 @@ fn purged_revisions_that_came_back_are_no_hole() {
     let no_history: Edit = |world| world.change_all("S", "/config/max_msgs_per_subject", 1);
     expect("no history", &[bucket, no_history], messages([1014, 1018, 1018]), &[1], None);
     expect("no rollups", &[], messages([1014, 1018, 1018]), &[1], None);
+}
+
+#[test]
+fn expired_messages_that_one_replica_keeps_are_no_hole_of_the_others() {
+    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let messages = |all: [u64; 3]| all.map(|messages| [6, 2680, messages]);
+    expect("one keeps them", &[ttls], messages([476, 484, 476]), &[], Some(Excuse::Expired));
+    expect("one lacks some", &[ttls], messages([484, 484, 476]), &[3], None);
 }
 
 /// Returns the counts of a stream through which `rate` messages pass each second, beside 700 old ones. s3 lacks
