@@ -267,9 +267,15 @@ async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
             let others: Vec<&String> =
                 reported.iter().filter(|reported| !missing.contains(&reported.as_str())).collect();
             let alone = others.iter().all(|reported| {
-                ["watchers:", "account:", "alerts:", "forward: its account is not known", "right: publish $SYS.REQ.SERVER.PING.RAFTZ: nobody"]
-                    .iter()
-                    .any(|topic| reported.starts_with(topic))
+                [
+                    "watchers:",
+                    "account:",
+                    "alerts:",
+                    "forward: its account is not known",
+                    "right: publish $SYS.REQ.SERVER.PING.RAFTZ: nobody",
+                ]
+                .iter()
+                .any(|topic| reported.starts_with(topic))
             });
             // Without its inbox the user can find out nothing else, and without its account not what it may
             // publish.

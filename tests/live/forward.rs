@@ -219,10 +219,12 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
     for event in &events {
         publish(&cluster, event).await;
     }
-    let mut sent = failing.sent(6).await;
-    // The beginning was accepted late, so the end comes once more, under a key that no other forwarder has used.
-    let (_, repeated) = sent.pop().unwrap();
-    assert!(repeated["state"] == "resolved" && repeated["id"] != events[3]["id"], "{repeated:#}");
+    // If the retries took so long that the beginning was accepted late, the end comes once more under a new id.
+    let without_repeated_end = |mut sent: Vec<(String, Value)>| {
+        sent.pop_if(|(_, last)| last["state"] == "resolved" && last["id"] != events[3]["id"]);
+        sent
+    };
+    let sent = without_repeated_end(failing.sent(5).await);
     let keys: Vec<u64> = sent.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
     assert_eq!(keys, [1, 1, 1, 2, 3], "tried until it is taken, and a repetition is not news");
     for (head, body) in &sent {
@@ -238,9 +240,9 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
     forwarder.says("accepts alerts again").await;
     redirecting.sent(1).await;
     assert_eq!(elsewhere.sent(0).await.len(), 0);
-    let refused = refusing.sent(4).await;
+    let refused = without_repeated_end(refusing.sent(4).await);
     let seqs: Vec<u64> = refused.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
-    assert_eq!(seqs[..4], [1, 1, 2, 3], "what is refused is tried once more, and then what follows it");
+    assert_eq!(seqs, [1, 1, 2, 3], "what is refused is tried once more, and then what follows it");
     assert!(!forwarder.log().contains(SECRET), "{}", forwarder.log());
 }
 

@@ -25,12 +25,15 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("nats --context system sub ", "needs the nats CLI; the tests of the contract check the headers"),
     ("nats service ls", "needs the nats CLI; the tests of the service speak its protocol"),
     ("nats req metawatch.", "needs the nats CLI; the tests of the service ask the same"),
+    ("for _ in 1 2 3", "the tests of the service run this script"),
+    ("[ \"$code\" = 0 ]", "ends that script"),
     ("nats context add", "needs the nats CLI; the context that it writes is written here"),
     ("nats-server -t", "the tests of the recipes follow these steps on servers of their own"),
     ("amtool silence ", "needs an Alertmanager"),
     ("curl ", "the tests of the page ask for the same"),
     ("ssh ", "needs another host"),
     ("sudo ", "changes the host; the tests of what is deployed look at the same files"),
+    ("sudoedit ", "needs a person"),
     ("rustup ", "changes the toolchain"),
     ("nsc ", "the test of the recipe runs it where there is an nsc"),
     ("--allow-", "belongs to the command before it"),
@@ -63,6 +66,12 @@ pub(super) fn commands(file: &str) -> Vec<String> {
         match (line.strip_prefix("```"), block) {
             (Some(kind), "") => block = if kind.is_empty() { "text" } else { kind },
             (Some(_), _) => block = "",
+            // The first line of a loop stands for all of it.
+            (None, "sh") if line.starts_with("for ") && line.ends_with("; do") => {
+                found.push(line);
+                block = "loop";
+            }
+            (None, "loop") if line == "done" => block = "sh",
             (None, "sh") => found.push(line),
             (None, "console") => found.extend(line.strip_prefix("$ ")),
             (None, _) => {}
