@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use metawatch::alert::State;
+use metawatch::event::Heartbeat;
 use metawatch::event::heartbeat::Status;
 
 use super::three;
@@ -157,9 +158,13 @@ async fn start_with_files_of(release: &str, cluster: &Cluster) {
     let state = folder.path().join(names[0]).display().to_string();
     let watcher =
         Sidecar::start(cluster, Path::new(NEW), release, &cluster.urls(), &["--state", &state]).unwrap();
-    watch
-        .expect_heartbeat("all is well", |beat| beat.status == Status::Ok && beat.monitor.name == release)
-        .await;
+    // These servers lack the streams that the files remember, which is an alert while the files are recent.
+    let is_about_streams = |check: &str| ["META_105", "META_109"].contains(&check);
+    let has_settled = |beat: &Heartbeat| {
+        let is_explained = beat.incidents > 0 && beat.active.iter().all(|open| is_about_streams(&open.check));
+        beat.monitor.name == release && (beat.status == Status::Ok || is_explained)
+    };
+    watch.expect_heartbeat("the stored incident is over", has_settled).await;
     let log = watcher.log();
     assert!(!log.contains("cannot read") && !log.contains("aside"), "{log}");
     for entry in std::fs::read_dir(folder.path()).unwrap() {
