@@ -510,6 +510,12 @@ proptest::proptest! {
             if answer == 0 {
                 for key in stage.keys() {
                     let (incident, seq) = key.split_once('.').unwrap_or_default();
+                    // A longer key repeats the last event, and no earlier one.
+                    if let Some((seq, _)) = seq.split_once('.').filter(|_| incident.starts_with('i')) {
+                        let last = taken.get(incident).map(u64::to_string);
+                        proptest::prop_assert_eq!(last.as_deref(), Some(seq), "{}", key);
+                        continue;
+                    }
                     let seq: u64 = seq.parse().unwrap_or(0);
                     // Reports about missing heartbeats have another kind of key.
                     if incident.starts_with('i') {
@@ -526,6 +532,7 @@ proptest::proptest! {
             stage.post(|_| OK);
             for key in stage.keys().iter().filter(|key| key.starts_with('i')) {
                 let (incident, seq) = key.split_once('.').unwrap_or_default();
+                let seq = seq.split('.').next().unwrap_or_default();
                 taken.insert(incident.to_owned(), seq.parse().unwrap_or(0));
             }
         }

@@ -246,6 +246,7 @@ impl System {
         for other in (0..self.servers.len()).filter(|other| *other != who) {
             let open = self.hears(who, other) && self.runs(other);
             let tells = open && self.now >= self.servers[other].statsz_at && !self.servers[other].lingers;
+            self.servers[who].received[other] += u64::from(tells);
             let known = &mut self.servers[who].knows[other];
             if tells || (open && !known.registered) {
                 *known = Known { named: true, offline: false, heard: self.now, registered: true };
