@@ -183,7 +183,8 @@ impl Examination<'_> {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
             heard: step.view.servers.len(),
             nobody_answers: jsz.nobody,
-            imported: to_one.clone().count() > 0 && to_one.clone().all(|(_, answers)| answers.nobody),
+            // In the system account, our own server listens to each request that names it.
+            imported: to_one.clone().any(|(_, answers)| answers.nobody),
         };
         (self.tell)(judge::account(&facts));
         if facts.nobody_answers {

@@ -324,10 +324,10 @@ impl Forward {
     /// Their next event may be far away.
     fn stand_again(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         let is_missing = |incident: &&ActiveIncident| {
-            !self.followed.contains_key(&incident.incident)
-                && !self.held.contains_key(&incident.incident)
-                && self.incidents.state_of(&incident.incident) == Some(incident.state)
-                && !(self.rules.only_firing && incident.state == State::Suspected)
+            let id = &incident.incident;
+            let is_known = self.followed.contains_key(id) || self.held.contains_key(id);
+            let is_unwanted = self.rules.only_firing && incident.state == State::Suspected;
+            !is_known && !is_unwanted && self.incidents.state_of(id) == Some(incident.state)
         };
         let missing: Vec<&ActiveIncident> = heartbeat.active.iter().filter(is_missing).collect();
         let notices = missing.into_iter().map(|incident| Notice::of_incident(incident, heartbeat, now));

@@ -162,8 +162,8 @@ fn the_truth_contradicts_no_ok() {
             ));
         }
     }
-    println!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them:");
-    kinds.iter().for_each(|(kind, counts)| println!("  {kind}: {counts:?}"));
+    crate::support::say(&format!("answers by exit code: {codes:?}\nunsafe stops, and OKs among them:"));
+    kinds.iter().for_each(|(kind, counts)| crate::support::say(&format!("  {kind}: {counts:?}")));
     assert!(wrong.is_empty(), "{} false OKs; the first:\n{}", wrong.len(), wrong[0]);
     let is_a_full_run = seeds(600, 2_000).count() >= 600;
     assert!(
