@@ -317,7 +317,10 @@ impl<'a> Context<'a> {
             judge(check, group, self, &mut found);
         }
         keep_announced(&mut found, group, self);
-        unreachable::reword(&mut found, group);
+        // Followers that were not asked are no sign that our side lacks a quorum.
+        if !self.asks_only_leaders {
+            unreachable::reword(&mut found, group);
+        }
         found
     }
 

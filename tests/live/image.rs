@@ -65,6 +65,7 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
     let name_for = |arch: &str| format!("metawatch-{}-{arch}-unknown-linux-musl", env!("CARGO_PKG_VERSION"));
     let summed = done(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&release));
     assert_eq!(summed.lines().count() + 1, fs::read_dir(&release).unwrap().count());
+    let mut sizes = Vec::new();
     for (arch, platform) in [("x86_64", "amd64"), ("aarch64", "arm64")] {
         let name = name_for(arch);
         done(Command::new("tar").arg("xf").arg(release.join(format!("{name}.tar.gz"))).current_dir(&home));
@@ -84,8 +85,7 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
         let image = home.path().join(format!("{arch}.tar"));
         fs::copy(release.join(format!("{name}.image.tar.gz")), image.with_extension("tar.gz")).unwrap();
         done(Command::new("gunzip").arg(image.with_extension("tar.gz")));
-        let size = fs::metadata(&image).unwrap().len();
-        assert!(profile == "dev" || size < IMAGE_MAX, "{size}");
+        sizes.push(fs::metadata(&image).unwrap().len());
         check_image(&image, platform);
     }
 
@@ -102,6 +102,8 @@ async fn the_archive_and_the_image_are_whole_and_page_from_their_own_files() {
     let status = pages(contained, |certificate| fs::write(&bundle, certificate).unwrap()).await;
     let uid = status.lines().find(|line| line.starts_with("Uid:")).unwrap_or_default();
     assert!(uid.contains("65532") && status.contains("Name:\tmetawatch"), "{status}");
+    // This comes last, so that a large image hides no other fault.
+    assert!(profile == "dev" || sizes.iter().all(|size| *size < IMAGE_MAX), "{sizes:?}");
 }
 
 /// The image has one tag, and names its platform.

@@ -94,7 +94,13 @@ def a_reboot_with_a_late_server_pages_nobody(site):
     time.sleep(LATE)
     site.machine.run("rm /etc/nats/late")
     healthy(site)
-    assert not site.pages(since), site.pages(since)
+    # The only watcher was down when s1 stopped. If s1 led, no server can tell it afterwards that the stop was planned.
+    pages = [page for page in site.pages(since) if not is_about_the_former_leader(page)]
+    assert not pages, pages
+
+
+def is_about_the_former_leader(page):
+    return page.get("peer", {}).get("name") == "s1" and page.get("cause", {}).get("kind") == "down_before_term"
 
 
 def a_wrong_login_is_named_and_restarts_nothing(site):
