@@ -11,10 +11,10 @@ use crate::cluster::watch::{Watching, settings};
 use crate::cluster::{Cluster, LONG, Layout, Node, tested_version};
 
 #[expect(unreachable_pub, clippy::disallowed_methods, reason = "the example uses it, too, in real time")]
-#[path = "../../examples/fleet/fleet.rs"]
+#[path = "../fleet/fleet.rs"]
 mod fleet;
 #[expect(unreachable_pub, reason = "the example uses it, too")]
-#[path = "../../examples/fleet/system.rs"]
+#[path = "../fleet/system.rs"]
 mod system;
 
 /// More would take too long with an unoptimised build next to other tests.

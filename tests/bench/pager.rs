@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::LONG;
 use crate::tools::{Tool, on_path};
 
-const CONFIGURATION: &str = include_str!("../deploy/alertmanager.yml");
+const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");
 const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
 
 /// A firing alert that reached the receiver.

@@ -6,7 +6,7 @@
 
 mod bare;
 #[expect(unreachable_pub, dead_code, unused_imports, reason = "the tests use the rest of the harness")]
-#[path = "../../tests/support/cluster/mod.rs"]
+#[path = "../support/cluster/mod.rs"]
 mod cluster;
 #[expect(dead_code, reason = "the benchmark uses the rest")]
 #[path = "../bench/figures.rs"]

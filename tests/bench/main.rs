@@ -14,7 +14,7 @@ mod bare;
 mod check;
 mod churn;
 #[expect(unreachable_pub, dead_code, reason = "the tests use the rest of the harness")]
-#[path = "../../tests/support/cluster/mod.rs"]
+#[path = "../support/cluster/mod.rs"]
 mod cluster;
 mod core;
 mod delivery;
@@ -24,7 +24,7 @@ mod epoch;
 mod faults;
 mod figures;
 #[expect(dead_code, reason = "the tests use the rest of the simulation")]
-#[path = "../../tests/simulation/election/fleet.rs"]
+#[path = "../simulation/election/fleet.rs"]
 mod fleet;
 mod fuzz;
 mod hardship;
@@ -37,7 +37,7 @@ mod rolls;
 mod stops;
 mod stress;
 #[expect(dead_code, reason = "the simulation needs its random numbers alone")]
-#[path = "../../tests/support/mod.rs"]
+#[path = "../support/mod.rs"]
 mod support;
 #[expect(unreachable_pub, dead_code, reason = "the simulated fleet uses the rest")]
 #[path = "../fleet/system.rs"]

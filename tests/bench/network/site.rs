@@ -80,7 +80,7 @@ impl Site {
         let identity = rcgen::generate_simple_self_signed(names).map_err(io::Error::other)?;
         fs::write(self.file("cert.pem"), identity.cert.pem())?;
         fs::write(self.file("key.pem"), identity.signing_key.serialize_pem())?;
-        let accounts = include_str!("../../deploy/user.conf")
+        let accounts = include_str!("../../../examples/deploy/user.conf")
             .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
             .replace("password: $", "password: ");
         let routes: Vec<String> = hosts().map(|host| format!("nats://{host}:6222")).collect();
@@ -100,7 +100,7 @@ impl Site {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
         let receiver = format!("127.0.0.1:{}/alertmanager", self.receivers.port);
-        let shipped = include_str!("../../deploy/alertmanager.yml");
+        let shipped = include_str!("../../../examples/deploy/alertmanager.yml");
         fs::write(self.file("alertmanager.yml"), shipped.replace("127.0.0.1:5001/", &receiver))?;
         let mut command = self.hosts.command(OUTSIDE, program);
         command.args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="]);

@@ -22,7 +22,7 @@ use crate::figures::{progress, say};
 use crate::pager::Pager;
 use crate::tools::{self, Tool};
 
-const UNIT: &str = include_str!("../deploy/metawatch.service");
+const UNIT: &str = include_str!("../../examples/deploy/metawatch.service");
 const GRACE: &str = "METAWATCH_PLANNED_GRACE";
 const LOGIN: [&str; 4] = ["--user", "metawatch", "--password", "METAWATCH_PASSWORD"];
 const VERSIONS: [&str; 2] = ["2.14.6", "2.15.1"];
@@ -64,7 +64,7 @@ impl Site {
     async fn start(grace: Option<Duration>) -> io::Result<Self> {
         let shipped = unit_variables().find(|(name, _)| *name == GRACE).unwrap_or_default().1;
         let grace = grace.unwrap_or(humantime::parse_duration(shipped).map_err(io::Error::other)?);
-        let accounts = include_str!("../deploy/user.conf")
+        let accounts = include_str!("../../examples/deploy/user.conf")
             .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
             .replace("password: $", "password: ");
         let layout = Layout { accounts: Some(accounts), ..Layout::cluster(5).version(Some(VERSIONS[0])) };
@@ -107,13 +107,16 @@ impl Site {
         let program =
             tools::on_path("prometheus").ok_or_else(|| io::Error::other("there is no prometheus on PATH"))?;
         let targets: Vec<&str> = self.sidecars.keys().map(|name| self.addresses[name].as_str()).collect();
-        let configuration = include_str!("../deploy/compose/prometheus.yml")
+        let configuration = include_str!("../../examples/deploy/compose/prometheus.yml")
             .replace("metawatch:7778", &targets.join("\", \""))
             .replace("alertmanager:9093", &self.pager.address)
             .replace("/etc/prometheus/", "");
         let folder = self.cluster.folder();
         fs::write(folder.join("prometheus.yml"), configuration)?;
-        fs::write(folder.join("metawatch.rules.yml"), include_str!("../deploy/metawatch.rules.yml"))?;
+        fs::write(
+            folder.join("metawatch.rules.yml"),
+            include_str!("../../examples/deploy/metawatch.rules.yml"),
+        )?;
         let address = format!("--web.listen-address={}", self.addresses["prometheus"]);
         let arguments = ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", &address];
         Tool::new("Prometheus", &program, &arguments).command(&folder).current_dir(&folder).spawn()

@@ -75,8 +75,10 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     if late.is_empty() {
         site.cluster.wait_until_well().await?;
     }
-    let _run = site.start("run", include_str!("../deploy/metawatch.service"), &pager).await?;
-    let _forward = site.start("forward", include_str!("../deploy/metawatch-forward.service"), &pager).await?;
+    let _run = site.start("run", include_str!("../../examples/deploy/metawatch.service"), &pager).await?;
+    let _forward = site
+        .start("forward", include_str!("../../examples/deploy/metawatch-forward.service"), &pager)
+        .await?;
     let cluster = &mut site.cluster;
     late.iter().try_for_each(|name| cluster.boot(name))?;
     cluster.wait_until_well().await?;
@@ -134,7 +136,9 @@ async fn freeze_host(leads: bool) -> io::Result<Duration> {
             Sidecar::start(&site.cluster, &tools::metawatch()?, name, &site.cluster.url(name), &flags)?;
         sidecars.insert(name, sidecar);
     }
-    let _forward = site.start("forward", include_str!("../deploy/metawatch-forward.service"), &pager).await?;
+    let _forward = site
+        .start("forward", include_str!("../../examples/deploy/metawatch-forward.service"), &pager)
+        .await?;
     let cluster = &mut site.cluster;
     for name in &names {
         cluster.observe(Watching::default()).await?.expect_status(Status::Ok).await;
@@ -172,7 +176,7 @@ struct Site {
 
 impl Site {
     async fn prepare(situation: Situation) -> io::Result<Self> {
-        let accounts = include_str!("../deploy/user.conf")
+        let accounts = include_str!("../../examples/deploy/user.conf")
             .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
             .replace("password: $", "password: ");
         let extra = "include own.conf\n".to_owned();
