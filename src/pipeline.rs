@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alert::{
-    Alert, AlertRules, AlertTable, EpochCoverage, Identity, SavedAlert, State, SubjectInfo, Transition,
+    Alert, AlertRules, AlertTable, EpochCoverage, Identity, Reason, SavedAlert, State, SubjectInfo,
+    Transition,
 };
 use crate::base::code;
 use crate::cadence::Cadence;
@@ -437,6 +438,16 @@ impl Pipeline {
             event::build(transition, judgement.as_deref(), self.assets(), self.system.name(), &context)
         };
         transitions.iter().filter_map(event).collect()
+    }
+
+    /// Returns the summary that an event about this open alert would have after the last step.
+    pub(crate) fn summary_of(&self, alert: &Alert, step: &Step) -> Option<String> {
+        let Step { view, findings, .. } = step;
+        let finding =
+            check::position(findings, &alert.identity.group, |it| Identity::of(it) == alert.identity);
+        let transition = Transition { alert: alert.clone(), reason: Reason::Updated, finding };
+        let event = self.events(view, findings, &[transition], view.epoch.closed).pop()?;
+        Some(event.event.summary)
     }
 
     fn heartbeat(&self, view: &ClusterView, findings: &[Finding]) -> Heartbeat {

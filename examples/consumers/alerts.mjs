@@ -32,13 +32,14 @@ function onHeartbeat(beat) {
   for (const one of beat.active) {
     const about = `${one.check} ${one.group} ${one.peer}`;
     listed.add(one.incident).add(about);
-    // Heartbeats do not say which alerts are part of a lost quorum. None is for over a minute after its end.
+    // Heartbeats before 0.4.0 do not say which alerts are part of a lost quorum.
+    // None is for over a minute after its end.
     if (one.check === "META_006" && one.state === "firing") system.lost = { group: one.group, at: system.last };
     if (one.check === "META_001" && one.group === system.lost?.group && system.last - system.lost.at < 60_000) {
       one.quorum_incident = "unknown";
     }
     // Its event may be on its way, so what only one heartbeat lists can wait for the next.
-    const words = `${one.check} ${one.name}, since ${one.since}`;
+    const words = one.summary ?? `${one.check} ${one.name}, since ${one.since}`;
     if (!system.listed.has(one.incident)) continue;
     // No single event may hide what the heartbeats go on showing.
     const known = incidents.get(one.incident);

@@ -15,7 +15,8 @@ import nats
 
 # A watcher may start without knowing what is open. After this many seconds it has seen every fault itself.
 SETTLED = 600
-# Heartbeats do not say which alerts are part of a lost quorum. None is for longer than this after its end.
+# Heartbeats before 0.4.0 do not say which alerts are part of a lost quorum.
+# None is for longer than this after its end.
 FOLDED = 60
 
 
@@ -60,7 +61,8 @@ class Consumer:
                 known = self.incidents.get(one["incident"])
                 if known and system["last"] - known["seen"] > 3:
                     known["seq"] = 0  # No single event may hide what the heartbeats go on showing.
-                self.learn(one, f"{one['check']} {one['name']}, since {one['since']}", about, source)
+                words = one.get("summary") or f"{one['check']} {one['name']}, since {one['since']}"
+                self.learn(one, words, about, source)
         system["listed"] = listed
         calm = beat["status"] == "ok" or beat.get("calm")
         complete = len(beat["active"]) == beat["incidents"]

@@ -60,17 +60,19 @@ def hear($beat; $source; $now):
 def on_heartbeat($beat; $now):
   {system: ($beat.system // ""), watcher: $beat.monitor.instance} as $source
   | hear($beat; $source; $now)
-  # Heartbeats do not say which alerts are part of a lost quorum. None is for over a minute after its end.
+  # Heartbeats before 0.4.0 do not say which alerts are part of a lost quorum.
+  # None is for over a minute after its end.
   | reduce ($beat.active[] | select(.check == "META_006" and .state == "firing")) as $one (.;
       .systems[$source.system].lost = {group: $one.group, until: ($now + 60)})
   | .systems[$source.system] as $system
   | [$beat.active[] | . + {about: "\(.check) \(.group) \(.peer)",
-      quorum_incident: (.check == "META_001" and .group == $system.lost.group and $now < $system.lost.until)}] as $active
+      quorum_incident: (.quorum_incident
+        // (.check == "META_001" and .group == $system.lost.group and $now < $system.lost.until))}] as $active
   # Its event may be on its way, so what only one heartbeat lists can wait for the next.
   | reduce ($active[] | select($system.listed[.incident])) as $one (.;
       # No single event may hide what the heartbeats go on showing.
       (if $now - (.incidents[$one.incident].seen // $now) > 3 then .incidents[$one.incident].seq = 0 else . end)
-      | learn($one; "\($one.check) \($one.name), since \($one.since)"; $one.about; $source; $now))
+      | learn($one; $one.summary // "\($one.check) \($one.name), since \($one.since)"; $one.about; $source; $now))
   | ([$active[] | {(.incident, .about): true}] | add // {}) as $listed
   | .systems[$source.system].listed = $listed
   | ($beat.status == "ok" or $beat.calm) as $calm

@@ -411,7 +411,8 @@ impl Driver {
             }
             Effect::SubscribeToAllPeers(all) => self.peers.receive_all(all),
             Effect::Deliver(order) => {
-                self.undone.extend(self.publisher.order(order).map(Wake::Delivery).map(Input::Wake))
+                let failed = self.publisher.order_with(order, self.daemon.list_details());
+                self.undone.extend(failed.map(Wake::Delivery).map(Input::Wake));
             }
             Effect::Ask(follow_up) => self.follow_ups.ask(follow_up),
             Effect::Announce(event) => announce(&event),

@@ -14,6 +14,7 @@ mod dispatch;
 mod effect;
 mod history;
 mod inventory;
+mod listing;
 mod losses;
 mod persistence;
 mod runs;
@@ -27,7 +28,7 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::observe::wire::AnnouncementKind;
 use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
-use crate::publish::event::heartbeat::Status;
+use crate::publish::event::heartbeat::{ListDetails, Status};
 use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
@@ -43,6 +44,7 @@ pub use effect::{
     AlertLink, DeliveryReport, Effect, EpochEnd, Level, Line, LinkNews, Order, Published, Stored, Wake,
 };
 pub(crate) use effect::{Input, Output};
+use listing::Summaries;
 pub use losses::LossKind;
 use losses::Losses;
 use persistence::Persistence;
@@ -138,6 +140,9 @@ pub struct Daemon {
     shown: StatusHistory,
     incident_log: IncidentLog,
     kept_runs: KeptRuns,
+    summaries: Summaries,
+    /// What the last heartbeat lists beyond the fields of its public type.
+    list_details: ListDetails,
     lines: Vec<Line>,
 }
 
@@ -184,6 +189,8 @@ impl Daemon {
             shown: StatusHistory::new(now),
             incident_log: IncidentLog::default(),
             kept_runs: KeptRuns::default(),
+            summaries: Summaries::default(),
+            list_details: ListDetails::default(),
             lines: Vec::new(),
         };
         if let Some(state) = restored {
@@ -217,6 +224,11 @@ impl Daemon {
     /// The pipeline, with the current alerts and the settings.
     pub fn pipeline(&self) -> &Pipeline {
         &self.pipeline
+    }
+
+    /// What the heartbeat of the last [`Order::Heartbeat`] lists beyond its fields. They are published together.
+    pub(crate) fn list_details(&self) -> &ListDetails {
+        &self.list_details
     }
 
     /// The events that wait for delivery.
@@ -394,7 +406,7 @@ impl Daemon {
         let (is_active, was_active) = (self.is_active(now), self.was_active);
         self.was_active = is_active;
         if is_active {
-            effects.extend(self.heartbeat(&step.heartbeat, now));
+            effects.extend(self.heartbeat(step, now));
         }
         if !self.asking
             && let Some(follow_up) = self.pipeline.next_questions(step)
@@ -411,16 +423,17 @@ impl Daemon {
         }
     }
 
-    fn heartbeat(&self, heartbeat: &Heartbeat, now: Stamp) -> Option<Effect> {
+    fn heartbeat(&mut self, step: &Step, now: Stamp) -> Option<Effect> {
         let heartbeat = Heartbeat {
             watchers: self.coordinator.watchers(),
             refused: self.refused(),
             lost: self.losses.totals(),
             unreplicated: self.coordinator.unreplicated(),
             unsaved: self.persistence.is_failing(),
-            ..heartbeat.clone()
+            ..step.heartbeat.clone()
         };
-        self.dispatcher.heartbeat(heartbeat, now)
+        self.list_details = self.summaries.details(&self.pipeline, step);
+        self.dispatcher.heartbeat_with(heartbeat, &mut self.list_details, now)
     }
 
     /// Evaluates the answers to follow-up questions and puts the resulting events into the outbox.

@@ -1,5 +1,6 @@
 //! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If it stays away, nobody is watching.
 
+mod details;
 pub(super) mod fit;
 
 use std::cmp::Reverse;
@@ -17,6 +18,7 @@ use crate::check::{self, Finding, Severity, Verdict};
 use crate::name::Name;
 use crate::stamp::millis;
 use crate::view::{ClusterView, GroupView};
+pub(crate) use details::{EntryDetails, ListDetails};
 
 /// The overall result of the last epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,14 +68,15 @@ pub struct Heartbeat {
     pub calm: bool,
     /// The number of open incidents.
     pub incidents: u64,
-    /// The worst open incidents: firing before suspected, and a lost quorum first.
+    /// The worst open incidents: firing before suspected, and a lost quorum first. In JSON, a critical one also
+    /// has its `summary`, and `quorum_incident` if it is part of a lost quorum.
     pub active: Vec<ActiveIncident>,
     /// Contradictions between the replies of the epoch, and other remarks; only the first ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// How many entries this heartbeat lacks, by name, as in `{"active":3}`; absent if it is complete.
-    /// `active`, `missing`, `groups` and `notes` are its lists. `announcements` counts those of unknown
-    /// servers that the epoch had no room for.
+    /// `active`, `missing`, `groups` and `notes` are its lists, and `summaries` are those of `active`.
+    /// `announcements` counts those of unknown servers that the epoch had no room for.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, u64>,
     /// The id of the system, the same for all its watchers. Absent until it is known, and in heartbeats of

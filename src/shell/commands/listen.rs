@@ -3,6 +3,7 @@
 use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
+use crate::publish::event::heartbeat::ListDetails;
 use crate::report::{json, lines};
 use crate::shell::cli::{LineFormat, ListenFlags};
 use crate::shell::config::ConnectConfig;
@@ -26,12 +27,12 @@ pub(super) fn run(
         }
     };
     let mut broken = None;
-    let mut tell = |reported: ListenEvent<'_>| {
+    let mut tell = |reported: ListenEvent<'_>, details: &ListDetails| {
         let of_itself = matches!(reported, ListenEvent::Begun { .. } | ListenEvent::First(_));
         if of_itself && quiet {
             return;
         }
-        if let Err(failure) = print(reported, flags, out) {
+        if let Err(failure) = print(reported, details, flags, out) {
             broken = Some(failure);
         }
         if broken.is_some() || out.is_closed() {
@@ -40,7 +41,7 @@ pub(super) fn run(
     };
     let count = if flags.once { Some(1) } else { flags.count };
     let options = ListenOptions { count, state: flags.state.map(Into::into), within: flags.within };
-    let end = block_on(listen::listen(config, &flags.prefix, options, shutdown, &mut tell))?;
+    let end = block_on(listen::listen_with_details(config, &flags.prefix, options, shutdown, &mut tell))?;
     if let Some(failure) = broken {
         return Err(failure);
     }
@@ -53,7 +54,12 @@ pub(super) fn run(
     Ok(too_little.into())
 }
 
-fn print(reported: ListenEvent<'_>, flags: &ListenFlags, out: &mut Out) -> Result<(), Failure> {
+fn print(
+    reported: ListenEvent<'_>,
+    details: &ListDetails,
+    flags: &ListenFlags,
+    out: &mut Out,
+) -> Result<(), Failure> {
     let text = match (reported, flags.format) {
         (ListenEvent::Alert { subject, raw, event }, LineFormat::Json) => {
             lines::heard_as_json(subject, raw, &event)?
@@ -75,7 +81,9 @@ fn print(reported: ListenEvent<'_>, flags: &ListenFlags, out: &mut Out) -> Resul
             return Ok(());
         }
         (ListenEvent::Heartbeat(_), _) if !flags.heartbeats => return Ok(()),
-        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => json::document(&heartbeat, false)?,
+        (ListenEvent::Heartbeat(heartbeat), LineFormat::Json) => {
+            json::document(&details.document(&heartbeat)?, false)?
+        }
         (ListenEvent::Heartbeat(heartbeat), LineFormat::Text) => {
             lines::heartbeat_as_text(&heartbeat, out.style())
         }

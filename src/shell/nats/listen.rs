@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::ask_watcher::{NoAnswer, ask};
 use super::service::history::request;
 use crate::alert::State;
-use crate::event::heartbeat::ActiveIncident;
+use crate::event::heartbeat::{ActiveIncident, ListDetails};
 use crate::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
 use crate::event::{AlertEvent, Heartbeat};
 use crate::name::printable;
@@ -124,6 +124,17 @@ pub async fn listen(
     shutdown: impl Future<Output = ()>,
     tell: &mut dyn FnMut(ListenEvent<'_>),
 ) -> Result<ListenEnd, Failure> {
+    listen_with_details(config, prefix, options, shutdown, &mut |reported, _| tell(reported)).await
+}
+
+/// Does the same as [`listen`], and reports each heartbeat together with the details of its list.
+pub(crate) async fn listen_with_details(
+    config: &ConnectConfig,
+    prefix: &str,
+    options: ListenOptions,
+    shutdown: impl Future<Output = ()>,
+    report: &mut dyn FnMut(ListenEvent<'_>, &ListDetails),
+) -> Result<ListenEnd, Failure> {
     tokio::pin!(shutdown);
     let clock = Clock::new();
     let link = connect_subscriber(config, Retry::Once, prefix, |_| {}).await?;
@@ -140,10 +151,12 @@ pub async fn listen(
         came: 0,
         reported_first: false,
     };
-    tell(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name });
+    let none = ListDetails::default();
+    report(ListenEvent::Begun { subject: &alerts_on, server: &client.server_info().server_name }, &none);
     let over = options.within.map(|within| clock.instant(clock.now().plus(within)));
     while !listener.is_enough() {
         let quiet_at = listener.quiet_at().map(|at| clock.instant(at));
+        let tell = &mut |reported: ListenEvent<'_>| report(reported, &none);
         tokio::select! {
             biased;
             () = &mut shutdown => return Ok(ListenEnd::Stopped),
@@ -162,7 +175,7 @@ pub async fn listen(
                         }
                     }
                 }
-                tell(reported);
+                report(reported, &ListDetails::of_payload(&message.payload));
             }
             () = overdue(over) => {
                 let enough = options.count.is_none() && listener.came > 0;

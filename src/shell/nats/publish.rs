@@ -23,6 +23,7 @@ use tracing::{Instrument, Span};
 
 pub use crate::daemon::Mode;
 use crate::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
+use crate::event::heartbeat::ListDetails;
 use crate::event::{Heartbeat, Outgoing};
 use crate::name::printable;
 use crate::outbox::Dispatched;
@@ -54,7 +55,7 @@ pub enum PublisherReport {
 /// The handle of the publishing task. Dropping it ends the task.
 #[derive(Debug)]
 pub struct Publisher {
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<(Order, ListDetails)>,
     task: JoinHandle<()>,
     lost: Arc<Lost>,
 }
@@ -94,9 +95,16 @@ impl Publisher {
 
     /// Queues an order. If the task accepts no more, returns the report that the order has failed.
     pub fn order(&self, order: Order) -> Option<DeliveryReport> {
-        let error = self.orders.try_send(order).err()?;
+        self.order_with(order, &ListDetails::default())
+    }
+
+    /// Does the same. If the order is a heartbeat, its list gets these details.
+    pub(crate) fn order_with(&self, order: Order, details: &ListDetails) -> Option<DeliveryReport> {
+        let details =
+            if matches!(order, Order::Heartbeat(_)) { details.clone() } else { ListDetails::default() };
+        let error = self.orders.try_send((order, details)).err()?;
         tracing::debug!("the publisher takes no more orders");
-        match error.into_inner() {
+        match error.into_inner().0 {
             Order::Publish { batch, generation, confirm: false } => {
                 let not_accepted = batch.iter().map(|event| event.place).collect();
                 Some(DeliveryReport::Published(Published {
@@ -156,7 +164,7 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
+    async fn run(mut self, mut orders: mpsc::Receiver<(Order, ListDetails)>) {
         let mut looks = interval(LOOK);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -173,7 +181,7 @@ impl Task {
                     self.report(DeliveryReport::Confirmed { generation, passed }).await;
                 }
                 order = orders.recv() => match order {
-                    Some(order) => self.carry_out(order).await,
+                    Some((order, details)) => self.carry_out(order, &details).await,
                     None => return,
                 },
                 _ = looks.tick() => self.check_link().await,
@@ -254,12 +262,12 @@ impl Task {
         }
     }
 
-    async fn carry_out(&mut self, order: Order) {
+    async fn carry_out(&mut self, order: Order, details: &ListDetails) {
         match order {
             Order::Publish { batch, generation, confirm } => self.publish(batch, generation, confirm).await,
             Order::Confirm { generation } => self.confirm(generation).await,
             Order::Store { event, generation } => self.store(*event, generation).await,
-            Order::Heartbeat(heartbeat) => self.send_heartbeat(&heartbeat).await,
+            Order::Heartbeat(heartbeat) => self.send_heartbeat(&heartbeat, details).await,
         }
     }
 
@@ -330,12 +338,12 @@ impl Task {
         }
     }
 
-    async fn send_heartbeat(&self, heartbeat: &Heartbeat) {
+    async fn send_heartbeat(&self, heartbeat: &Heartbeat, details: &ListDetails) {
         let Some(client) = self.connection.client() else {
             return self.lose_heartbeat("not connected");
         };
-        let payload = match serde_json::to_vec(heartbeat) {
-            Ok(payload) => payload,
+        let payload = match details.document(heartbeat) {
+            Ok(document) => document.get().to_owned(),
             Err(error) => return self.lose_heartbeat(&error.to_string()),
         };
         let headers = header_map([

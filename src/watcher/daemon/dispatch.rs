@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
-use crate::event::{Fit, Heartbeat, Outgoing, fit_heartbeat, fit_to, header_bytes};
+use crate::event::heartbeat::ListDetails;
+use crate::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
 use crate::name::printable;
 use crate::outbox::{Dispatched, Outbox};
 use crate::stamp::Stamp;
@@ -367,7 +368,17 @@ impl Dispatcher {
     }
 
     /// Completes a heartbeat with the delivery counts. Returns `None` if it cannot be sent.
-    pub fn heartbeat(&self, mut heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
+    pub fn heartbeat(&self, heartbeat: Heartbeat, now: Stamp) -> Option<Effect> {
+        self.heartbeat_with(heartbeat, &mut ListDetails::default(), now)
+    }
+
+    /// Does the same for a heartbeat that is published with these details, and shortens them with it.
+    pub(super) fn heartbeat_with(
+        &self,
+        mut heartbeat: Heartbeat,
+        details: &mut ListDetails,
+        now: Stamp,
+    ) -> Option<Effect> {
         if !self.link.up || !self.heartbeats.is_open(now) {
             return None;
         }
@@ -377,7 +388,7 @@ impl Dispatcher {
         let summary = printable(&heartbeat.summary).into_owned();
         let headers = [("Content-Type", "application/json"), ("Metawatch-Summary", summary.as_str())];
         // The client refuses a heartbeat that does not fit at all; the user was warned of that at the start.
-        fit_heartbeat(&mut heartbeat, header_bytes(headers.into_iter()), self.link.max_payload);
+        details.fit(&mut heartbeat, header_bytes(headers.into_iter()), self.link.max_payload);
         Some(Effect::Deliver(Order::Heartbeat(Box::new(heartbeat))))
     }
 

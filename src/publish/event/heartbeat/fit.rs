@@ -1,43 +1,58 @@
 //! Cuts a heartbeat to the size that its server accepts.
 
-use super::Heartbeat;
+use super::{Heartbeat, ListDetails};
 use crate::event::truncate::{Fit, List, shortened};
 
 /// Shortens a heartbeat to `limit` bytes. `headers` is the size of its headers in bytes.
 pub fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
-    let bytes = |heartbeat: &Heartbeat| headers + serde_json::to_vec(heartbeat).map_or(0, |json| json.len());
-    if bytes(heartbeat) <= limit {
-        return Fit::Whole;
-    }
-    while bytes(heartbeat) > limit {
-        let Heartbeat { active, notes, groups, epoch, left_out, .. } = heartbeat;
-        // The incidents are cut last: who missed an event learns of it only from them.
-        let mut lists: [(&str, &mut dyn List); 4] =
-            [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups), ("active", active)];
-        let Some(name) = lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)) else {
-            break;
+    ListDetails::default().fit(heartbeat, headers, limit)
+}
+
+impl ListDetails {
+    /// Shortens a heartbeat and these details, so that together they have `limit` bytes at most.
+    pub(crate) fn fit(&mut self, heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
+        let bytes = |details: &Self, heartbeat: &Heartbeat| {
+            headers + details.document(heartbeat).map_or(0, |json| json.get().len())
         };
-        *left_out.entry(name.to_owned()).or_default() += 1;
+        if bytes(self, heartbeat) <= limit {
+            return Fit::Whole;
+        }
+        while bytes(self, heartbeat) > limit {
+            let Some(name) = self.cut(heartbeat) else { break };
+            *heartbeat.left_out.entry(name.to_owned()).or_default() += 1;
+        }
+        if bytes(self, heartbeat) > limit {
+            heartbeat.summary = shortened(&heartbeat.summary);
+        }
+        let size = bytes(self, heartbeat);
+        if size > limit { Fit::TooLarge(size) } else { Fit::Shortened }
     }
-    if bytes(heartbeat) > limit {
-        heartbeat.summary = shortened(&heartbeat.summary);
+
+    /// Removes the least important entry. Returns the name under which `left_out` counts it.
+    fn cut(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
+        let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
+        let mut lists: [(&str, &mut dyn List); 3] =
+            [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
+        // The incidents are cut last: who missed an event learns of it only from them.
+        (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))
+            .or_else(|| self.drop_last_summary(active).then_some("summaries"))
+            .or_else(|| active.drop_last().then_some("active"))
     }
-    if bytes(heartbeat) > limit { Fit::TooLarge(bytes(heartbeat)) } else { Fit::Shortened }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::publish::event::heartbeat::EntryDetails;
 
-    #[test]
-    fn a_heartbeat_without_room_loses_its_incidents_last_and_the_worst_one_at_the_very_end() {
+    fn heartbeat() -> Heartbeat {
         let incident = |check: &str| {
             serde_json::json!({"check": check, "group": "g1", "name": "_", "state": "firing",
-                "severity": "critical", "incident": "i", "seq": 1, "since": ""})
+                "severity": "critical", "incident": check, "seq": 1, "since": ""})
         };
         let group =
             |number: u64| serde_json::json!({"name": format!("g{number}"), "domain": "", "clusters": []});
-        let whole: Heartbeat = serde_json::from_value(serde_json::json!({
+        serde_json::from_value(serde_json::json!({
             "v": 1, "timestamp": "", "status": "alerting", "summary": "", "speaker": "a", "undelivered": 0,
             "waiting": 0, "incidents": 2, "active": [incident("META_006"), incident("META_001")],
             "groups": (0..16).map(group).collect::<Vec<_>>(),
@@ -45,7 +60,48 @@ mod tests {
                 "elapsed_ms": 1},
             "monitor": {"name": "a", "version": "1", "instance": "a"},
         }))
-        .expect("a heartbeat");
+        .expect("a heartbeat")
+    }
+
+    #[test]
+    fn summaries_outlast_the_groups_and_cost_no_incident_its_place() {
+        let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
+            summary: Some(summary.repeat(9)),
+            quorum_incident: quorum_incident.map(str::to_owned),
+        };
+        let whole = ListDetails(
+            [
+                ("META_006", entry("quorum lost", None)),
+                ("META_001", entry(r#""active":[]"#, Some("META_006"))),
+            ]
+            .map(|(incident, entry)| (incident.to_owned(), entry))
+            .into(),
+        );
+        let heartbeat = Heartbeat { summary: r#""active":[]"#.to_owned(), ..heartbeat() };
+        let document = whole.document(&heartbeat).expect("JSON");
+        assert_eq!(ListDetails::of_payload(document.get().as_bytes()), whole);
+        let mut seen = Vec::new();
+        for limit in (0..=document.get().len()).rev().step_by(20) {
+            let (mut details, mut fitted) = (whole.clone(), heartbeat.clone());
+            let fit = details.fit(&mut fitted, 0, limit);
+            let document = details.document(&fitted).expect("JSON");
+            assert!(document.get().len() <= limit || matches!(fit, Fit::TooLarge(_)), "{limit}");
+            let sent = ListDetails::of_payload(document.get().as_bytes()).0;
+            assert!(sent.get("META_001").is_none_or(|entry| entry.quorum_incident.is_some()), "{limit}");
+            let summaries = sent.values().filter(|entry| entry.summary.is_some()).count() as u64;
+            assert_eq!(fitted.left_out.get("summaries").copied().unwrap_or(0), 2 - summaries, "{limit}");
+            seen.push((!fitted.groups.is_empty(), summaries, sent.len()));
+        }
+        seen.dedup();
+        assert_eq!(
+            seen,
+            [(true, 2, 2), (false, 2, 2), (false, 1, 2), (false, 0, 2), (false, 0, 1), (false, 0, 0)]
+        );
+    }
+
+    #[test]
+    fn a_heartbeat_without_room_loses_its_incidents_last_and_the_worst_one_at_the_very_end() {
+        let whole = heartbeat();
         let size = serde_json::to_vec(&whole).expect("JSON").len();
         for limit in (0..size).step_by(40) {
             let mut fitted = whole.clone();

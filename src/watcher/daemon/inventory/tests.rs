@@ -1,5 +1,6 @@
 mod broken;
 mod gate;
+mod listing;
 mod losses;
 mod writes;
 

@@ -1,0 +1,57 @@
+//! Fields that the entries of a heartbeat's list have in JSON, beyond those of [`ActiveIncident`].
+//!
+//! Other programs build [`ActiveIncident`] with struct literals, so it cannot get a field. The details travel beside
+//! the heartbeat, and move into its list when it is written.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{ActiveIncident, Heartbeat};
+use crate::publish::event::Extended;
+
+/// The further fields of one entry. Together they let a pager work from heartbeats alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EntryDetails {
+    /// The text of the page, as in the alert's events; only for a critical alert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) summary: Option<String>,
+    /// The incident of the lost quorum that this alert is part of. A pager pages for that one alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) quorum_incident: Option<String>,
+}
+
+/// The further fields of all entries, by incident.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ListDetails(pub(crate) BTreeMap<String, EntryDetails>);
+
+impl ListDetails {
+    /// Reads the details from the JSON of a heartbeat. If they cannot be read, there are none.
+    pub(crate) fn of_payload(payload: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct List {
+            active: Vec<Extended<ActiveIncident, EntryDetails>>,
+        }
+        let entries = serde_json::from_slice(payload).map(|list: List| list.active).unwrap_or_default();
+        Self(entries.into_iter().map(|entry| (entry.base.incident, entry.more)).collect())
+    }
+
+    /// Returns the JSON of a heartbeat with these details.
+    pub(crate) fn document(&self, heartbeat: &Heartbeat) -> serde_json::Result<Box<RawValue>> {
+        let with_details = |entry: &ActiveIncident| Extended {
+            base: entry.clone(),
+            more: self.0.get(&entry.incident).cloned().unwrap_or_default(),
+        };
+        let list = serde_json::to_string(&heartbeat.active.iter().map(with_details).collect::<Vec<_>>())?;
+        let rest = serde_json::to_string(&Heartbeat { active: Vec::new(), ..heartbeat.clone() })?;
+        // A JSON value would sort the fields. No name or note can contain this text, because their quotes are escaped.
+        RawValue::from_string(rest.replacen(r#""active":[]"#, &format!(r#""active":{list}"#), 1))
+    }
+
+    /// Removes the summary of the last of these entries that has one. Returns whether there was one.
+    pub(super) fn drop_last_summary(&mut self, entries: &[ActiveIncident]) -> bool {
+        let summary = |entry: &ActiveIncident| self.0.get_mut(&entry.incident)?.summary.take();
+        entries.iter().rev().find_map(summary).is_some()
+    }
+}

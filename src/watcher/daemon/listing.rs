@@ -1,0 +1,37 @@
+//! What heartbeats say about each critical alert, so that a pager needs no events.
+
+use std::collections::BTreeMap;
+
+use crate::decide::alert::{Alert, AlertTable};
+use crate::decide::check::{Severity, Verdict};
+use crate::pipeline::{Pipeline, Step};
+use crate::publish::event::LIST_MAX;
+use crate::publish::event::heartbeat::{EntryDetails, ListDetails, worst_first};
+
+/// The summaries of the critical alerts in the last heartbeat, by incident, each with the seq of its alert then.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Summaries(BTreeMap<String, (u64, String)>);
+
+impl Summaries {
+    /// Returns the details for the heartbeat of the pipeline's last step.
+    pub(super) fn details(&mut self, pipeline: &Pipeline, step: &Step) -> ListDetails {
+        let mut before = std::mem::take(&mut self.0);
+        let mut details = ListDetails::default();
+        for alert in listed_as_critical(pipeline.alert_table()) {
+            // An alert stays open through epochs that do not show its fault. Words made from those would lack the
+            // cause, or say "s3 is offline. 3 of 3 peers online", so the last ones stay until there is an event.
+            let kept = before
+                .remove(&alert.incident)
+                .filter(|(seq, _)| *seq == alert.sequence && alert.verdict != Verdict::Fault);
+            let summary = kept.map(|(_, summary)| summary).or_else(|| pipeline.summary_of(alert, step));
+            self.0.extend(summary.clone().map(|summary| (alert.incident.clone(), (alert.sequence, summary))));
+            let quorum_incident = alert.quorum_incident().map(str::to_owned);
+            details.0.insert(alert.incident.clone(), EntryDetails { summary, quorum_incident });
+        }
+        details
+    }
+}
+
+fn listed_as_critical(alerts: &AlertTable) -> impl Iterator<Item = &Alert> {
+    worst_first(alerts).into_iter().take(LIST_MAX).filter(|alert| alert.severity() == Severity::Critical)
+}
