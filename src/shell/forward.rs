@@ -71,11 +71,20 @@ pub(crate) struct ForwardConfig {
     pub(crate) pagerduty_url: Option<Secret>,
     /// One for all webhooks, or one for each.
     pub(crate) templates: Vec<PathBuf>,
+    /// Whether webhooks and Slack get only what PagerDuty gets.
+    pub(crate) only_critical: bool,
 }
 
 impl ForwardConfig {
     pub(crate) fn new(options: ForwardOptions) -> Self {
-        Self { options, slack: Vec::new(), pagerduty: Vec::new(), pagerduty_url: None, templates: Vec::new() }
+        Self {
+            options,
+            slack: Vec::new(),
+            pagerduty: Vec::new(),
+            pagerduty_url: None,
+            templates: Vec::new(),
+            only_critical: false,
+        }
     }
 }
 
@@ -97,7 +106,7 @@ pub(crate) async fn run(
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
     let connection = &connection.beside_state(saver.path.as_deref());
     let status = StatusLine::of(env);
-    let mut forward = forwarder(&receivers, options, clock.now());
+    let mut forward = forwarder(&receivers, config, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
         forward.await_history(clock.now());
@@ -159,7 +168,7 @@ pub(crate) async fn test(
 ) -> Result<Vec<(String, Answer, String)>, Failure> {
     let receivers = receivers(config, env)?;
     let now = Clock::new().now();
-    let mut forward = forwarder(&receivers, &config.options, now);
+    let mut forward = forwarder(&receivers, config, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
@@ -184,8 +193,11 @@ fn names(receivers: &[Receiver]) -> Vec<(ReceiverKind, String)> {
     receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
 }
 
-fn forwarder(receivers: &[Receiver], options: &ForwardOptions, now: Stamp) -> Forward {
-    let mut forward = Forward::new(names(receivers), options.rules.clone(), now);
+fn forwarder(receivers: &[Receiver], config: &ForwardConfig, now: Stamp) -> Forward {
+    let mut forward = Forward::new(names(receivers), config.options.rules.clone(), now);
+    if config.only_critical {
+        forward.set_only_critical();
+    }
     for (number, receiver) in receivers.iter().enumerate() {
         forward.identify(number, &receiver.fingerprint());
         forward.set_audience(number, receiver.format.audience());

@@ -141,6 +141,8 @@ pub struct Forward {
     /// What pagers and chats were told of.
     paged: Told,
     shown: Told,
+    /// What webhooks and chats were told of, if they get only critical alerts.
+    only_critical: Option<Told>,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -171,6 +173,7 @@ impl Forward {
             sequences: Sequences::default(),
             paged: Told::default(),
             shown: Told::default(),
+            only_critical: None,
             changes: 0,
             revision: 0,
             logged_full: false,
@@ -568,8 +571,12 @@ impl Forward {
             has_gap,
             in_time_until: (!notice.is_late).then(|| now.plus(IN_TIME)),
         };
-        let audiences = self.audiences(&notice, !unwanted);
-        for receiver in self.receivers.iter_mut().filter(|receiver| audiences.contains(&receiver.audience)) {
+        let recipients = self.recipients(&notice, !unwanted);
+        for receiver in self
+            .receivers
+            .iter_mut()
+            .filter(|receiver| recipients.include(receiver.audience, receiver.kind()))
+        {
             if is_end || !delivery.is_warning {
                 receiver.reach.expect(&notice);
             }

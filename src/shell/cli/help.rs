@@ -171,7 +171,7 @@ Examples:
   metawatch forward --context system --alertmanager http://127.0.0.1:9093
   metawatch forward --context system --webhook https://pager.example/hook \\
     --webhook-header 'Authorization: Bearer env://PAGER_TOKEN'
-  metawatch forward --creds app.creds --webhook env://PAGER_URL --only-firing
+  metawatch forward --creds app.creds --webhook env://PAGER_URL --only-critical
   metawatch forward --context system --slack env://HOOK --pagerduty env://KEY
   metawatch forward --test --alertmanager http://127.0.0.1:9093
 
@@ -179,7 +179,8 @@ Alertmanager: every open alert is posted once a minute, and its end at once.
   The labels are alertname, severity, group, peer and system.
   If heartbeats stop, MetawatchQuiet fires; open alerts stay open for --keep.
 
-PagerDuty gets critical alerts and their ends, and Slack a message for every event. For Teams, Discord and \
+PagerDuty gets critical alerts and their ends, and Slack a message for every event. With --only-critical, \
+Slack and webhooks get the same as PagerDuty. For Teams, Discord and \
 others, give a --webhook-template: `metawatch example` lists some.
 
 Webhook: every event is posted at least once, in the format of `metawatch schema`. The events of one \

@@ -33,6 +33,10 @@ pub(crate) struct ReceiverFlags {
     /// Jinja template for the body: one for all webhooks, or one for each in the same order
     #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", hide_env_values = true, value_name = "FILE|none")]
     webhook_template: Vec<PathBuf>,
+    /// Send webhooks and Slack only critical alerts and their ends, as PagerDuty gets them; an Alertmanager still gets all
+    #[arg(long, env = "METAWATCH_ONLY_CRITICAL", hide_env_values = true)]
+    #[arg(value_parser = clap::builder::FalseyValueParser::new())]
+    only_critical: bool,
 }
 
 /// Posts alerts to receivers until SIGINT or SIGTERM.
@@ -41,7 +45,7 @@ pub(super) fn run(
     place: &Place<'_>,
     out: &mut Out,
 ) -> Result<u8, Failure> {
-    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template } = receivers;
+    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template, only_critical } = receivers;
     let is_test = flags.test;
     let config = ForwardConfig {
         options: flags.into_options(),
@@ -49,6 +53,7 @@ pub(super) fn run(
         pagerduty: ForwardFlags::addresses(&pagerduty),
         pagerduty_url: pagerduty_url.filter(|url| !url.expose().is_empty()),
         templates: webhook_template,
+        only_critical,
     };
     if is_test {
         return test_receivers(&config, place.env, out);

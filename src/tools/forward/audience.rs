@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::notice::Notice;
 use super::webhook::LANES_MAX;
-use super::{Forward, is_critical, is_folded};
+use super::{Forward, ReceiverKind, is_critical, is_folded};
 use crate::decide::alert::State;
 
 /// Who reads what a receiver gets.
@@ -40,18 +40,54 @@ impl Told {
     }
 }
 
+/// Who gets a notice.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recipients {
+    programs: bool,
+    chats: bool,
+    pagers: bool,
+    /// With `--only-critical`, this decides for all webhooks and chats.
+    only_critical: Option<bool>,
+}
+
+impl Recipients {
+    pub(super) fn include(self, audience: Audience, kind: ReceiverKind) -> bool {
+        match (audience, kind) {
+            (Audience::Pager, _) => self.pagers,
+            (Audience::Chat, _) => self.only_critical.unwrap_or(self.chats),
+            (Audience::Program, ReceiverKind::Webhook) => self.only_critical.unwrap_or(self.programs),
+            // An Alertmanager routes by the severity itself.
+            (Audience::Program, ReceiverKind::Alertmanager) => self.programs,
+        }
+    }
+}
+
 impl Forward {
-    /// Returns the audiences that get a notice. `is_wanted` is false if `--only-firing` leaves it out.
-    pub(super) fn audiences(&mut self, notice: &Notice, is_wanted: bool) -> Vec<Audience> {
+    /// Lets webhooks and chats get only what a pager gets. Call this before [`Self::restore`].
+    pub(crate) fn set_only_critical(&mut self) {
+        self.only_critical = Some(Told::default());
+    }
+
+    /// Continues `--only-critical` after a restart. If the last run was without it, the receivers have seen every
+    /// open alert begin, so they get those ends, too.
+    pub(super) fn restore_only_critical(&mut self, saved: Option<Told>) {
+        if let Some(told) = &mut self.only_critical {
+            *told = saved.unwrap_or_else(|| Told(self.followed.keys().cloned().collect()));
+        }
+    }
+
+    /// Returns who gets a notice. `is_wanted` is false if `--only-firing` leaves it out.
+    pub(super) fn recipients(&mut self, notice: &Notice, is_wanted: bool) -> Recipients {
         // An end that only heartbeats show does not name the lost quorum.
         let ends_folded = notice.state == State::Resolved
             && self.followed.get(&notice.incident).is_some_and(|followed| is_folded(&followed.labels));
         let is_own = !is_folded(&notice.labels) && !ends_folded;
-        let gets = [
-            (Audience::Program, is_wanted),
-            (Audience::Chat, self.shown.admits(notice, is_own && is_wanted)),
-            (Audience::Pager, self.paged.admits(notice, is_own && is_critical(&notice.labels))),
-        ];
-        gets.into_iter().filter(|(_, gets)| *gets).map(|(audience, _)| audience).collect()
+        let pages = is_own && is_critical(&notice.labels);
+        Recipients {
+            programs: is_wanted,
+            chats: self.shown.admits(notice, is_own && is_wanted),
+            pagers: self.paged.admits(notice, pages),
+            only_critical: self.only_critical.as_mut().map(|told| told.admits(notice, pages)),
+        }
     }
 }

@@ -68,6 +68,13 @@ impl Receiver {
         }
     }
 
+    pub(super) fn kind(&self) -> ReceiverKind {
+        match self.backlog {
+            Backlog::States(_) => ReceiverKind::Alertmanager,
+            Backlog::Events(_) => ReceiverKind::Webhook,
+        }
+    }
+
     /// When the next post is due, whatever the pauses.
     pub(super) fn next_at(&self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<Stamp> {
         match &self.backlog {

@@ -45,6 +45,8 @@ pub struct SavedForward {
     paged: Told,
     #[serde(default)]
     shown: Told,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    only_critical: Option<Told>,
 }
 
 /// An alert in its current state.
@@ -117,6 +119,7 @@ impl Forward {
             known_until: self.catch_up.known_until.clone(),
             paged: self.paged.clone(),
             shown: self.shown.clone(),
+            only_critical: self.only_critical.clone(),
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             names: self.names.clone().into_iter().collect(),
@@ -153,6 +156,7 @@ impl Forward {
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
         self.catch_up.known_until = saved.known_until;
         (self.paged, self.shown) = (saved.paged, saved.shown);
+        self.restore_only_critical(saved.only_critical);
         self.last_beats = saved.last_beats.into_iter().collect();
         self.names = saved.names.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.

@@ -18,6 +18,7 @@ use crate::stamp::Stamp;
 
 mod cuts;
 mod gaps;
+mod only_critical;
 mod refusals;
 mod restart;
 mod silence;

@@ -68,6 +68,7 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     let cluster = alone(Layout::cluster(1)).await;
     let (slack, pagerduty) = (vendor(slack).await, vendor(pagerduty).await);
     let (discord, teams) = (vendor(discord).await, vendor(teams).await);
+    let urgent = vendor(|_| true).await;
     let shipped = |name: &str| format!("{}/examples/deploy/{name}.json.j2", env!("CARGO_MANIFEST_DIR"));
     let (state, templates) = (cluster.folder().join("forward"), ["discord", "teams"].map(shipped));
     let flags = [
@@ -79,6 +80,9 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     .concat();
     let forwarder = Forwarder::start(&cluster, &flags);
     forwarder.says("forwarding to pagerduty").await;
+    let only_critical =
+        Forwarder::start(&cluster, &["--webhook", &urgent.1, "--only-critical", "--state", "none"]);
+    only_critical.says("forwarding to webhook").await;
     let mut events = [event(1, "firing"), event(2, "firing"), event(3, "firing"), event(4, "resolved")];
     let counts = json!({"unavailable": 5, "no_margin": 936});
     events[0]["severity"] = "warning".into();
@@ -102,6 +106,8 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     assert!(odd.contains("&lt;!channel&gt;") && !odd.contains('<'), "{odd}");
     let odd = &discord.0.sent(4).await[2].1;
     assert!(odd["allowed_mentions"] == json!({"parse": []}) && odd.to_string().matches('`').count() == 6);
+    let posts = urgent.0.sent(3).await;
+    assert!(posts.iter().take(3).map(|(_, post)| &post["seq"]).eq([2, 3, 4]), "{posts:#?}");
     let pages = pagerduty.0.sent(3).await;
     assert!(pages.iter().map(|(_, page)| &page["event_action"]).eq(["trigger", "trigger", "resolve"]));
     assert!(

@@ -22,18 +22,18 @@ fn unheard(incident: &str, seq: u64, state: State, now: u64) -> Value {
 }
 
 impl Stage {
-    fn raw(&mut self, event: &Value) {
+    pub(super) fn raw(&mut self, event: &Value) {
         self.forward.event(&serde_json::from_value(event.clone()).unwrap(), &event.to_string(), at(self.now));
     }
 
-    fn folded(&mut self, incident: &str, seq: u64, state: State) {
+    pub(super) fn folded(&mut self, incident: &str, seq: u64, state: State) {
         let mut event = unheard(incident, seq, state, self.now);
         event["quorum_incident"] = "q".into();
         self.raw(&event);
         self.post(|_| OK);
     }
 
-    fn keys_at(&self, receiver: usize) -> Vec<&str> {
+    pub(super) fn keys_at(&self, receiver: usize) -> Vec<&str> {
         self.posts
             .iter()
             .filter(|(_, post)| post.receiver == receiver)
