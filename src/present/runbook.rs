@@ -47,17 +47,30 @@ impl Entry {
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
-    /// Returns the entry with the part about this cause, or with all parts.
+    /// Returns the entry with the part about this cause. Without a cause, it ends with a list of the causes.
     pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
         let mut text = style.paint(Tone::Strong, &format!("{}: {}", self.code, self.title)) + "\n";
         text += &paragraphs(self.body.split("\n### ").next().unwrap_or_default(), style, columns);
-        for (heading, part) in self.parts() {
-            if cause.is_none_or(|cause| causes_in(heading).any(|own| own == cause)) {
-                text += &format!("\n{}\n", style.paint(Tone::Strong, &format!("Cause: {}", heading.trim())));
-                text += &paragraphs(part, style, columns);
-            }
+        let Some(cause) = cause else { return text + &self.list_of_causes(style, columns) };
+        for (heading, part) in self.parts().filter(|(heading, _)| causes_in(heading).any(|own| own == cause))
+        {
+            text += &format!("\n{}\n", style.paint(Tone::Strong, &format!("Cause: {}", heading.trim())));
+            text += &paragraphs(part, style, columns);
         }
         text
+    }
+
+    /// Lists the causes, each with the first sentence about it. Empty if the entry has no parts.
+    fn list_of_causes(&self, style: Style, columns: usize) -> String {
+        let Some(first) = self.causes().next() else { return String::new() };
+        let mut text = format!("\n{}\n", style.paint(Tone::Strong, "Causes"));
+        for (heading, part) in self.parts() {
+            let paragraph = part.trim_start().lines().next().unwrap_or_default();
+            let sentence = paragraph.split_inclusive(". ").next().unwrap_or_default().trim_end();
+            let lines = wrapped(&format!("{}: {sentence}", heading.trim()), columns.saturating_sub(4));
+            text += &format!("  {}\n", lines.join("\n    "));
+        }
+        text + &format!("\nTo see what to do, name the cause: metawatch explain {} {first}\n", self.code)
     }
 }
 
@@ -65,12 +78,25 @@ fn causes_in(heading: &str) -> impl Iterator<Item = &str> {
     heading.split(',').map(str::trim)
 }
 
-/// Wraps paragraphs of one line each. The text of a step stands to the right of its label.
+/// Wraps paragraphs of one line each. The text of a step stands to the right of its label. The lines of a code block
+/// are never wrapped, so that they can be copied.
 fn paragraphs(markdown: &str, style: Style, columns: usize) -> String {
     const INDENT: usize = 11;
     let mut text = String::new();
-    let mut indent = 2;
+    let (mut indent, mut is_code) = (2, false);
     for paragraph in markdown.lines().filter(|line| !line.trim().is_empty()) {
+        let is_fence = paragraph.starts_with("```");
+        if !is_code && !text.is_empty() {
+            text.push('\n');
+        }
+        is_code ^= is_fence;
+        if is_fence {
+            continue;
+        }
+        if is_code {
+            text += &format!("{:indent$}  {paragraph}\n", "");
+            continue;
+        }
         let step =
             STEPS.iter().find_map(|step| Some((*step, paragraph.strip_prefix(&format!("**{step}:** "))?)));
         let (mut label, words) = step.unwrap_or(("", paragraph));
@@ -108,16 +134,28 @@ mod tests {
             let causes: Vec<_> = entry.causes().map(Some).collect();
             for cause in causes.into_iter().chain([None]) {
                 let text = entry.text(cause, Style::new(false), 80);
-                for step in STEPS {
+                let is_a_list = cause.is_none() && entry.causes().next().is_some();
+                for step in STEPS.into_iter().filter(|_| !is_a_list) {
                     assert!(text.contains(&format!("\n  {step} ")), "{step} is missing:\n{text}");
                 }
-                assert!(!text.contains("**") && !text.contains("]("), "markup is left:\n{text}");
+                assert!(
+                    !["**", "](", "```"].iter().any(|mark| text.contains(mark)),
+                    "markup is left:\n{text}"
+                );
                 assert!(text.lines().all(|line| line.chars().count() <= 80), "too wide:\n{text}");
             }
             for (heading, part) in entry.parts() {
                 assert!(part.contains("**Confirm:** ") && part.contains("**Do:** "), "{heading}");
             }
         }
+    }
+
+    #[test]
+    fn a_code_block_stands_apart_and_is_never_wrapped() {
+        let markdown = "\nIt is down.\n\n**Do:** start it again.\n\n```sh\n# On its host\nsystemctl start nats\n```\n\nWait.\n";
+        let expected = "  It is down.\n\n  Do       start it\n           again.\n\n             # On its host\n             \
+                        systemctl start nats\n\n           Wait.\n";
+        assert_eq!(paragraphs(markdown, Style::new(false), 22), expected);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The released flags, the help, and how a command line is parsed. The commands are in [`super::commands`].
 
+pub(crate) mod brief;
 mod delivery;
 mod forward;
 pub(crate) mod help;

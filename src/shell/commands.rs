@@ -1,7 +1,8 @@
 //! The commands, one file each: they turn flags into settings of the core, and write the results.
 //!
 //! A command is a variant of `Action`. Its arguments are one private struct in its file, which flattens the
-//! released flags of [`cli`] beside newer ones. Help, manual page and completions follow from them.
+//! released flags of [`cli`] beside newer ones. `--help`, the manual page and the completions follow from
+//! them. What `-h` prints is in `cli::brief`.
 
 pub(crate) mod check;
 #[cfg(unix)]
@@ -34,6 +35,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 pub use crate::compat::shell::cli::run;
 use crate::present::report::json;
 use crate::publish::event::AlertEvent;
+use crate::shell::cli::brief::with_brief_help;
 use crate::shell::cli::{self, ListenFlags, OutputFlags, Refused, RuleFlags, VERSION, help};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectFlags, Env};
@@ -42,7 +44,7 @@ use crate::shell::terminal::report::{self, Out};
 use place::Place;
 
 #[derive(Debug, Parser)]
-#[command(name = "metawatch", version = VERSION, about, after_help = help::TOP, after_long_help = help::TOP_LONG)]
+#[command(name = "metawatch", version = VERSION, about, after_long_help = help::TOP_LONG)]
 #[command(long_about = None, disable_help_subcommand = true, max_term_width = 110)]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
@@ -57,62 +59,62 @@ pub(crate) struct CommandLine {
 pub(crate) enum Action {
     /// Start a cluster on this machine, break it, and show what metawatch reports
     #[cfg(unix)]
-    #[command(display_order = 1, after_help = help::DEMO)]
+    #[command(display_order = 12, after_help = help::DEMO)]
     Demo {
         /// Keep the cluster running until Ctrl-C, so that you can try things on it
         #[arg(long)]
         keep: bool,
     },
     /// Watch until stopped, and publish alerts on NATS
-    #[command(display_order = 2, after_help = help::RUN)]
+    #[command(display_order = 1, after_help = help::RUN)]
     Run(Box<run::RunArgs>),
     /// Check everything that `run` needs (permissions, servers, subscribers) and show what is missing
-    #[command(display_order = 3, after_help = help::DOCTOR)]
+    #[command(display_order = 7, after_help = help::DOCTOR)]
     Doctor(Box<doctor::DoctorArgs>),
     /// Check once and exit with the verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
-    #[command(display_order = 4, after_help = help::CHECK)]
+    #[command(display_order = 2, after_help = help::CHECK)]
     Check(check::CheckArgs),
     /// Show all meta groups: leaders, peers, and what the servers report about them
-    #[command(display_order = 5, after_help = help::VIEW)]
+    #[command(display_order = 3, after_help = help::VIEW)]
     View(view::ViewArgs),
     /// Replay a recording, and print the alerts that `run` would have published
-    #[command(display_order = 9, after_help = help::REPLAY)]
+    #[command(display_order = 11, after_help = help::REPLAY)]
     Replay(replay::ReplayArgs),
     /// Print the alert events that a running metawatch publishes, one line each
     #[command(display_order = 10, after_help = help::LISTEN)]
     Listen(ListenFlags),
     /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks, to page people
-    #[command(display_order = 11, after_help = help::FORWARD)]
+    #[command(display_order = 8, after_help = help::FORWARD)]
     Forward(Box<forward::ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
-    #[command(display_order = 7, after_help = impact::HELP)]
+    #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
     /// Tell whether servers can stop without costing a quorum
-    #[command(display_order = 8, after_help = ok_to_stop::HELP)]
+    #[command(display_order = 6, after_help = ok_to_stop::HELP)]
     OkToStop(ok_to_stop::StopArgs),
     /// List open and closed incidents with their time, duration, cause and impact
-    #[command(display_order = 6, after_help = history::HELP)]
+    #[command(display_order = 9, after_help = history::HELP)]
     History(history::HistoryArgs),
     /// Print the runbook entry for an alert: what it means, how to confirm it, and what to do
-    #[command(display_order = 6, after_help = explain::HELP)]
+    #[command(display_order = 4, after_help = explain::HELP)]
     Explain(explain::ExplainArgs),
     /// List the files for deploying metawatch, or print one
-    #[command(display_order = 12, after_help = example::HELP)]
+    #[command(display_order = 13, after_help = example::HELP)]
     Example(example::ExampleArgs),
     /// Print the JSON Schema of the alert event
-    #[command(display_order = 13, after_help = help::SCHEMA)]
+    #[command(display_order = 14, after_help = help::SCHEMA)]
     Schema,
     /// Print the completion script for a shell
-    #[command(display_order = 14, after_help = help::COMPLETIONS)]
+    #[command(display_order = 15, after_help = help::COMPLETIONS)]
     Completions {
         /// The shell
         shell: clap_complete::Shell,
     },
     /// Print the manual page
-    #[command(display_order = 15, after_help = help::MAN)]
+    #[command(display_order = 16, after_help = help::MAN)]
     Man,
     /// Install the manual page and the shell completions
-    #[command(display_order = 16, after_help = help::INSTALL_DOCS)]
+    #[command(display_order = 17, after_help = help::INSTALL_DOCS)]
     InstallDocs {
         /// Install into share/ in this folder [default: /usr/local for root, else ~/.local]
         #[arg(long, value_name = "FOLDER")]
@@ -122,7 +124,9 @@ pub(crate) enum Action {
 
 impl CommandLine {
     pub(crate) fn read(words: &[OsString]) -> Result<Self, Refused> {
-        cli::read(&command_line(), words, |line: &mut Self| line.action.as_mut()?.rules())
+        let wants_all = words.iter().any(|word| word == "--help");
+        let command = if wants_all { command_line() } else { with_brief_help(command_line()) };
+        cli::read(&command, words, |line: &mut Self| line.action.as_mut()?.rules())
     }
 }
 
@@ -189,7 +193,7 @@ pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env:
     let is_service = matches!(action, Some(Action::Run(_) | Action::Forward(_)));
     let done = match action {
         Some(action) => action.run(&place, &mut out),
-        None => out.write(&command_line().render_help().to_string()).map(|()| 0),
+        None => out.write(&with_brief_help(command_line()).render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {
         report::failed(&failure);

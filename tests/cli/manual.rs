@@ -14,7 +14,7 @@ fn pages_in(folder: &str) -> Vec<PathBuf> {
 }
 
 fn pages() -> Vec<PathBuf> {
-    ["", ".github", "docs", "docs/internals"].map(pages_in).concat()
+    ["", ".github", "docs", "docs/internals", "examples"].map(pages_in).concat()
 }
 
 /// Returns the page without its code blocks.
@@ -54,7 +54,7 @@ fn every_link_leads_somewhere_and_every_page_is_linked() {
 #[test]
 fn every_entry_that_a_page_names_can_be_printed() {
     let named =
-        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|evacuate|interest)(?: [a-z_]+`)?)").unwrap();
+        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|evacuate|interest|lost-store|rebuild|stale-voters)(?: [a-z_]+`)?)").unwrap();
     let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {
@@ -67,14 +67,25 @@ fn every_entry_that_a_page_names_can_be_printed() {
 fn explain_prints_an_entry_or_one_cause_of_it() {
     let codes: Vec<&str> = metawatch::check::CHECKS.iter().map(|check| check.code).collect();
     check(&["explain"], "", 0, &codes, &[]);
-    let all = ["META_001: a peer is offline", "Cause: stopping", "`dmesg -T`", "`df -h`"];
-    let whole = check(&["explain", "meta_001"], "", 0, &all, &[]);
-    assert!(!whole.out.contains("META_002"), "{}", whole.out);
-    let words = ["`metawatch ok-to-stop`", "Cause: crashed,", "`systemctl status nats-server`"];
+    let listed =
+        check(&["explain", "meta_001"], "", 0, &["META_001: a peer is offline", "\nCauses\n"], &[]).out;
+    assert!(!listed.contains("META_002") && !listed.contains("Cause:"), "{listed}");
+    assert!(listed.lines().count() <= 45, "{listed}");
+    let runbook = prose(&Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/runbook.md"));
+    let entry = runbook.split("\n## ").find(|entry| entry.starts_with("META_001:")).unwrap();
+    let headings: Vec<&str> = entry.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    assert!(headings.len() > 10, "{headings:?}");
+    for heading in headings {
+        assert!(listed.contains(&format!("\n  {heading}: ")), "{heading}:\n{listed}");
+        for cause in heading.split(", ") {
+            check(&["explain", "META_001", cause], "", 0, &[&format!("Cause: {heading}\n"), "\n  Do "], &[]);
+        }
+    }
+    let words = ["metawatch ok-to-stop", "Cause: crashed,", "systemctl status nats-server", "dmesg -T"];
     let one = check(&["explain", "META_001", "crashed"], "", 0, &words, &[]);
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
     // A page may name the cause of any alert.
-    check(&["explain", "META_006", "too_few_members"], "", 0, &["`nats server cluster rescue`"], &[]);
+    check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
 }
 
 #[test]

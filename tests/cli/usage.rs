@@ -19,12 +19,7 @@ const COMMANDS: [&str; 11] = [
 #[test]
 fn every_command_explains_itself_with_an_example() {
     let help = super::run(&["-h"], "").out;
-    let list =
-        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let commands: Vec<&str> = list
-        .filter(|line| !line.starts_with("   "))
-        .filter_map(|line| line.split_whitespace().next())
-        .collect();
+    let commands = listed_commands(&help);
     assert!(commands.len() >= COMMANDS.len(), "{help}");
     for command in commands {
         for help in ["-h", "--help"] {
@@ -40,6 +35,48 @@ fn every_command_explains_itself_with_an_example() {
     let offline = check(&["schema", "--help"], "", 0, &[], &[]);
     assert!(!offline.out.contains("--creds"), "a command without a connection does not explain one");
     check(&["replay", "--help"], "", 0, &["--connection-name"], &[]);
+}
+
+/// Returns the commands in the order in which this help lists them.
+fn listed_commands(help: &str) -> Vec<&str> {
+    let list = help.split_once("Commands:\n").unwrap().1.split_once("\n\n").unwrap().0;
+    list.lines()
+        .filter(|line| !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next())
+        .collect()
+}
+
+#[test]
+fn the_short_help_fits_a_screen_and_names_only_flags_that_exist() {
+    let help = |words: &[&str]| {
+        let said = super::Said::from(metawatch(words).env("COLUMNS", "80").output().expect("it runs"));
+        assert_eq!((said.code, said.err.as_str()), (Some(0), ""), "{words:?}");
+        said.out
+    };
+    // The prompt takes the last of 24 lines.
+    let fits = |text: &str| text.lines().count() < 24 && text.lines().all(|line| line.chars().count() <= 80);
+    let (short, long) = (help(&["-h"]), help(&["--help"]));
+    assert!(fits(&short) && help(&[]) == short, "{short}");
+    let commands = listed_commands(&long);
+    assert_eq!(listed_commands(&short), commands);
+    assert_eq!(commands[..6], ["run", "check", "view", "explain", "impact", "ok-to-stop"]);
+    for command in commands {
+        let (short, long) = (help(&[command, "-h"]), help(&[command, "--help"]));
+        assert!(fits(&short) && short.contains(&format!("Usage: metawatch {command}")), "{short}");
+        assert!(long.contains("--verbose") && !short.contains("--verbose"), "{command}");
+        for line in short.lines().map(str::trim).filter(|line| line.starts_with('-')) {
+            let flag = line.split("  ").next().unwrap();
+            assert!(long.lines().any(|line| line.trim() == flag), "{command} has no {flag}");
+        }
+    }
+    for (command, daily) in [
+        ("run", ["--context", "--listen", "--planned-grace"]),
+        ("check", ["--context", "--format", "--deadline"]),
+        ("ok-to-stop", ["--wait", "--keep-messages", "--ignore"]),
+        ("forward", ["--alertmanager", "--slack", "--only-critical"]),
+    ] {
+        check(&["--context", "system", command, "-h"], "", 0, &daily, &[]);
+    }
 }
 
 #[test]

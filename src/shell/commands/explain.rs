@@ -22,7 +22,7 @@ const COLUMNS: usize = 80;
 pub(crate) struct ExplainArgs {
     /// The code of an alert, such as META_001; without one, all entries are listed
     code: Option<String>,
-    /// The cause that the alert names, such as crashed; without one, all causes are explained
+    /// The cause that the alert names, such as crashed; without one, the causes are listed
     cause: Option<String>,
 }
 
