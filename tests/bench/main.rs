@@ -27,6 +27,7 @@ mod figures;
 #[path = "../simulation/election/fleet.rs"]
 mod fleet;
 mod fuzz;
+mod growth;
 mod hardship;
 mod inventory;
 mod memory;
@@ -59,6 +60,7 @@ usage: bench COMMAND [OPTIONS]
 
 commands:
   core     what a reply costs the core, with and without the checks of load, at 3 to 10,000 servers; needs no server
+  growth   how the time for a full outbox and for the status page grows from 1,000 to 10,000; needs no server
   epoch    how soon after the last reply an epoch ends, and how soon after the request that reply comes (3 servers)
   check    `metawatch check` as a whole process, next to a client that only asks, and to the nats CLI
   alert    from a server's announcement that it stops to the critical alert
@@ -285,6 +287,9 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     };
     if wanted("core") {
         core::run(&mut io::stdout().lock())?;
+    }
+    if wanted("growth") {
+        growth::run()?;
     }
     if wanted("epoch") {
         epoch::run().await?;

@@ -44,8 +44,8 @@ struct Alone {
     stopped: Option<i64>,
     /// All effects with their times, except log lines.
     trace: String,
-    /// The duration of the longest call.
-    longest: Duration,
+    /// The most events that one call has decided.
+    most_at_once: usize,
 }
 
 fn stamp(millis: i64) -> Stamp {
@@ -114,7 +114,7 @@ impl Alone {
             lines: Vec::new(),
             stopped: None,
             trace: String::new(),
-            longest: Duration::ZERO,
+            most_at_once: 0,
         }
     }
 
@@ -135,8 +135,9 @@ impl Alone {
     }
 
     fn wake(&mut self, wake: Wake) {
-        let (effects, took) = crate::support::timed(|| self.daemon.handle(wake, stamp(self.now)));
-        self.longest = self.longest.max(took);
+        let effects = self.daemon.handle(wake, stamp(self.now));
+        let decided = effects.iter().filter(|effect| matches!(effect, Effect::Announce(_))).count();
+        self.most_at_once = self.most_at_once.max(decided);
         self.wake_at = self.daemon.next_wake(stamp(self.now));
         for effect in effects {
             self.trace.extend(outline(&effect).map(|effect| format!("{} {effect}\n", self.now)));
@@ -418,14 +419,13 @@ fn a_list_of_thousands_of_dead_peers_holds_up_nothing_and_every_one_of_them_is_t
     crate::support::lower_priority();
     let mut alone = Alone::new(3_000);
     alone.fail(2_999);
-    alone.longest = Duration::ZERO;
     // Each epoch publishes a part of the alerts.
     alone.pass_until(60_000, |alone| alone.arrived_about(State::Firing) == 2_999);
     assert!(alone.longest_quiet() <= 1_000);
     let last = &alone.heartbeats.last().expect("a heartbeat").1;
     assert_eq!((last.undelivered, last.overflow), (0, 0));
-    // Handling all 10,000 at once took 37 s. A part takes 1 s.
-    assert!(alone.longest < Duration::from_secs(15), "{:?}", alone.longest);
+    // Building an event is the costly part, so their number bounds the time of a call.
+    assert!((1..=256).contains(&alone.most_at_once), "{} events in one call", alone.most_at_once);
 }
 
 #[test]

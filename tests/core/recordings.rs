@@ -41,11 +41,11 @@ pub(crate) fn all() -> &'static [Recording] {
 }
 
 /// A real outage.
-struct Outage {
-    server: String,
+pub(crate) struct Outage {
+    pub(crate) server: String,
     how: String,
-    from: i64,
-    to: Option<i64>,
+    pub(crate) from: i64,
+    pub(crate) to: Option<i64>,
 }
 
 /// Returns the name of a recording from its path, such as `R_crash-2.14.6`.
@@ -55,7 +55,7 @@ fn name_of(file: &Path) -> String {
 }
 
 /// Returns the outages of a recording that happened on the day of `day` (any moment of it).
-fn outages(recording: &str, day: &str) -> Vec<Outage> {
+pub(crate) fn outages(recording: &str, day: &str) -> Vec<Outage> {
     let at = |time: &str| parse_wall_ns(&format!("{}T{time}Z", &day[..10]));
     let truth = std::fs::read_to_string(path("recordings/truth.txt")).expect("the truth");
     let mut outages = Vec::new();

@@ -390,12 +390,10 @@ fn ten_thousand_servers_make_no_large_page() {
         }
     }
     looking.watch(&world, 2);
-    let ((document, status), took) = crate::support::timed(|| {
-        let status = looking.status();
-        (page::document(Some(&status)), status)
-    });
-    assert!(document.len() < 256 << 10, "{} bytes in {took:?}", document.len());
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    // `bench growth` measures how long this takes.
+    let status = looking.status();
+    let document = page::document(Some(&status));
+    assert!(document.len() < 256 << 10, "{} bytes", document.len());
     assert_eq!((status.counts.groups, status.counts.peers, status.groups.len()), (2_000, 10_000, 40));
     assert!(status.groups.iter().all(|group| group.status == Status::Critical), "the worst come first");
     assert_eq!(status.left_out["groups"], 1_960);

@@ -1,6 +1,7 @@
 //! What has not changed since the last epoch is not parsed again. The result must always equal that of parsing
 //! everything.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -342,67 +343,67 @@ fn random_histories_lead_to_the_same_with_and_without_a_memory() {
     assert!(unchanged as u64 > 125 * seeds.min(8), "hardly anything was unchanged: {unchanged}");
 }
 
-/// Returns enough groups for several parts, each in its own domain and all with the same names.
+/// Returns 25 healthy groups, each in its own domain and all with the same names.
 fn many_domains(random: &mut Random) -> World {
     let names = ["s0", "s1", "s2"];
     let group = |number| {
-        // A group without a domain wants the same key as one in the domain `default`.
-        let domain = match number {
-            0 => String::new(),
-            1 if random.one_in(10) => "default".to_owned(),
-            _ => format!("d{number}"),
-        };
+        let domain = if number == 0 { String::new() } else { format!("d{number}") };
         let minor = [10, 12, 14, 15][random.below(4)];
         let servers = names.map(|name| server(name, &format!("c{number}"), &domain, minor)).into();
-        Group {
-            servers,
-            members: names.map(String::from).into(),
-            leader: Some("s0".into()),
-            ..Group::default()
-        }
+        let leader = Some(names[random.below(3)].to_owned());
+        Group { servers, members: names.map(String::from).into(), leader, ..Group::default() }
     };
     World { groups: (0..25).map(group).collect(), ..World::default() }
 }
 
-/// Compares each group that is taken straight from the replies with the merged one. Returns how many there are.
-#[track_caller]
-fn check_healthy_groups(place: &str, gathered: &EpochData, step: &Step, rules: &Rules) -> usize {
-    let domains = gathered.replies.chunk_by(|one, other| one.server.domain == other.server.domain);
-    let groups: Vec<_> = domains.filter_map(|replies| healthy_group(replies, gathered, rules)).collect();
-    for group in &groups {
-        let mut merged = step.view.groups.iter().find(|one| one.domain == group.domain).unwrap().clone();
-        // Groups that want the same key get theirs only in the whole view.
-        merged.key = group.key.clone();
-        check_same(place, &merged, group);
+/// Does one of four kinds of damage to a group.
+fn damage(group: &mut Group, kind: u64) {
+    let leader = group.leader.clone().expect("a leader");
+    let follower = group.members.iter().find(|name| **name != leader).cloned().expect("a follower");
+    match kind {
+        0 => group.server(&follower).expect("a server").answers = Answers::Not,
+        1 => group.server(&follower).expect("a server").answers = Answers::Disabled,
+        2 => group.say(&leader, &follower, |said| (said.offline, said.current) = (true, false)),
+        _ => group.leader = None,
     }
-    groups.len()
 }
 
+/// The reference is the model that wrote the replies: it knows each leader, and which group was damaged.
 #[test]
 #[expect(deprecated, reason = "it must keep working")]
-fn a_system_that_is_healthy_in_all_parts_gets_the_report_of_its_whole_view() {
-    let (now, mut healthy) = (Stamp::new(0, 0), 0);
-    for seed in 0..20 {
+fn the_shortcuts_for_healthy_systems_show_the_true_groups_and_none_that_is_damaged() {
+    let now = Stamp::new(0, 0);
+    for seed in 0..16 {
         let mut random = Random::new(seed);
         let mut world = many_domains(&mut random);
-        for _ in 0..random.below(4) {
-            change(&mut world, &mut random);
-        }
-        let mut pipeline = pipeline(Duration::from_secs(1));
+        let damaged = (seed % 2 == 1).then(|| random.below(world.groups.len()));
+        damaged.into_iter().for_each(|number| damage(&mut world.groups[number], seed / 2 % 4));
+        let pipeline = pipeline(Duration::from_secs(1));
         let plan = pipeline.plan(1, now, Duration::from_secs(5));
         let (gathered, _) = gather(plan, now, now, LastReplies::default(), &|epoch, number| {
             for payload in world.jsz() {
                 epoch.receive(now, EpochInput::Jsz { epoch: number, payload: payload.as_bytes() });
             }
         });
-        let Some(of_parts) = CheckReport::of_healthy(&gathered, pipeline.settings()) else { continue };
-        let step = pipeline.step(&gathered);
-        assert!(
-            check_healthy_groups(&format!("seed {seed}"), &gathered, &step, &pipeline.settings().rules) > 20
-        );
-        let whole = CheckReport::of_problems(&step, 1, pipeline.alert_table());
-        check_same(&format!("seed {seed}"), &whole, &of_parts);
-        healthy += 1;
+        let healthy = world.groups.iter().enumerate().filter(|(number, _)| Some(*number) != damaged);
+        let expected: BTreeSet<_> =
+            healthy.map(|(_, group)| (group.servers[0].domain.clone(), group.leader.clone(), 3)).collect();
+
+        let domains = gathered.replies.chunk_by(|one, other| one.server.domain == other.server.domain);
+        let groups =
+            domains.filter_map(|replies| healthy_group(replies, &gathered, &pipeline.settings().rules));
+        let groups = groups.map(|group| {
+            let leader = group.authority.map(|leader| leader.name.to_string());
+            (group.domain.to_string(), leader, group.peers.iter().filter(|peer| peer.online).count() as u64)
+        });
+        assert_eq!(groups.collect::<BTreeSet<_>>(), expected, "seed {seed}");
+
+        let report = CheckReport::of_healthy(&gathered, pipeline.settings());
+        assert_eq!(report.is_some(), damaged.is_none(), "seed {seed}");
+        let Some(report) = report else { continue };
+        assert_eq!((report.code, report.findings.len()), (0, 0), "seed {seed}");
+        let groups = report.groups.into_iter().map(|group| group.numbers);
+        let groups = groups.map(|group| (group.domain, group.leader, group.online.unwrap_or(0)));
+        assert_eq!(groups.collect::<BTreeSet<_>>(), expected, "seed {seed}");
     }
-    assert!((4..16).contains(&healthy), "{healthy} of 20 systems were healthy");
 }

@@ -21,21 +21,6 @@ pub(crate) fn lower_priority() {
     rustix::process::setpriority_process(None, 19).ok();
 }
 
-/// Returns a result with the time that it took. On Linux that is the thread's CPU time, which other tests do not
-/// stretch.
-pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    #[cfg(all(target_os = "linux", feature = "shell"))]
-    let now = || {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-        Duration::try_from(time).expect("no negative time")
-    };
-    #[cfg(not(all(target_os = "linux", feature = "shell")))]
-    #[expect(clippy::disallowed_methods, reason = "how long it takes is what is tested")]
-    let now = std::time::Instant::now;
-    let began = now();
-    (work(), now() - began)
-}
-
 /// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
 #[track_caller]
 pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {

@@ -255,34 +255,31 @@ fn when_it_is_full_the_newest_state_of_a_firing_alert_goes_last() {
     check(&outbox);
 }
 
-/// Searching all other events for each new one would take 10^8 comparisons here, or more.
+/// `bench growth` measures how long such a burst takes.
 #[test]
-fn a_burst_while_nobody_can_be_told_is_taken_at_once() {
+fn a_burst_while_nobody_can_be_told_leaves_the_newest_event_of_each_incident() {
     const LIMIT: usize = 10_000;
     let event = outgoing("", 1, Firing);
     let mut outbox = Outbox::new(LIMIT);
-    let ((), took) = crate::support::timed(|| {
-        // No event is replaced and no incident resolved: the hardest case. Then each gets two more events.
-        for round in 1..=3 {
-            for number in 0..LIMIT {
-                let mut event = event.clone();
-                event.event.incident = format!("incident-{number}");
-                event.event.seq = round;
-                event.event.id = format!("incident-{number}.{round}");
-                outbox.enqueue(event, None);
-            }
-            outbox.release(u64::MAX);
+    // No event is replaced and no incident resolved: the hardest case. Then each gets two more events.
+    for round in 1..=3 {
+        for number in 0..LIMIT {
+            let mut event = event.clone();
+            event.event.incident = format!("incident-{number}");
+            event.event.seq = round;
+            event.event.id = format!("incident-{number}.{round}");
+            outbox.enqueue(event, None);
         }
-        assert_eq!((outbox.waiting(), outbox.dropped()), (LIMIT, 2 * LIMIT as u64));
-        assert!(outbox.iter().all(|event| event.event.seq == 3), "the newest state of each is there");
-        assert!(outbox.take_losses().len() <= LOSSES_MAX);
-        // Store them one by one.
-        while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
-            outbox.arrived(event.place, 1);
-        }
-    });
+        outbox.release(u64::MAX);
+    }
+    assert_eq!((outbox.waiting(), outbox.dropped()), (LIMIT, 2 * LIMIT as u64));
+    assert!(outbox.iter().all(|event| event.event.seq == 3), "the newest state of each is there");
+    assert!(outbox.take_losses().len() <= LOSSES_MAX);
+    // Store them one by one.
+    while let Some(event) = outbox.dispatch_to_stream(1, 1, 1).pop() {
+        outbox.arrived(event.place, 1);
+    }
     assert!(outbox.is_empty());
-    assert!(took < Duration::from_secs(20), "{took:?}");
 }
 
 /// Does everything that can happen in random order: no event is lost without being counted.

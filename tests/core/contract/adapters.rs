@@ -10,8 +10,8 @@ use metawatch::name::Name;
 use metawatch::pipeline::{Settings, Step};
 use metawatch::rules::Rules;
 
-use crate::core::recordings::{lines, read};
-use crate::support::{files, pipeline_with};
+use crate::core::recordings::{lines, outages, read};
+use crate::support::{files, path, pipeline_with};
 
 /// Returns the events that the released stages make of the findings of a step.
 fn by_hand(table: &mut AlertTable, step: &Step, settings: &Settings) -> Vec<Outgoing> {
@@ -68,19 +68,33 @@ fn the_released_stages_give_the_events_of_the_pipeline() {
     assert!(causes.len() >= 12, "only {causes:?}");
 }
 
+/// The reference is what was done to the servers while they were recorded, as `recordings/truth.txt` notes it.
 #[test]
-fn findings_of_an_earlier_epoch_change_nothing() {
-    let crash =
-        files("recordings", ".ndjson.gz").into_iter().find(|file| file.to_string_lossy().contains("R_crash"));
+fn findings_of_an_earlier_epoch_neither_hide_a_crash_nor_prolong_it() {
+    const NAME: &str = "R_crash-2.14.6";
+    /// Without a history, a crash is certain when the leader has not heard the peer for 4 s. A return is as quick.
+    const DELAY_NS: i64 = 7_000_000_000;
     let rules = Rules { interval: Duration::from_secs(1), ..Rules::default() };
     let mut pipeline = pipeline_with(rules.clone(), AlertRules::default());
     let known = KnownAlerts { announced: &|_| None, open: &|_| false };
-    let (mut last, mut faults) = (Vec::new(), 0);
-    for (line, number) in lines(&read(&crash.unwrap())).iter().zip(1..) {
+    let (mut last, mut judged) = (Vec::new(), [0, 0]);
+    for (line, number) in lines(&read(&path(&format!("recordings/{NAME}.ndjson.gz")))).iter().zip(1..) {
         let Step { view, .. } = line.play(&mut pipeline, number);
-        last = check::evaluate_after(&view, &rules, known, last, &[]);
-        assert_eq!(last, check::evaluate(&view, &rules, known));
-        faults += last.iter().filter(|finding| finding.verdict == check::Verdict::Fault).count();
+        // The caller claims that no group has changed, which is wrong at each crash and each return.
+        last = check::evaluate_after(&view, &rules, known, last, &[true]);
+        let faults = last.iter().filter(|finding| finding.verdict == check::Verdict::Fault);
+        let offline: Vec<String> =
+            faults.map(|finding| view.groups[0].label_of(finding.peer.unwrap())).collect();
+        let outages = outages(NAME, &view.epoch.closed.to_string());
+        let down_at = |at: i64| -> Vec<&str> {
+            let open = outages.iter().filter(|outage| (outage.from..outage.to.unwrap()).contains(&at));
+            open.map(|outage| outage.server.as_str()).collect()
+        };
+        let down = down_at(line.opened_ns);
+        if down == down_at(line.opened_ns - DELAY_NS) {
+            assert_eq!(offline, down, "epoch {number}");
+            judged[down.len()] += 1;
+        }
     }
-    assert!(faults > 0);
+    assert!(judged.iter().all(|epochs| *epochs > 10), "{judged:?}");
 }
