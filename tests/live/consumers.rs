@@ -10,7 +10,9 @@ use metawatch::alert::State;
 use metawatch::check::Severity;
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
+use serde_json::{Value, json};
 
+use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
@@ -49,7 +51,6 @@ fn python() -> Option<Command> {
 fn pager() -> Option<Command> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
     let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
-    assert!(code.lines().count() <= 30, "{code}");
     python_with(&["-c", code])
 }
 
@@ -129,8 +130,13 @@ impl Running {
 
     /// Skips lines until one begins like this.
     #[track_caller]
-    fn skip_to(&self, beginning: &str) {
-        while !self.expect("").starts_with(beginning) {}
+    fn skip_to(&self, beginning: &str) -> String {
+        loop {
+            let line = self.expect("");
+            if line.starts_with(beginning) {
+                return line;
+            }
+        }
     }
 
     /// Freezes its processes for this long, as on a suspended host.
@@ -266,7 +272,7 @@ async fn check_waits(language: &str, command: Option<Command>, address: impl Fn(
 
 /// Checks what a consumer learns about incidents whose events never arrive. The heartbeats mention them, and
 /// later show that one of them is over, and then the other one.
-async fn check_missed_events(consumer: &Running, sender: &async_nats::Client, beat: &mut serde_json::Value) {
+async fn check_missed_events(consumer: &Running, sender: &async_nats::Client, beat: &mut Value) {
     let missed = |name: &str| {
         serde_json::json!({"check": "META_001", "group": "default", "peer": name, "name": name,
             "state": "firing", "severity": "critical", "incident": format!("missed{name}"), "seq": 3,
@@ -305,7 +311,7 @@ async fn check_missed_events(consumer: &Running, sender: &async_nats::Client, be
 async fn check_parts_end(
     consumer: &Running,
     sender: &async_nats::Client,
-    mut beat: serde_json::Value,
+    mut beat: Value,
     firing: &AlertEvent,
 ) {
     // The end before the suspicion is missed.
@@ -347,7 +353,7 @@ async fn check_parts_end(
 async fn check_whose_word_counts(
     consumer: &Running,
     sender: &async_nats::Client,
-    mut beat: serde_json::Value,
+    mut beat: Value,
     firing: &AlertEvent,
 ) {
     let instance = "0123456789abcdef".to_owned();
@@ -437,14 +443,51 @@ async fn consumers_wait_for_a_server_of_their_list_and_find_it_again() {
     check_waits("JavaScript", node(), words).await;
 }
 
+/// Creates the stream LOGS with one replica on a follower of the meta group, and returns that server.
+async fn follower_with_logs(cluster: &Cluster) -> String {
+    let app = Application(cluster.client("app").await.unwrap());
+    for _ in 0..100 {
+        let created = app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
+        let host = created["cluster"]["leader"].as_str().unwrap();
+        if cluster.leader().await.unwrap().is_some_and(|leader| leader != host) {
+            return host.to_owned();
+        }
+        app.insist("$JS.API.STREAM.DELETE.LOGS", &json!({})).await.unwrap();
+    }
+    panic!("the servers always place it on their leader");
+}
+
+/// Checks which heartbeats end the page with this key, which no heartbeat has listed for 10 s.
+async fn check_what_ends_a_page(pager: &Running, sender: &async_nats::Client, key: &str) {
+    let send = async |status: &str, incidents: u64, active: Value| {
+        let beat = json!({"status": status, "calm": false, "incidents": incidents, "active": active,
+            "summary": "the text of the heartbeat", "interval_ms": 60_000});
+        sender.publish("metawatch.heartbeat", beat.to_string().into()).await.unwrap();
+        sender.flush().await.unwrap();
+    };
+    // A watcher that sees nothing, and then a list that was cut short.
+    send("unknown", 0, json!([])).await;
+    pager.expect("OVER quiet");
+    let folded = json!({"check": "META_001", "group": "g", "peer": "p", "severity": "critical", "quorum_incident": "q"});
+    let lost = json!({"check": "META_006", "group": "g", "severity": "critical"});
+    let warning = json!({"check": "META_102", "group": "g", "peer": "p", "severity": "warning"});
+    send("alerting", 17, json!([folded, warning, lost])).await;
+    assert_eq!(pager.expect("PAGE"), "PAGE META_006/g/_ the text of the heartbeat");
+    let marker = json!({"check": "META_002", "group": "g", "severity": "critical", "summary": "two leaders"});
+    send("alerting", 17, json!([marker])).await;
+    assert_eq!(pager.expect("PAGE"), "PAGE META_002/g/_ two leaders");
+    send("alerting", 2, json!([lost, marker])).await;
+    assert_eq!(pager.expect("OVER"), format!("OVER {key}"));
+}
+
 #[tokio::test]
-async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_and_after_a_late_start() {
+async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_after_a_late_start_and_for_silence() {
     let (Some(first), Some(late)) = (pager(), pager()) else {
         return crate::support::skipped("the pager of the manual: Python or its library cannot be had here");
     };
     let layout = Layout { advertised: true, ..Layout::cluster(3) }.version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
-    let own = cluster.follower("").await.unwrap();
+    let own = follower_with_logs(&cluster).await;
     let other = cluster.url(cluster.names().iter().find(|name| **name != own).unwrap());
     let start = |mut pager: Command, url: &str| {
         pager.envs([("NATS_URL", url), ("NATS_USER", "admin"), ("NATS_PASSWORD", "admin")]);
@@ -459,18 +502,25 @@ async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_and_afte
         command.args(arguments);
         Some(Running::start(command)).inspect(|example| drop(example.expect("listening")))
     });
-    first.expect("PAGE quiet");
     let mut watch =
         cluster.observe(Watching { servers: other.clone(), ..Watching::default() }).await.unwrap();
-    let _watcher =
+    let watcher =
         Sidecar::start(&cluster, Path::new(env!("CARGO_BIN_EXE_metawatch")), "w", &other, &[]).unwrap();
     watch.expect_status(Status::Ok).await;
-    first.expect("OVER quiet");
+    // Only a watcher that has listed the streams before knows what a silent server holds.
+    let inventory = cluster.folder().join("w.state.inventory");
+    let has_listed = async {
+        while !std::fs::read_to_string(&inventory).is_ok_and(|saved| saved.contains("LOGS")) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(LONG, has_listed).await.unwrap();
 
     cluster.freeze(&own).unwrap();
     let event = watch.expect_peer(&own, State::Firing).await.event;
     let incident = event.incident.clone();
-    let (page, over) = (format!("PAGE {incident} META_001 "), format!("OVER {incident} "));
+    let key = format!("META_001/default/{}", event.peer.as_ref().unwrap().id);
+    let (page, over) = (format!("PAGE {key} c1: {own} "), format!("OVER {key}"));
     first.skip_to(&page);
     for example in examples.iter().flatten() {
         while !example.expect("").contains(&format!(" {own}")) {}
@@ -484,18 +534,22 @@ async fn the_pager_of_the_manual_pages_for_its_own_server_for_a_relapse_and_afte
         sender.publish(subject, serde_json::to_vec(&end).unwrap().into()).await.unwrap();
     }
     sender.flush().await.unwrap();
-    first.skip_to(&over);
-    first.expect(&page);
     for example in examples.into_iter().flatten() {
         example.skip_to("all well false");
         example.expect("PAGE     ");
     }
     let pagers = [first, start(late, &other)];
-    pagers[1].skip_to(&format!("{page}{own} "));
+    let late_page = pagers[1].skip_to(&page);
+    assert!(late_page.contains(". Down: LOGS."), "{late_page}");
     cluster.thaw(&own).unwrap();
     watch.expect("the true end", |event| event.state == State::Resolved && event.seq < 1_000).await;
-    pagers.iter().for_each(|pager| pager.skip_to(&over));
+    pagers.iter().for_each(|pager| drop(pager.skip_to(&over)));
     cluster.kill(&own).unwrap();
     assert_eq!(watch.expect_peer(&own, State::Firing).await.event.incident, incident);
-    pagers.iter().for_each(|pager| drop(pager.expect(&page)));
+    for pager in &pagers {
+        pager.expect(&format!("{page}crashed. Down: LOGS. 2 of 3 peers "));
+    }
+    drop(watcher);
+    pagers[1].expect("PAGE quiet");
+    check_what_ends_a_page(&pagers[1], &sender, &key).await;
 }

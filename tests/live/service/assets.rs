@@ -64,6 +64,28 @@ pub(in crate::live) async fn check_crash_loop(cluster: &mut Cluster, victim: &st
 }
 
 #[tokio::test]
+async fn an_application_asks_about_streams_and_stops_through_the_optional_exports() {
+    let mut cluster = with_accounts_of(&shipped("user.conf").replace("# { service:", "{ service:")).await;
+    let app = Application(cluster.client("app").await.unwrap());
+    let host = app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
+    let host = host["cluster"]["leader"].as_str().unwrap();
+    let other = cluster.url(cluster.names().iter().find(|name| *name != host).unwrap());
+    let mut watch = cluster.observe(Watching { user: "app", ..Watching::default() }).await.unwrap();
+    let login = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", &other, &login).unwrap();
+    watch.expect_status(Status::Ok).await;
+    let options = async_nats::ConnectOptions::with_user_and_password("app".into(), "app".into());
+    let client = options.connect(&other).await.unwrap();
+    until(&client, "metawatch.ok-to-stop", json!({"servers": [host]}), |answer| answer["code"] == 0).await;
+    let strict = json!({"servers": [host], "strict": true});
+    until(&client, "metawatch.ok-to-stop", strict, |answer| names(&answer["blocking"]).contains("LOGS"))
+        .await;
+    cluster.kill(host).unwrap();
+    until(&client, "metawatch.impact", json!({}), |answer| names(&answer["unavailable"]).contains("LOGS"))
+        .await;
+}
+
+#[tokio::test]
 async fn the_service_tells_the_impact_and_whether_servers_may_stop() {
     // The user for alerts has the permissions of 0.2.0.
     let conf = shipped("user.conf");
