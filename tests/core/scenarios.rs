@@ -4,7 +4,9 @@
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
 
+use metawatch::pipeline::{Pipeline, Step};
 use metawatch::stamp::Stamp;
 
 use crate::simulation::model::Answers;
@@ -70,4 +72,40 @@ fn a_server_that_is_silent_answers_nothing() {
     script.apply("s3 silent").expect("a clause");
     assert_eq!(script.world.groups[0].servers[2].answers, Answers::Not);
     assert_eq!(script.world.jsz().len(), 2);
+}
+
+/// Plays one second of an idle system, in which s2 and s3 send each other a message every 10 s, out of step.
+/// Returns the step, and whether the servers were asked for their routes.
+fn play_idle(script: &mut Script, pipeline: &mut Pipeline, second: u64) -> (Step, bool) {
+    script.apply(&format!("s2 received {} from s3", second / 10)).expect("a clause");
+    script.apply(&format!("s3 received {} from s2", (second + 5) / 10)).expect("a clause");
+    let now = Stamp::new(0, BEGIN_NS).plus(Duration::from_secs(second));
+    let asks = pipeline.plan(second, now, Duration::from_secs(5)).ask_statsz;
+    (play(script, pipeline, second, now).0, asks)
+}
+
+#[test]
+fn after_a_restart_into_a_domain_an_idle_group_takes_its_name_and_is_seldom_asked_for_routes() {
+    let mut script = Script::default();
+    assert!(script.header("group s1 s2 s3 leader s1 version 2.15"));
+    let (rules, life) = settings(&script);
+    let mut pipeline = pipeline_with(rules, life);
+    let mut asked = 0;
+    for second in 1..=120 {
+        let clauses: &[&str] = match second {
+            10 => &["s1 domain hub", "s1 restarted"],
+            12 => &["s2 domain hub", "s2 restarted"],
+            14 => &["s3 silent"],
+            19 => &["s3 well", "s3 domain hub"],
+            _ => &[],
+        };
+        clauses.iter().for_each(|clause| script.apply(clause).expect("a clause"));
+        let (step, asks) = play_idle(&mut script, &mut pipeline, second);
+        asked += u32::from(asks && second > 60);
+        if second >= 35 {
+            let domains: Vec<&str> = step.view.groups.iter().map(|group| group.domain.as_str()).collect();
+            assert_eq!(domains, ["hub"], "after {second} s");
+        }
+    }
+    assert!(asked <= 12, "{asked} of 60 epochs asked for the routes");
 }

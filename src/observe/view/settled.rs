@@ -2,7 +2,7 @@
 //! is complete.
 
 use super::history::GroupHistory;
-use super::{Answer, Contact, GroupView, PeerView};
+use super::{Answer, Contact, GroupView, PeerView, Symptoms};
 use crate::observe::epoch::EpochData;
 
 /// The group must have one leader with a complete list in which every peer is current. Every peer must answer as
@@ -35,5 +35,7 @@ fn is_well(peer: &PeerView, gathered: &EpochData) -> bool {
     let takes_part = peer.member && peer.online && peer.answer == Answer::Member;
     let has_a_place = peer.leader || (listed && peer.contact == Contact::Fresh && peer.known_to_leader);
     let watched = peer.watched_since_heard && peer.last_heard == Some(gathered.closed);
-    takes_part && has_a_place && !peer.outsider && peer.symptoms.is_default() && watched
+    // Healthy servers are asked for their routes, too, and that they answer is no evidence against them.
+    let healthy = Symptoms { answers_statsz: peer.symptoms.answers_statsz, ..Symptoms::default() };
+    takes_part && has_a_place && !peer.outsider && *peer.symptoms == healthy && watched
 }

@@ -18,6 +18,8 @@ use crate::observe::wire::version;
 const IDLE_MAX: Duration = Duration::from_secs(13);
 /// ... and the same for old servers.
 const IDLE_MAX_OF_OLD: Duration = Duration::from_secs(33);
+/// For this long before a route counts as stalled, every epoch asks for its count.
+const DOUBT: Duration = Duration::from_secs(4);
 
 /// What one server has received from another.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +27,8 @@ struct Count {
     messages: u64,
     /// Since when it has stood still while both servers ran; `None` until it has been seen to grow.
     since: Option<Stamp>,
-    /// Whether the last report repeated it.
-    is_repeated: bool,
+    /// Whether it had stood still for nearly too long in the last report.
+    is_in_doubt: bool,
     is_stalled: bool,
 }
 
@@ -41,7 +43,7 @@ impl Stalls {
 
     /// Whether a route may turn out to have stalled, so that every epoch should ask.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.0.values().any(|count| count.is_repeated && count.since.is_some())
+        self.0.values().any(|count| count.is_in_doubt)
     }
 
     pub(super) fn retain(&mut self, is_member: impl Fn(PeerId) -> bool) {
@@ -57,20 +59,20 @@ impl Stalls {
     ) {
         let ends = [receiver.id, sender.id];
         let (before, Some(messages)) = (self.0.remove(&ends), messages) else { return };
-        let mut count = Count { messages, since: None, is_repeated: false, is_stalled: false };
+        let mut count = Count { messages, since: None, is_in_doubt: false, is_stalled: false };
         match before {
             None => {}
             Some(before) if before.messages != messages => count.since = Some(gathered.closed),
             // The routes to a server that is frozen or cut off from all others stand still, too.
             Some(before) if !super::runs(sender) => {
                 count =
-                    Count { since: before.since.and(Some(gathered.closed)), is_repeated: false, ..before };
+                    Count { since: before.since.and(Some(gathered.closed)), is_in_doubt: false, ..before };
             }
             Some(before) => {
-                let has_lasted = before
-                    .since
-                    .is_some_and(|since| gathered.opened.since(since) > idle_max(sender, receiver));
-                count = Count { is_repeated: true, is_stalled: before.is_stalled || has_lasted, ..before };
+                let idle = before.since.map_or(Duration::ZERO, |since| gathered.opened.since(since));
+                let limit = idle_max(sender, receiver);
+                let is_stalled = before.is_stalled || idle > limit;
+                count = Count { is_in_doubt: idle + DOUBT > limit, is_stalled, ..before };
             }
         }
         self.0.insert(ends, count);
