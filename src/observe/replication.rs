@@ -18,8 +18,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::{Condition, Harm};
-use holes::Lists;
 pub(crate) use holes::{Excuse, sample_wanted};
+use holes::{Holes, Lists};
 
 use super::census::{Asset, AssetKey, Census, Config, Detail, Fault, Raftz, Replica};
 use crate::name::PeerId;
@@ -75,6 +75,8 @@ pub(crate) struct JudgedReplica {
     pub(crate) sequence: u64,
     /// How many messages it lacks, if it is behind or has holes.
     pub(crate) lacks: u64,
+    /// Whether it seems to lack messages, while traffic keeps the lists from showing that for certain.
+    pub(crate) may_have_holes: bool,
 }
 
 /// Why an asset cannot be judged yet.
@@ -215,7 +217,7 @@ impl<'a> Evidence<'a> {
         let (mut replicas, mut excuse, mut is_unsettled) = (BTreeMap::new(), None, false);
         for peer in members.iter().copied() {
             let holes = Lists::new(before, asset, earlier, latest).holes(peer);
-            replicas.insert(peer, self.replica(peer, leader, target, holes.lacks, is_replicated));
+            replicas.insert(peer, self.replica(peer, leader, target, holes, is_replicated));
             (excuse, is_unsettled) = (excuse.max(holes.excuse), is_unsettled || holes.is_unsettled);
         }
         let counted = earlier.voters.get(&key.account);
@@ -259,13 +261,13 @@ impl<'a> Evidence<'a> {
         peer: PeerId,
         leader: Option<&Replica>,
         target: u64,
-        holes: u64,
+        holes: Holes,
         is_replicated: bool,
     ) -> JudgedReplica {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, lacks: 0 };
+            return JudgedReplica { state, sequence: 0, lacks: 0, may_have_holes: false };
         };
         let fault = self.fault(peer);
         let (state, lacks) = match leader {
@@ -277,7 +279,7 @@ impl<'a> Evidence<'a> {
                 let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
                 (ReplicaState::Behind, (target - own.sequence).min(stored))
             }
-            _ if holes > 0 => (ReplicaState::Holes, holes),
+            _ if holes.lacks > 0 => (ReplicaState::Holes, holes.lacks),
             None => (ReplicaState::Leaderless, 0),
             Some(leader) if leader.server == peer => (ReplicaState::InSync, 0),
             Some(leader) if leader.sequence >= target && self.follows(own, leader) => {
@@ -291,6 +293,7 @@ impl<'a> Evidence<'a> {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
             lacks,
+            may_have_holes: holes.is_suspected,
         }
     }
 

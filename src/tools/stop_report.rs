@@ -62,7 +62,7 @@ impl<'a> StopReport<'a> {
             }
             Safety::Unknown => {
                 let changing =
-                    || count(&ruling.changing).map(|assets| format!("the members of {assets} are changing"));
+                    || count(&ruling.changing).map(|assets| format!("{assets} cannot be judged yet"));
                 let why = ruling.unknown.first().cloned().or_else(changing).unwrap_or_default();
                 (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
             }
@@ -90,7 +90,7 @@ impl<'a> StopReport<'a> {
         );
         let lists = [
             ("Blocking", blocking),
-            ("Being created, scaled, moved or deleted", changing),
+            ("Being created, scaled, moved or deleted, or too busy to compare", changing),
             ("Unavailable during the stop", interrupted),
             ("Ignored, and may fail during the stop", ignored),
         ];

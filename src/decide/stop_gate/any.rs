@@ -24,7 +24,7 @@ pub(super) fn report(stop: &Stop, group: &Name, ruling: &Ruling) -> GateReport {
     };
     let blocking = ruling.blocking.iter().map(|it| (it.asset.to_string(), why(it)));
     let changing =
-        ruling.changing.iter().map(|it| (it.asset.to_string(), "its members are changing".to_owned()));
+        ruling.changing.iter().map(|it| (it.asset.to_string(), "it cannot be judged yet".to_owned()));
     GateReport {
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),

@@ -94,6 +94,11 @@ impl Assets {
     }
 }
 
+/// Whether nothing speaks against a replica but a suspected hole.
+fn is_suspected(replica: &JudgedReplica) -> bool {
+    replica.state == ReplicaState::InSync && replica.may_have_holes
+}
+
 /// An asset without the servers that stop.
 struct Left<'a> {
     asset: &'a JudgedAsset<'a>,
@@ -154,6 +159,15 @@ impl<'a> Left<'a> {
     }
 
     fn list(&self, stop: &Stop) -> Option<List> {
+        let list = self.list_by_states(stop);
+        let suspected = self.staying.iter().filter(|(_, own)| is_suspected(own)).count();
+        // Of one or two replicas no quorum is asked, but a whole one must stay.
+        let needed = if self.size >= REPLICATED { self.needed } else { 1 };
+        let is_in_doubt = self.is_touched && suspected > 0 && self.in_sync - suspected < needed;
+        if is_in_doubt && list != Some(List::Blocking) { Some(List::Changing) } else { list }
+    }
+
+    fn list_by_states(&self, stop: &Stop) -> Option<List> {
         let Self { asset, is_touched, size, .. } = *self;
         let is_changing = match asset.change {
             // Its client deletes it.
@@ -196,7 +210,8 @@ impl<'a> Left<'a> {
     fn describe(&self, case: Case<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
-        let flawed = self.staying.iter().filter(|(_, own)| own.state != ReplicaState::InSync);
+        let flawed =
+            self.staying.iter().filter(|(_, own)| own.state != ReplicaState::InSync || is_suspected(own));
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(case, *peer, own)).collect();
         let membership = membership_in_words(members, size - members, asset.voters - members);
         let because = because.into_iter().chain(membership).collect();
@@ -216,6 +231,9 @@ impl<'a> Left<'a> {
         let accounts = case.lists.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
         match (own.state, case.lists.later.health.get(&(key.clone(), peer))) {
             (ReplicaState::Offline, _) => case.group.peer(peer).map_or(words, absence),
+            (ReplicaState::InSync, _) => {
+                format!("{name} may lack messages, but the counts change too fast to tell")
+            }
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }

@@ -35,7 +35,7 @@ pub(crate) struct Ruling {
     pub(crate) blocking: Vec<AssetQuorum>,
     /// The assets that are unavailable during the stop and do not block, as with one or two replicas.
     pub(crate) interrupted: Vec<AssetQuorum>,
-    /// The assets on these servers whose members are changing, so that they cannot be judged.
+    /// The assets on these servers that cannot be judged, because their members change, or their counts too fast.
     pub(crate) changing: Vec<AssetQuorum>,
     /// What could not be seen, and keeps the answer from being OK.
     pub(crate) unknown: Vec<String>,

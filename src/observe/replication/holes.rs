@@ -22,6 +22,9 @@ const SAMPLES_MAX: usize = 10;
 const WHOLE_LEAD: usize = 3;
 /// How many more lists must show the same hole than none. About 1 in 10 shows one in a healthy, busy queue.
 const HOLE_LEAD: usize = 5;
+/// In so many lists a replica must have fewer messages than the other has in any, to be suspected of a hole.
+/// In a stream that grows or drains, one or two lists are like that.
+const LOW_LISTS_MIN: usize = 3;
 /// A server removes the messages whose own time to live is over at most four times a second.
 const TTL_STEP: Duration = Duration::from_millis(300);
 
@@ -52,6 +55,8 @@ pub(super) struct Holes {
     pub(super) excuse: Option<Excuse>,
     /// Whether another list could change this.
     pub(super) is_unsettled: bool,
+    /// Whether the lists point to a hole, without showing its size.
+    pub(super) is_suspected: bool,
 }
 
 /// All lists of one stream.
@@ -96,7 +101,10 @@ impl<'a> Lists<'a> {
         let shortfalls: Vec<(u64, bool)> = pairs.iter().map(Pair::shortfall).collect();
         let mut holes = Holes::default();
         for (pair, (shortfall, is_settled)) in pairs.iter().zip(&shortfalls) {
-            holes.is_unsettled |= !is_settled && pair.excuse(u64::MAX, &[]).is_none();
+            if !is_settled && pair.excuse(pair.largest_hole(), &[]).is_none() {
+                holes.is_unsettled = true;
+                holes.is_suspected |= pair.stays_lower();
+            }
             if *shortfall > 0 {
                 let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
                 match pair.excuse(*shortfall, &all) {
@@ -188,12 +196,27 @@ impl Pair<'_> {
             || all(|(own, other)| own.removed() == other.removed())
     }
 
-    /// Each message that only one of the two has been sent either adds to its count or replaces another. So the
-    /// difference lies between that of the messages and that of the removed ones.
+    /// Returns the largest hole that at least half of the lists leave room for.
+    fn largest_hole(&self) -> u64 {
+        let mut sizes: Vec<i128> =
+            self.counts.iter().map(|(own, other)| difference(*own, *other).1).collect();
+        sizes.sort_unstable();
+        u64::try_from(sizes[sizes.len() / 2]).unwrap_or(0)
+    }
+
+    /// Whether the replica often has fewer messages than the other ever has. Traffic lifts the counts of both from
+    /// time to time, but only a hole lowers the level to which one of them returns.
+    fn stays_lower(&self) -> bool {
+        let lowest = self.counts.iter().map(|(_, other)| other.messages).min().unwrap_or(0);
+        let is_lower = |(own, other): &&(Counts, Counts)| {
+            own.last >= self.earliest().1.last
+                && own.messages.saturating_add(self.expired(*own, *other)) < lowest
+        };
+        self.counts.iter().filter(is_lower).count() >= LOW_LISTS_MIN
+    }
+
     fn shown(&self, own: Counts, other: Counts) -> Shown {
-        let ends = [(other.messages, own.messages), (own.removed(), other.removed())];
-        let [one, two] = ends.map(|(more, less)| i128::from(more) - i128::from(less));
-        let (least, most, expired) = (one.min(two), one.max(two), i128::from(self.expired(own, other)));
+        let ((least, most), expired) = (difference(own, other), i128::from(self.expired(own, other)));
         if least > expired {
             Shown::Short(u64::try_from(least - expired).unwrap_or(u64::MAX))
         } else if most < 0 {
@@ -223,6 +246,14 @@ impl Pair<'_> {
         let lacked = then.removed().min(now.removed());
         lacked.saturating_sub(other.removed().saturating_add(self.expired(then, other)))
     }
+}
+
+/// Returns how many messages a replica has fewer than the other, at least and at most. Each message that only one
+/// of the two has been sent either adds to its count or replaces another.
+fn difference(own: Counts, other: Counts) -> (i128, i128) {
+    let ends = [(other.messages, own.messages), (own.removed(), other.removed())];
+    let [one, two] = ends.map(|(more, less)| i128::from(more) - i128::from(less));
+    (one.min(two), one.max(two))
 }
 
 /// Returns the size that the most sizes are within a quarter of, and how many are.

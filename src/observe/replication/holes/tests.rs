@@ -2,6 +2,8 @@ use serde_json::json;
 
 use super::*;
 use crate::base::rules::Rules;
+use crate::decide::stop_gate::fixture::{answer, gather};
+use crate::decide::stop_gate::{Request, Ruling, Safety, Stop};
 use crate::observe::census::Target;
 use crate::observe::census::fixture::World;
 use crate::observe::inventory::{BROKEN_AFTER, Survey};
@@ -248,6 +250,53 @@ fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
     let holed: fn(usize) -> Stores = |_| [[1, 900, 700], [1, 900, 700], [1, 900, 692]];
     let surveys = [holed, swinging, holed, holed, swinging, swinging, |_| [[1, 900, 700]; 3]];
     assert_eq!(surveys.map(&mut is_broken_after), [true, false, true, true, true, true, false]);
+}
+
+/// Asks whether s2 may stop, while a stream has these counts in each list.
+fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> Ruling {
+    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut world);
+    let (stop, mut list) = (Stop { servers: vec!["s2".to_owned()], ..Stop::default() }, 0);
+    let evidence = gather(&mut world, &stop, |world, request| {
+        if matches!(request, Request::Lists(..) | Request::Sample(..)) {
+            store(world, stores(list));
+            list += 1;
+        }
+        answer(world, request);
+    });
+    evidence.ruling(&stop)
+}
+
+#[test]
+fn a_hole_that_starved_servers_blur_is_no_ok_and_a_queue_that_drains_is_one() {
+    // Each server has applied the acknowledgements of 200 messages a second up to another point.
+    let unapplied = [[30, 0], [2, 45], [14, 1], [0, 25], [60, 3], [1, 20], [35, 2], [3, 50]];
+    let starved = |hole: u64| {
+        move |list: usize| {
+            let ([leader, follower], last) = (unapplied[list % 8], 10_000 + 200 * list as u64);
+            [700 + leader, 700 + leader, 700 + follower - hole].map(|messages| [1, last, messages])
+        }
+    };
+    let holed = gate(interest, starved(8));
+    assert_eq!(holed.safety(), Safety::Unknown);
+    assert_eq!(
+        holed.changing[0].quorum.because,
+        ["s3 may lack messages, but the counts change too fast to tell"]
+    );
+    assert_eq!(gate(interest, starved(0)).safety(), Safety::Safe);
+    let draining = |list: usize| {
+        starved(0)(list).map(|[_, _, messages]| [1, 90_000, 50_000 + messages - 250 * list as u64])
+    };
+    assert_eq!(gate(work_queue, draining).safety(), Safety::Safe);
+}
+
+#[test]
+fn a_few_purged_revisions_in_a_busy_bucket_need_no_sample() {
+    let found = compare(bucket, |world, list| {
+        let last = 10_000 + 600 * list as u64;
+        store(world, [[1, last + 9, 1_014], [1, last, 1_018], [1, last + 4, 1_016 + list as u64 % 2]]);
+    });
+    assert_eq!((found.holed, found.samples), (vec![], 0));
 }
 
 #[test]
