@@ -6,6 +6,7 @@ pub(crate) mod busy;
 mod faults;
 mod health;
 mod ledger;
+mod pulls;
 mod system;
 mod trial;
 mod workload;

@@ -54,6 +54,8 @@ struct Tally {
     /// The calls with `--wait 30s` that said OK: on the calm system, and as soon as a stopped server was back.
     waits: [Share; 2],
     waited: Samples,
+    /// The waits that rightly failed, because a restart had left a hole that the application then found.
+    holes: usize,
     stops: usize,
     lost: usize,
     /// The alerts that no stop explains, by check.
@@ -77,14 +79,16 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
     let ends = join_all(runs).await;
     say(
-        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | other alerts | allowed stops | messages lost |",
+        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real hole | other alerts | allowed stops | messages lost |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|")?;
+    say("|---|---|---|---|---|---|---|---|---|---|")?;
     for (version, tally) in versions.iter().zip(&tallies) {
-        let Tally { calls: [before, after], waits: [calm, rolling], waited, stops, lost, alerts, .. } = tally;
+        let Tally {
+            calls: [before, after], waits: [calm, rolling], waited, holes, stops, lost, alerts, ..
+        } = tally;
         let slowest = waited.max();
         say(&format!(
-            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {alerts:?} | {stops} | {lost} |"
+            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {holes} | {alerts:?} | {stops} | {lost} |"
         ))?;
     }
     tallies.iter().flat_map(|tally| &tally.findings).try_for_each(|text| say(&format!("- {text}")))?;
@@ -153,20 +157,45 @@ impl System<'_> {
         }
     }
 
-    async fn gate(&mut self, server: &str, more: &str) -> io::Result<bool> {
+    async fn gate(&mut self, server: &str, more: &str) -> io::Result<Value> {
         let answer = ask(&self.cluster.urls(), &format!("ok-to-stop {server} --keep-messages{more}")).await?;
         if answer["code"] != 0 {
             self.note(&format!("{server}{more}: {}", super::trial::reasons(&answer)), &answer).await;
         }
-        Ok(answer["code"] == 0)
+        Ok(answer)
+    }
+
+    /// Whether the application finds a hole in a stream that blocks. Such a stream is purged, so that the run goes on.
+    async fn confirm_holes(&self, answer: &Value) -> io::Result<bool> {
+        let blocking = answer["blocking"].as_array().map_or(&[][..], Vec::as_slice);
+        let blocks = |it: &&Stream| {
+            blocking
+                .iter()
+                .any(|asset| asset["account"] == it.account.to_uppercase() && asset["stream"] == it.spec.name)
+        };
+        let mut is_confirmed = false;
+        for stream @ Stream { app, spec, ledger, .. } in self.streams.iter().filter(blocks) {
+            if ledger.has_a_hole(app, spec.name).await? {
+                self.log(&format!("a replica of {} does lack messages", stream.label()));
+                ledger.purge(app, spec.name).await?;
+                is_confirmed = true;
+            }
+        }
+        Ok(is_confirmed)
     }
 
     async fn wait_for_gate(&mut self, server: &str, column: usize) -> io::Result<bool> {
-        let begun = Instant::now();
-        let is_open = self.gate(server, " --wait 30s").await?;
-        self.tally.waits[column].add(is_open);
-        self.tally.waited.push(begun.elapsed());
-        Ok(is_open)
+        loop {
+            let begun = Instant::now();
+            let answer = self.gate(server, " --wait 30s").await?;
+            let (is_open, took) = (answer["code"] == 0, begun.elapsed());
+            if !self.confirm_holes(&answer).await? {
+                self.tally.waits[column].add(is_open);
+                self.tally.waited.push(took);
+                return Ok(is_open);
+            }
+            self.tally.holes += 1;
+        }
     }
 
     /// Asks about each server in turn. Every tenth call waits.
@@ -178,7 +207,7 @@ impl System<'_> {
                 self.wait_for_gate(&server, 0).await?;
                 self.audit().await;
             } else {
-                let is_open = self.gate(&server, "").await?;
+                let is_open = self.gate(&server, "").await?["code"] == 0;
                 self.tally.calls[phase].add(is_open);
             }
             sleep(Duration::from_secs(3)).await;
@@ -210,7 +239,7 @@ impl System<'_> {
 
     /// Stops a server as soon as the gate allows it, and starts it once the others have taken over.
     async fn restart(&mut self, server: &str, by_lame_duck: bool) -> io::Result<()> {
-        if !self.wait_for_gate(server, 1).await? && !self.gate(server, " --wait 1m").await? {
+        if !self.wait_for_gate(server, 1).await? && self.gate(server, " --wait 1m").await?["code"] != 0 {
             return Ok(());
         }
         self.tally.stops += 1;

@@ -1,6 +1,7 @@
 //! What the servers have acknowledged for one stream, and whether the stream still holds it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -71,6 +72,32 @@ impl Ledger {
         }
         self.entries().acked.retain(|number, _| !lost.contains(number));
         Some(lost.len())
+    }
+
+    /// Whether a replica lacks messages that the stream owes. Only a leader can be read, so each one leads in turn.
+    pub(super) async fn has_a_hole(&self, app: &Application, stream: &str) -> io::Result<bool> {
+        let mut leaders = BTreeSet::new();
+        for _ in 0..30 {
+            let info = app.insist(&format!("$JS.API.STREAM.INFO.{stream}"), &json!({})).await?;
+            leaders.extend(info["cluster"]["leader"].as_str().map(str::to_owned));
+            if self.audit(app, stream).await.is_some_and(|lost| lost > 0) {
+                return Ok(true);
+            }
+            if leaders.len() == 3 {
+                break;
+            }
+            app.ask(&format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}"), String::new(), TIMEOUT).await.ok();
+            sleep(Duration::from_secs(1)).await;
+        }
+        Ok(false)
+    }
+
+    /// Empties the stream, which makes its replicas equal again.
+    pub(super) async fn purge(&self, app: &Application, stream: &str) -> io::Result<()> {
+        app.insist(&format!("$JS.API.STREAM.PURGE.{stream}"), &json!({})).await?;
+        sleep(TIMEOUT).await;
+        self.entries().acked.clear();
+        Ok(())
     }
 
     async fn missing(&self, app: &Application, stream: &str) -> Option<BTreeSet<u64>> {

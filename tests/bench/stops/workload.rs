@@ -3,12 +3,12 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::ledger::{Acked, Ledger};
+use super::pulls::Pulls;
 use crate::cluster::application::Application;
 
 const PUBLISH_EVERY: Duration = Duration::from_millis(200);
@@ -215,19 +215,13 @@ async fn publish(app: Application, stream: String, kind: Kind, ledger: Ledger) {
 /// Drains a queue. Other streams it reads more slowly than they grow, so that there is always a message.
 async fn consume(app: Application, asset: String, kind: Kind, ledger: Ledger) {
     let is_queue = matches!(kind, Kind::Queue | Kind::Interest);
-    let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}", asset.replace('/', "."));
-    let pull = json!({"batch": if is_queue { 20 } else { 1 }, "no_wait": true}).to_string();
-    let (inbox, mut pulls, mut acks) = (app.0.new_inbox(), interval(PULL_EVERY), JoinSet::new());
-    pulls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let Ok(mut messages) = app.0.subscribe(inbox.clone()).await else { return };
+    let (request, mut acks) =
+        (json!({"batch": if is_queue { 20 } else { 1 }, "no_wait": true}), JoinSet::new());
+    let Some(mut pulls) = Pulls::start(&app, &asset.replace('/', "."), &request, PULL_EVERY).await else {
+        return;
+    };
     loop {
-        let message = tokio::select! {
-            _ = pulls.tick() => {
-                app.0.publish_with_reply(next.clone(), inbox.clone(), pull.clone().into()).await.ok();
-                continue;
-            }
-            Some(message) = messages.next() => message,
-        };
+        let message = pulls.next().await;
         let Some(reply) = message.reply else { continue };
         let number = serde_json::from_slice::<u64>(&message.payload).ok();
         ledger.entries().consumed.extend(number.filter(|_| is_queue));

@@ -4,14 +4,14 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use async_nats::HeaderMap;
-use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{interval, sleep};
 
 use super::streams::{self, Spec, Traffic, Worker};
 use crate::cluster::application::Application;
 use crate::stops::ledger::{Acked, Ledger};
+use crate::stops::pulls::Pulls;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -112,19 +112,12 @@ fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, 
 
 /// Pulls from a consumer, given as `STREAM.name`. What a queue has delivered goes into its ledger.
 async fn work(app: Application, consumer: String, worker: Worker, queue: Option<Ledger>) {
-    let (next, inbox) = (format!("$JS.API.CONSUMER.MSG.NEXT.{consumer}"), app.0.new_inbox());
-    let pull = json!({"batch": 200, "expires": 2_000_000_000}).to_string();
-    let (mut pulls, mut deliveries) = (interval(Duration::from_millis(1_900)), 0_u64);
-    pulls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let Ok(mut messages) = app.0.subscribe(inbox.clone()).await else { return };
+    let (request, mut deliveries) = (json!({"batch": 200, "expires": 2_000_000_000}), 0_u64);
+    let Some(mut pulls) = Pulls::start(&app, &consumer, &request, Duration::from_millis(1_900)).await else {
+        return;
+    };
     loop {
-        let message = tokio::select! {
-            _ = pulls.tick() => {
-                app.0.publish_with_reply(next.clone(), inbox.clone(), pull.clone().into()).await.ok();
-                continue;
-            }
-            Some(message) = messages.next() => message,
-        };
+        let message = pulls.next().await;
         let (Some(reply), Ok(number)) = (message.reply, serde_json::from_slice::<u64>(&message.payload))
         else {
             continue;
