@@ -138,8 +138,9 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
         let pages = fs::read_dir(root().join(folder)).unwrap();
         pages.map(move |page| format!("{folder}/{}", page.unwrap().file_name().display()))
     });
-    // The benchmarks take hours, and the path to a first page has a test of its own.
-    let apart = ["docs/internals/figures.md", first_page::PAGE];
+    // The benchmarks take hours, and the path to a first page has a test of its own. The runbook's commands need a
+    // fault to repair, so `tests/recipes` runs them.
+    let apart = ["docs/internals/figures.md", first_page::PAGE, "docs/runbook.md"];
     let mut files: Vec<String> =
         pages.filter(|page| page.ends_with(".md") && !apart.contains(&page.as_str())).collect();
     files.sort();

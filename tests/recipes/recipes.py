@@ -85,6 +85,15 @@ async def start_after_a_crash(operator: Operator) -> None:
         await operator.gate("--any")
 
 
+async def continue_a_stopped_process(operator: Operator) -> None:
+    process = operator.servers.processes["s3"]
+    process.send_signal(signal.SIGSTOP)
+    # After about 90 s, the other servers close their routes to it.
+    await asyncio.sleep(110)
+    process.send_signal(signal.SIGCONT)
+    await operator.gate("--any")
+
+
 async def start_with_an_empty_store(operator: Operator) -> None:
     await operator.servers.stop("s3", signal.SIGKILL)
     shutil.rmtree(operator.servers.store("s3"))
@@ -254,6 +263,7 @@ class Recipe:
 RECIPES = {
     "rolling-restart": Recipe(rolling_restart),
     "crashed": Recipe(start_after_a_crash),
+    "stopped": Recipe(continue_a_stopped_process),
     "empty-store": Recipe(start_with_an_empty_store),
     "rebuild-replica": Recipe(rebuild_a_replica),
     "stale-voters": Recipe(drop_stale_voters),
