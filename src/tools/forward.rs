@@ -242,7 +242,7 @@ impl Forward {
         if heartbeat
             .groups
             .iter()
-            .any(|group| group.answering.zip(group.quorum).is_some_and(|(n, quorum)| n < quorum))
+            .any(|group| group.answering.zip(group.size).is_some_and(|(answering, size)| answering < size))
         {
             self.stop_repeating_ends();
         }

@@ -103,8 +103,8 @@ impl Forward {
         over.iter().for_each(|labels| self.remove(labels));
     }
 
-    /// Forgets the ends that every Alertmanager has accepted. While we may be cut off, a forwarder on the other side
-    /// may have opened the same alert again, and our old end would close it.
+    /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
+    /// side may have opened the same alert again, and our old end would close it.
     pub(super) fn stop_repeating_ends(&mut self) {
         let is_told = |standing: &&Standing| {
             self.receivers.iter().all(|receiver| match &receiver.backlog {

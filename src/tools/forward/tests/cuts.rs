@@ -113,18 +113,20 @@ fn an_old_incident_that_heartbeats_list_only_for_a_moment_after_a_cut_wakes_nobo
 }
 
 #[test]
-fn a_side_without_a_quorum_repeats_no_old_end_to_an_alertmanager() {
-    let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
-    stage.event("a", 1, State::Firing);
-    stage.event("a", 2, State::Resolved);
-    stage.run(20, &[], |_| OK);
-    let mut beat = heartbeat(20, "unknown", &[]);
-    beat.groups =
-        serde_json::from_value(json!([{"domain": "", "clusters": [], "answering": 1, "quorum": 2}])).unwrap();
-    stage.forward.heartbeat(&beat, at(20));
-    let posted = stage.posts.len();
-    stage.run(200, &[], |_| OK);
-    assert!(posted > 1 && stage.posts.len() == posted, "{:?}", stage.alerts());
+fn neither_side_of_a_cut_repeats_an_old_end_to_an_alertmanager() {
+    for (answering, status, repeats) in [(1, "unknown", false), (2, "alerting", false), (3, "ok", true)] {
+        let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+        stage.event("a", 1, State::Firing);
+        stage.event("a", 2, State::Resolved);
+        stage.run(20, &[], |_| OK);
+        let mut beat = heartbeat(20, status, &[]);
+        let group = json!({"domain": "", "clusters": [], "answering": answering, "size": 3, "quorum": 2});
+        beat.groups = vec![serde_json::from_value(group).unwrap()];
+        stage.forward.heartbeat(&beat, at(20));
+        let posted = stage.posts.len();
+        stage.run(200, &[], |_| OK);
+        assert!(posted > 1 && (stage.posts.len() > posted) == repeats, "{answering}: {:?}", stage.alerts());
+    }
 }
 
 #[test]
