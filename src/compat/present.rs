@@ -103,7 +103,9 @@ pub fn prometheus_page(report: &CheckReport) -> String {
 
 /// Returns the table. If there are more than a few groups, each gets one line.
 pub fn table_report(step: &Step, shown: Shown, style: Style) -> String {
-    assessed(step, &AlertTable::default(), |assessment| table::render(assessment, shown, style))
+    assessed(step, &AlertTable::default(), |assessment| {
+        table::render(assessment, &table::problems(assessment), shown, style)
+    })
 }
 
 /// Returns everything except what depends on the time of the scrape, which [`metrics::whole`] adds. `numbers`

@@ -34,15 +34,37 @@ impl Advice {
     /// Adds these login flags of the `nats` CLI to the command.
     #[must_use]
     pub fn with_login(mut self, login: &str) -> Self {
-        if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats "))
-            && !login.is_empty()
+        if let Some(rest) = self.command.as_deref().and_then(|command| command.strip_prefix("nats ")) {
             // A command for a different server already contains its address.
-            && !rest.starts_with("--server ")
-        {
-            self.command = Some(format!("nats {login} {rest}"));
+            let login = match login.split_once("--server ").filter(|_| rest.starts_with("--server ")) {
+                Some((before, after)) => {
+                    format!("{before}{}", after.split_once(' ').map_or("", |(_, after)| after))
+                }
+                None => login.to_owned(),
+            };
+            let words = ["nats", login.trim_end(), rest].into_iter().filter(|words| !words.is_empty());
+            self.command = Some(words.collect::<Vec<_>>().join(" "));
         }
         self
     }
+
+    /// Whether its command prints the runbook.
+    pub(crate) fn is_runbook(&self) -> bool {
+        self.command.as_ref().is_some_and(|command| command.starts_with("metawatch explain "))
+    }
+
+    /// Adds these connection flags to a command of metawatch that asks the servers.
+    pub(crate) fn add_own_flags(&mut self, flags: &str) {
+        let connects = !self.is_runbook() && !flags.is_empty();
+        if let Some(command) = self.command.as_mut().filter(|it| it.starts_with("metawatch ") && connects) {
+            *command = format!("{command} {flags}");
+        }
+    }
+}
+
+/// Suggests a command of metawatch, for which the login of a watcher is enough.
+fn ask(action: &str, arguments: &str) -> Advice {
+    Advice { action: action.to_owned(), command: Some(format!("metawatch {arguments}")) }
 }
 
 fn say(action: impl Into<String>) -> Advice {

@@ -5,6 +5,7 @@
 //! **Invariant:** only positive evidence (clear, gone) counts as recovery, and the identity of an alert
 //! contains no value that changes.
 
+mod caught_up;
 mod life;
 mod limits;
 mod planned;
@@ -23,6 +24,7 @@ use crate::name::{Name, PeerId};
 use crate::stamp::Stamp;
 use crate::view::GroupView;
 
+pub(crate) use caught_up::Replicas;
 use limits::{Groups, SHOWN_TRANSITIONS_MAX};
 use quorum::Standing;
 pub use saved::{InvalidAlert, SavedAlert};
@@ -166,6 +168,8 @@ pub struct Alert {
     /// The last restart or removal ([`check::Judgement::occurrence`]).
     last_change: Option<u64>,
     standing: Standing,
+    /// Whether it is resolved, and its last event said that the replicas of the peer had not caught up.
+    awaits_replicas: bool,
 }
 
 impl Alert {
@@ -295,7 +299,9 @@ impl AlertTable {
         shown: EpochCoverage<'_>,
         about: impl Fn(&Identity) -> SubjectInfo,
     ) -> Vec<Transition> {
-        self.alerts.retain(|_, alert| alert.is_open() || now.since(alert.last_event_at) <= rules.flap_window);
+        self.alerts.retain(|_, alert| {
+            alert.is_open() || alert.awaits_replicas || now.since(alert.last_event_at) <= rules.flap_window
+        });
         self.groups.epoch(findings, &self.alerts, now);
         let mut transitions = Vec::new();
         // There is nothing to do for a healthy finding without an alert, and nearly all are such.

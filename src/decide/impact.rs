@@ -20,7 +20,7 @@ pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
 pub(crate) use updates::{Updates, carries_impact};
 
-use crate::alert::{Alert, AlertTable, Identity, State};
+use crate::alert::{Alert, AlertTable, Identity, Replicas, State};
 use crate::check::{self, Finding, Verdict};
 use crate::name::{Name, PeerId, printable, shortened};
 use crate::observe::census::{AccountNames, AssetKey};
@@ -135,6 +135,19 @@ pub(crate) fn reports(
         Some((key.clone(), AssetReport::new(inventory, group, online, names, view.epoch.closed)))
     });
     reports.collect()
+}
+
+/// Returns the state of the replicas on the peer of an alert.
+pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replicas {
+    let Some((report, peer)) = reports.get(&identity.group).zip(identity.peer) else {
+        return Replicas::Unknown;
+    };
+    match report.catch_up.get(&peer) {
+        Some(catch_up) if catch_up.lost_messages => Replicas::Lost,
+        Some(_) => Replicas::Pending,
+        None if report.online.contains(&peer) => Replicas::InSync,
+        None => Replicas::Unknown,
+    }
 }
 
 /// Returns the peers that can serve their replicas: those that show life, or against which nothing speaks.

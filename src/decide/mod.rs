@@ -11,4 +11,5 @@ pub(crate) mod health_questions;
 pub(crate) mod impact;
 pub(crate) mod lost_data;
 pub(crate) mod open_alert;
+pub(crate) mod paged;
 pub(crate) mod stop_gate;

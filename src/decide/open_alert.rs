@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::advice::Advice;
 use super::alert::State;
-use super::check::{self, Cause, Severity};
+use super::check::{self, Cause, Finding, Severity};
 use crate::base::code;
 use crate::base::name::{PeerId, printable};
 use crate::observe::view::{Answer, GroupView};
@@ -35,6 +35,12 @@ pub(crate) struct OpenAlert {
 pub(crate) struct Explanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<String>,
+    /// For a whole group: the summary without its reasons. Watchers up to 0.3.0 do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) headline: Option<String>,
+    /// The title of the status page while this is the worst alert. Watchers up to 0.3.0 do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) page: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<Cause>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -47,6 +53,11 @@ pub(crate) struct Explanation {
 impl OpenAlert {
     pub(crate) fn is_critical(&self) -> bool {
         self.state == State::Firing && self.severity == Severity::Critical
+    }
+
+    /// Whether a finding of the same group has the same check and the same peer.
+    pub(crate) fn is_about(&self, finding: &Finding) -> bool {
+        finding.check == self.check && finding.peer.as_ref().map(PeerId::as_str) == self.peer.as_deref()
     }
 
     /// Returns one line for people, safe to print.

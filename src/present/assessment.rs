@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** every output copies from an [`Assessment`] and judges nothing itself, so all say the same.
 
-pub(super) mod reasons;
+pub(crate) mod reasons;
 mod status;
 
 use std::cmp::Reverse;
@@ -13,6 +13,8 @@ use serde::Serialize;
 use super::assets::Assets;
 use crate::alert::{Alert, AlertTable, Identity, State};
 use crate::check::{self, Finding, Impact, Judgements, Severity, Subject, Verdict};
+use crate::decide::paged::Paged;
+use crate::event;
 use crate::event::heartbeat::worst_first;
 use crate::name::Name;
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView, Remarks};
@@ -27,6 +29,8 @@ pub(crate) struct Assessment<'a> {
     pub(super) alerts: &'a AlertTable,
     /// What is known of streams and consumers. No verdict depends on it.
     pub(super) assets: &'a Assets,
+    pub(super) paged: &'a Paged,
+    system_name: Option<&'a str>,
     /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
     /// information is unknown, whatever is remembered.
     pub(crate) status: Status,
@@ -87,7 +91,11 @@ pub struct Counts {
 
 impl<'a> Assessment<'a> {
     pub(crate) fn new(outcome: &'a Outcome, alerts: &'a AlertTable) -> Self {
-        Self::of_parts(&outcome.step, &outcome.judgements, &outcome.remarks, alerts)
+        Self {
+            paged: &outcome.paged,
+            system_name: outcome.system_name.as_deref(),
+            ..Self::of_parts(&outcome.step, &outcome.judgements, &outcome.remarks, alerts)
+        }
     }
 
     pub(crate) fn of_parts(
@@ -131,7 +139,19 @@ impl<'a> Assessment<'a> {
         }
         let status = if view.epoch.informative { status } else { Status::Unknown };
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
-        Self { step, judgements, alerts, assets: Assets::NONE, status, groups, incidents, unknown }
+        let (assets, paged) = (Assets::NONE, Paged::NONE);
+        Self {
+            step,
+            judgements,
+            alerts,
+            assets,
+            paged,
+            system_name: None,
+            status,
+            groups,
+            incidents,
+            unknown,
+        }
     }
 
     pub(crate) fn with_assets(self, assets: &'a Assets) -> Self {
@@ -153,6 +173,30 @@ impl<'a> Assessment<'a> {
         let group = self.group(group)?;
         let finding = group.found.iter().find(|finding| finding.peer == *peer && finding.check == *check)?;
         Some((group, group.judge(finding)))
+    }
+
+    /// Returns the summary that an alert would be paged with now; `None` unless this epoch shows its fault.
+    pub(super) fn page_summary(&self, alert: &Alert) -> Option<String> {
+        let (group, Judged { finding, .. }) = self.of_alert(alert)?;
+        if alert.state != State::Firing || finding.verdict != Verdict::Fault {
+            return None;
+        }
+        let assets = self.assets.of_group(group.view.key.as_str()).map(|report| &report.impact);
+        let (judgement, now) = (self.judgements.of(finding), self.step.view.epoch.closed);
+        let paged = self.paged.of(finding).and_then(|paged| paged.page.clone());
+        paged.or_else(|| {
+            event::page_summary(alert, &judgement, group.view, group.impact(), assets, self.system_name, now)
+        })
+    }
+
+    /// Returns what is wrong with a whole group, without the reasons.
+    pub(super) fn group_headline(&self, group: &Group<'_>, judged: Judged<'_>) -> String {
+        let Judged { finding, alert, .. } = judged;
+        let diagnosis = alert.map_or(&[][..], |alert| &alert.diagnosis);
+        let paged = self.paged.of(finding).and_then(|paged| paged.headline.clone());
+        paged.unwrap_or_else(|| {
+            event::group_headline(finding.check, group.view, Some(&self.judgements.of(finding)), diagnosis)
+        })
     }
 
     /// Returns the groups, the worst first. Among equals, one that fails as a whole comes first, and then the

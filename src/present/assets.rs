@@ -63,9 +63,9 @@ impl Assets {
         self.assets.iter().find(|one| one.group.as_str() == group).map(|one| &one.report)
     }
 
-    /// Returns sentences for people, each with its label.
-    fn sentences(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let sentences = self.assets.iter().flat_map(|one| {
+    /// Returns sentences for people, each with its label. What is down in the group `except` is not named.
+    fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
+        let sentences = self.assets.iter().flat_map(move |one| {
             let group = if self.of_several_groups { format!("{}: ", one.group) } else { String::new() };
             let named = |harm| {
                 let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(harm));
@@ -74,6 +74,8 @@ impl Assets {
             // What is only degraded is named if nothing is down.
             let degraded = || named(Harm::Degraded).map(|names| ("at risk", Some(names)));
             let worst = named(Harm::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
+            let worst =
+                worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
             let behind = one.catch_up.iter().map(|progress| ("behind", Some(progress.summary.clone())));
             affected.chain(behind).filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
@@ -83,17 +85,19 @@ impl Assets {
 
     /// Returns the most important sentence.
     pub(super) fn headline(&self) -> Option<String> {
-        self.sentences().next().map(|(_, text)| text)
+        self.sentences(None).next().map(|(_, text)| text)
     }
 
     /// Returns the sentences as the lines that follow the verdict of a report.
     pub(super) fn lines(&self) -> String {
         // For Nagios, a `|` begins performance data.
-        self.sentences().map(|(label, text)| format!("  {label:<8}{}\n", text.replace('|', "/"))).collect()
+        self.sentences(None)
+            .map(|(label, text)| format!("  {label:<8}{}\n", text.replace('|', "/")))
+            .collect()
     }
 
-    /// Returns the sentences as notes, for the screen.
-    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        self.sentences().map(|(label, text)| format!("{label}: {text}"))
+    /// Returns the sentences as notes, for the screen. What is down in the group `except` is not named.
+    pub(crate) fn notes(&self, except: Option<&str>) -> impl Iterator<Item = String> {
+        self.sentences(except).map(|(label, text)| format!("{label}: {text}"))
     }
 }

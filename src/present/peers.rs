@@ -51,7 +51,7 @@ fn verdict(peer: &PeerStatus) -> String {
 }
 
 /// Returns the table for a screen of this width. Without one, nothing is cut, and the ids are shown.
-pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
+pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>, with_evidence: bool) -> Vec<Line> {
     let (columns, cell_max) = screen.map_or((usize::MAX, usize::MAX), |columns| (columns, CELL_MAX));
     if peers.is_empty() {
         return Vec::new();
@@ -91,7 +91,7 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>) -> Vec<Line> {
         }
         lines.push(trimmed(line.cut(columns)));
         let evidence = filled(&printable(&evidence(peer)), columns.saturating_sub(BELOW.len()));
-        for piece in evidence.iter().filter(|piece| !piece.is_empty()) {
+        for piece in evidence.iter().filter(|piece| with_evidence && !piece.is_empty()) {
             let mut below = Line::plain(BELOW);
             below.push(Some(Tone::Faint), piece);
             lines.push(below);

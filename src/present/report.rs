@@ -153,6 +153,11 @@ impl CheckReport {
         self
     }
 
+    /// Adds the connection flags of this call to the suggested commands of metawatch.
+    pub(crate) fn add_own_flags(&mut self, flags: &str) {
+        self.findings.iter_mut().flat_map(|it| &mut it.advice).for_each(|advice| advice.add_own_flags(flags));
+    }
+
     /// Returns the reasons for an unknown verdict, without one that the summary already gives word for word.
     pub fn other_reasons(&self) -> impl Iterator<Item = &String> {
         self.unknown.iter().filter(|reason| **reason != self.summary)

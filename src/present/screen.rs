@@ -4,6 +4,7 @@
 //! a terminal of any size. It is pure: `shell::watch` owns the terminal and the clock. **Invariant:** no line
 //! is wider and no frame higher than the terminal, and no text moves the cursor or changes colours.
 
+mod incidents;
 mod keys;
 mod layout;
 
@@ -16,14 +17,16 @@ use crate::report::style::{Tone, ago};
 use crate::stamp::parse_wall_ns;
 use crate::status::SystemStatus;
 
-use super::text::line::whole_parts;
 pub use super::text::line::{Line, Span};
+use super::text::line::{filled, whole_parts};
 pub use keys::{Controls, Key, Reaction, Sort};
 
 /// The smallest useful width of a terminal.
 const COLUMNS_MIN: usize = 20;
 /// The smallest useful height: the head, one line of the body, and the foot.
 const ROWS_MIN: usize = 4;
+/// The summary gets one line for each full set of this many lines of the terminal.
+const ROWS_PER_TITLE_LINE: usize = 5;
 /// The status is outdated after four intervals without an epoch, but not before this time.
 const STALE_MIN: Duration = Duration::from_secs(10);
 
@@ -67,7 +70,7 @@ impl Viewer {
     /// Handles a key.
     pub fn press(&mut self, key: Key, size: Size) -> Reaction {
         let before = self.controls.paused;
-        let room = body_rows(size);
+        let room = body_rows(size, self.head(size, 0).len());
         let extent = self.body(size).len();
         let reaction = self.controls.press(key, room, extent);
         if self.controls.paused != before {
@@ -92,7 +95,7 @@ impl Viewer {
         }
         let mut lines = self.head(size, now_ns);
         let body = self.body_at(size, now_ns);
-        let room = body_rows(size);
+        let room = body_rows(size, lines.len());
         let from = self.controls.scroll.min(body.len().saturating_sub(room));
         let (shown, total) = (body.len().min(from + room), body.len());
         lines.extend(body.into_iter().skip(from).take(room));
@@ -120,16 +123,12 @@ impl Viewer {
         };
         let age = age(&status.timestamp, now_ns);
         let stale = age > Duration::from_millis(status.interval_ms).saturating_mul(4).max(STALE_MIN);
-        let mut first = Line::default();
         let (word, tone) = if stale && !self.controls.paused {
             ("STALE", Tone::Unknown)
         } else {
             (status.status.as_str(), Tone::from(status.status))
         };
-        first.push(Some(tone), word);
-        first.push(None, "  ");
-        let room = size.columns.saturating_sub(first.width());
-        first.push(Some(Tone::Strong), whole_parts(&printable(&status.summary), room));
+        let mut lines = title(Line::toned(tone, word), &status.summary, size);
         let mut second = Line::default();
         if self.controls.paused {
             second.push(Some(Tone::Warning), "PAUSED  ");
@@ -137,7 +136,8 @@ impl Viewer {
             second.push(Some(Tone::Unknown), &format!("{trouble}  "));
         }
         second.push(Some(Tone::Faint), &layout::subtitle(status, age));
-        vec![first.cut(size.columns), second.cut(size.columns)]
+        lines.push(second.cut(size.columns));
+        lines
     }
 
     fn body(&self, size: Size) -> Vec<Line> {
@@ -153,9 +153,27 @@ impl Viewer {
     }
 }
 
-/// The number of lines between the head (two lines and a blank one) and the foot.
-fn body_rows(size: Size) -> usize {
-    size.rows.saturating_sub(3).max(1)
+/// Returns the status and the summary, on as many lines as the terminal can spare.
+fn title(mut line: Line, summary: &str, size: Size) -> Vec<Line> {
+    line.push(None, "  ");
+    let (indent, summary) = (line.width(), printable(summary));
+    let (room, most) = (size.columns.saturating_sub(indent), (size.rows / ROWS_PER_TITLE_LINE).max(1));
+    let mut pieces = filled(&summary, room);
+    if pieces.len() > most {
+        let rest = pieces.split_off(most - 1).join(" ");
+        pieces.push(whole_parts(&rest, room).to_owned());
+    }
+    let lines = pieces.iter().map(|piece| {
+        let mut line = std::mem::replace(&mut line, Line::plain(&" ".repeat(indent)));
+        line.push(Some(Tone::Strong), piece);
+        line.cut(size.columns)
+    });
+    lines.collect()
+}
+
+/// The number of lines between a head of so many lines and the foot.
+fn body_rows(size: Size, head: usize) -> usize {
+    size.rows.saturating_sub(head + 1).max(1)
 }
 
 fn age(timestamp: &str, now_ns: i64) -> Duration {
@@ -163,10 +181,10 @@ fn age(timestamp: &str, now_ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(now_ns.saturating_sub(then)).unwrap_or(0))
 }
 
-/// Returns how long ago a moment was.
+/// Returns how long something has lasted.
 fn since(timestamp: &str, now_ns: i64) -> String {
     let age = age(timestamp, now_ns);
-    if age < Duration::from_secs(1) { "now".to_owned() } else { ago(age) }
+    if age < Duration::from_secs(1) { "just now".to_owned() } else { format!("for {}", ago(age)) }
 }
 
 /// Returns one line for an epoch, for output without a terminal: `2026-11-22T20:43:42.300Z CRITICAL  …`.
@@ -177,10 +195,12 @@ pub fn plain_line(status: &SystemStatus) -> Line {
     line.push(Some(Tone::from(status.status)), &format!("{:<8}", status.status.as_str()));
     line.push(None, " ");
     line.push(None, &status.summary);
-    let open = status.incidents.iter().map(|incident| incident.summary.as_str());
+    // The summary is that of the first incident.
+    let open = status.incidents.iter().skip(1).filter(|incident| !status.is_part_of_lost_quorum(incident));
+    let open = open.map(|incident| incident.summary.as_str());
     let open: Vec<&str> = open.take(3).collect();
     if !open.is_empty() && status.status != Status::Ok {
-        line.push(None, &format!("; {}", open.join("; ")));
+        line.push(None, &format!(" ({})", open.join("; ")));
     }
     line
 }

@@ -98,7 +98,7 @@ impl Served {
             return relayed.text.clone();
         }
         let status = self.status.clone().map(|mut status| {
-            status.notes.extend(self.more.assets.notes());
+            status.note_assets(&self.more.assets);
             Arc::new(status)
         });
         page::text(status.as_ref(), now_ns)

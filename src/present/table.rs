@@ -28,8 +28,11 @@ pub enum Shown {
 }
 
 impl Shown {
-    fn includes(self, group: &Group<'_>) -> bool {
-        self == Self::All || group.status != Status::Ok
+    /// The report may have a watcher's alerts about a group that looks well at the moment.
+    fn includes(self, group: &Group<'_>, report: &CheckReport) -> bool {
+        self == Self::All
+            || group.status != Status::Ok
+            || report.bad().any(|finding| finding.held.is_some() && finding.group == group.view.key.as_str())
     }
 }
 
@@ -45,29 +48,38 @@ pub(crate) struct Document {
     notes: Vec<String>,
 }
 
-pub(crate) fn document(assessment: &Assessment<'_>, shown: Shown) -> Document {
+/// Returns the verdict and the problems that a view shows.
+pub(crate) fn problems(assessment: &Assessment<'_>) -> CheckReport {
+    CheckReport::from_status(Status::Warning, assessment, 0)
+}
+
+pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: Shown) -> Document {
     let Assessment { step, alerts, .. } = *assessment;
-    let groups = assessment.groups.iter().filter(|group| shown.includes(group)).map(|group| group.view);
+    let groups =
+        assessment.groups.iter().filter(|group| shown.includes(group, &report)).map(|group| group.view);
     let verdict = |finding: &Finding| {
         assessment.group(&finding.group).map_or(finding.verdict, |group| group.judge(finding).verdict)
     };
     let snapshot =
         Snapshot::of_groups(groups, &step.view, &step.findings, alerts, &step.heartbeat.monitor, verdict);
-    let CheckReport { status, summary, findings, warnings, notes, .. } =
-        CheckReport::from_status(Status::Warning, assessment, 0);
+    let CheckReport { status, summary, findings, warnings, notes, .. } = report;
     Document { snapshot, status, summary, findings, warnings, notes }
 }
 
 /// Returns the table. If there are more than a few groups, each gets one line.
-pub(crate) fn render(assessment: &Assessment<'_>, shown: Shown, style: Style) -> String {
-    let report = CheckReport::from_status(Status::Warning, assessment, 0);
+pub(crate) fn render(
+    assessment: &Assessment<'_>,
+    report: &CheckReport,
+    shown: Shown,
+    style: Style,
+) -> String {
     let mut groups = assessment.ranked();
-    groups.retain(|group| shown.includes(group));
+    groups.retain(|group| shown.includes(group, report));
     let body = match groups.len() {
         0 if assessment.groups.is_empty() => "no meta group\n\n".to_owned(),
         0 => "no meta group has a problem\n\n".to_owned(),
         count if count <= event::GROUPS_NAMED_MAX => {
-            groups.iter().map(|group| group_table(group, &report, shown, style) + "\n").collect()
+            groups.iter().map(|group| group_table(group, report, shown, style) + "\n").collect()
         }
         _ => overview(&groups, assessment, style),
     };
@@ -81,7 +93,7 @@ fn group_table(group: &Group<'_>, report: &CheckReport, shown: Shown, style: Sty
     let all = group_status(group, usize::MAX, 0).peers;
     let listed: Vec<&PeerStatus> =
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
-    text.extend(peers::table(&listed, None).iter().map(|line| lines::of_screen(line, style)));
+    text.extend(peers::table(&listed, None, true).iter().map(|line| lines::of_screen(line, style)));
     if listed.len() < all.len() {
         text.push_str(&format!("  {} peers are healthy\n", all.len() - listed.len()));
     }

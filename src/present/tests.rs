@@ -1,5 +1,7 @@
 //! What only the program's own outputs have: the assets, and remarks that know their group.
 
+mod paged;
+
 use std::time::Duration;
 
 use super::assessment::Assessment;
@@ -52,9 +54,11 @@ fn every_output_has_the_impact_right_after_its_verdict() {
     let (assets, plain) = (&Assets::new(&outcome.assets, &outcome.step.view), Style::new(false));
     let assessment = Assessment::new(&outcome, pipeline.alert_table()).with_assets(assets);
     let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
-    for page in
-        [nagios::render(report), text::render(report, plain), table::render(&assessment, Shown::All, plain)]
-    {
+    for page in [
+        nagios::render(report),
+        text::render(report, plain),
+        table::render(&assessment, &table::problems(&assessment), Shown::All, plain),
+    ] {
         let lines: Vec<&str> = page.lines().collect();
         assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  down    APP/R1"), "{page}");
         assert_eq!(lines[1], format!("  impact  {HURT}"));
@@ -64,8 +68,7 @@ fn every_output_has_the_impact_right_after_its_verdict() {
     let json = serde_json::json!(report);
     assert_eq!((&json["status"], &json["assets"][0]["summary"]), (&"CRITICAL".into(), &HURT.into()));
     let status = status(&pipeline, &assessment, &ChosenGroups::default());
-    let start = format!("{}; {HURT}; 2 of 3", status.incidents[0].summary);
-    assert!(status.summary.starts_with(&start), "{}", status.summary);
+    assert_eq!(status.summary, "c: s3 is offline (stopped). Down: R1. 2 of 3 peers online.");
 }
 
 #[test]
@@ -79,4 +82,10 @@ fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
     let selected = chosen.selected(&outcome);
     let status = status(&pipeline, &Assessment::new(&selected, pipeline.alert_table()), &chosen);
     assert_eq!(status.notes, ["meta group other", "about everything"]);
+}
+
+#[test]
+fn no_end_of_an_alert_says_again_twice() {
+    // The event adds the word.
+    assert!(crate::decide::check::CHECKS.iter().all(|check| !check.well.contains("again")));
 }

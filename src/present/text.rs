@@ -1,4 +1,5 @@
 //! Styled text for terminals.
 
+pub(super) mod command;
 pub(super) mod line;
 pub mod style;

@@ -28,7 +28,7 @@ use crate::name::{printable, subject_token};
 pub use crate::compat::pipeline::judgement::{alert_event, explain};
 pub(crate) use build::build;
 pub use build::{EventContext, event_group};
-pub(crate) use build::{event_epoch, evidence, opinion};
+pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
 pub(crate) use details::{Details, Extended};
 pub use explain::Explained;
 pub(crate) use explain::explain_judgement;
@@ -260,6 +260,12 @@ pub struct EventEpoch {
 pub(crate) fn explain_command(code: &str, cause: Option<&str>) -> String {
     let words = [code].into_iter().chain(cause.filter(|cause| !["", "unknown"].contains(cause)));
     words.fold("metawatch explain".to_owned(), |command, word| format!("{command} {}", shell_quoted(word)))
+}
+
+/// Returns the command that explains a finding, unless a step of its advice already has one.
+pub(crate) fn runbook_command(code: &str, cause: Option<&Cause>, advice: &[Advice]) -> Option<String> {
+    let cause = cause.map(|cause| cause.kind.to_string());
+    (!advice.iter().any(Advice::is_runbook)).then(|| explain_command(code, cause.as_deref()))
 }
 
 fn is_zero(number: &u32) -> bool {

@@ -172,7 +172,7 @@ impl IncidentLog {
         wanted.retain(|record| record.lasted_until(since) && !(query.events && record.events.is_empty()));
         let (mut incidents, mut bytes) = (Vec::new(), ENVELOPE_BYTES);
         for record in &wanted {
-            let mut record = (*record).clone();
+            let mut record = record.published();
             record.events.retain(|_, _| query.events);
             bytes += serde_json::to_vec(&record).map_or(0, |json| json.len() + 1);
             if bytes > limit {

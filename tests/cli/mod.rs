@@ -1,6 +1,7 @@
 //! The command line, tested with the real binary.
 
 pub(crate) mod cases;
+mod commands;
 pub(crate) mod contradictions;
 pub(crate) mod deploy;
 mod files;

@@ -32,6 +32,7 @@ mod rotation;
 mod screen;
 mod service;
 mod sidecars;
+mod story;
 mod systemd;
 mod systems;
 mod tls;

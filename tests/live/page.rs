@@ -157,7 +157,7 @@ async fn a_page_that_stays_open_stays_small_and_shows_hostile_names_as_they_are(
     server.publish(Some(looking.status()), None);
     browser.wait("document.title.startsWith('CRITICAL')").await;
     let text = browser.text().await;
-    for words in [names[0], "</script><b id=bold> is offline", "\\u{202e}txe\\u{1b}[31m", "<i>c1</i>"] {
+    for words in [names[0], "</script><b id=bold> crashed", "\\u{202e}txe\\u{1b}[31m", "<i>c1</i>"] {
         assert!(text.contains(words), "no {words:?} in {text}");
     }
     let made = "document.querySelectorAll('img, #bold, i:not(.dots i)').length";
@@ -208,9 +208,15 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
             "document.title.startsWith('CRITICAL') && document.querySelectorAll('.incident .command').length > 1",
         )
         .await;
+    let first = browser.text().await;
+    for once in [&format!("{follower} crashed."), &format!("start {follower} again")] {
+        assert_eq!(first.matches(once).count(), 1, "{once:?} in {first}");
+    }
+    assert!(!first.contains("Replies"), "the counters of the watcher are folded away: {first}");
+    let unfold = "document.querySelectorAll('.incident details').forEach(folded => { folded.open = true; })";
+    browser.helper.tell(json!(["tell", unfold])).await;
     let text = browser.text().await;
     for words in [
-        &format!("{follower} is offline (crashed)"),
         "every route to it closed at once",
         "Failures left",
         "Copy",

@@ -116,10 +116,10 @@ async fn the_screen_follows_an_outage_and_the_keys() {
     assert!(terminal.screen.screen().alternate_screen() && terminal.screen.screen().hide_cursor(), "{text}");
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
-    let offline = format!("{follower} is offline (crashed)");
+    let offline = format!("{follower} crashed.");
     let text = terminal
         .expect(&[
-            "1 OPEN INCIDENT",
+            "META_001 in group default",
             &offline,
             "failures left: 0",
             "offline (crashed)",
@@ -129,11 +129,11 @@ async fn the_screen_follows_an_outage_and_the_keys() {
         .await;
     assert!(text.contains("CRITICAL"), "{text}");
     // The length of the reasons decides whether the events are on the first page.
-    terminal.type_in("\x1b[6~").await;
+    terminal.type_in("d\x1b[6~").await;
     terminal.expect(&["LAST EVENTS"]).await;
     assert_eq!(erasures_of_the_last_column(&terminal.written, 80, 24), 0, "{text}");
-    terminal.type_in("\x1b[5~").await;
-    terminal.expect(&["1 OPEN INCIDENT"]).await;
+    terminal.type_in("\x1b[5~d").await;
+    terminal.expect(&["META_001 in group default"]).await;
     terminal.type_in("o").await;
     terminal.expect(&["o show all", "2 more, not shown"]).await;
     terminal.type_in("?").await;
@@ -263,12 +263,12 @@ async fn it_tells_lines_where_there_is_no_terminal() {
     assert!(refused.contains("there is no meta group nowhere") && refused.contains("default"), "{refused}");
     let follower = cluster.follower("").await.unwrap();
     cluster.stop(&follower).await.unwrap();
-    let offline = format!("CRITICAL {follower} is offline (stopped)");
+    let offline = format!(": {follower} is offline (stopped).");
     let helper = async {
         loop {
             let line = lines.next_line().await.unwrap().expect("a line");
             assert!(!line.contains('\u{1b}'), "{line}");
-            if line.contains(&offline) {
+            if line.contains(" CRITICAL ") && line.contains(&offline) {
                 return;
             }
         }

@@ -65,6 +65,7 @@ async fn requests_that_make_no_sense_are_refused_and_a_flood_is_one_epoch_in_a_w
         client.publish_with_reply("metawatch.check", reply, "".into()).await.unwrap();
     }
     let before = watch.expect_heartbeat("refused requests", |beat| beat.refused >= 8).await;
+    assert_eq!(before.lost.get("requests"), None, "a mistyped request is no loss");
     let asking: Vec<_> = (0..200).map(|_| ask(&client, "check", Vec::new())).collect();
     let answers = futures_util::future::join_all(asking).await;
     let answered = answers.iter().filter(|(code, _)| code.is_none()).count();

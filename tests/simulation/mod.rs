@@ -9,7 +9,7 @@ mod gate;
 mod grey;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
-mod player;
+pub(crate) mod player;
 mod schedules;
 mod sidecars;
 mod virtual_system;

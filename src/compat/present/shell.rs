@@ -6,6 +6,7 @@ use super::remarks::warnings_of;
 use crate::compat::pipeline::judgement::judgements_of;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::AssetReports;
+use crate::decide::paged::Paged;
 use crate::pipeline::{Outcome, Step};
 use crate::shell::one_shot::{Observation, Observed};
 use crate::shell::service::{Request, Requests};
@@ -13,7 +14,8 @@ use crate::shell::service::{Request, Requests};
 /// Returns the outcome that a step most likely came from.
 fn outcome_of(step: &Step) -> Outcome {
     let judgements = Arc::new(judgements_of(&step.findings, Some(&step.view)));
-    Outcome { step: step.clone(), judgements, remarks: warnings_of(&step.view), assets: AssetReports::new() }
+    let (remarks, assets) = (warnings_of(&step.view), AssetReports::new());
+    Outcome { step: step.clone(), judgements, remarks, assets, paged: Paged::default(), system_name: None }
 }
 
 impl Requests {

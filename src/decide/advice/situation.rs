@@ -6,7 +6,8 @@ use super::group::{beside_a_cut, check_own_routes};
 use super::store::{
     for_broken_assets, for_full_memory, for_lost_messages, for_lost_streams, for_stuck_election,
 };
-use super::{Advice, GroupCase, PeerCase, for_disagreement, for_group, list, peer, raft, run, say};
+use super::{Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say};
+use crate::base::code;
 use crate::base::name::Name;
 use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation, Verdict};
 use crate::decide::diagnosis::Diagnosis;
@@ -50,7 +51,7 @@ pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) ->
         Situation::MessagesLost => for_lost_messages(),
         Situation::AllWereDown => for_blackout(),
         Situation::StopsBlocked => vec![
-            run("list what blocks, and mend it", "metawatch ok-to-stop --any"),
+            ask("list what blocks, and mend it", "ok-to-stop --any"),
             say("if a restart is the cure, restart only the faulty server, by hand"),
         ],
         Situation::CannotWrite => for_write_error(&name),
@@ -95,12 +96,14 @@ fn for_write_error(name: &str) -> Vec<Advice> {
             "then restart {name}, which does not try to write again by itself; that empties its one-replica \
              memory streams"
         )),
+        // No public cause leads a reader to this part of the runbook.
+        ask("read the runbook", &format!("explain {} {}", code::META_001, Situation::CANNOT_WRITE)),
     ]
 }
 
 fn for_stopped_replicas() -> Vec<Advice> {
     vec![
-        run("list the streams, with the error of each server", "metawatch impact"),
+        ask("list the streams, with the error of each server", "impact"),
         say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
         say(
             "then restart those servers, one at a time: a replica stays stopped even when there is room again",

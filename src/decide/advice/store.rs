@@ -1,6 +1,6 @@
 //! Advice on stores that are empty, broken or full.
 
-use super::{Advice, GroupCase, raft, run, say};
+use super::{Advice, GroupCase, ask, raft, run, say};
 use crate::check::CauseKind;
 use crate::diagnosis::DiagnosisKind;
 use crate::name::join_some;
@@ -24,7 +24,7 @@ pub(super) fn for_lost_streams() -> Vec<Advice> {
 /// Returns the advice for streams that stay without a leader or a replica on running servers.
 pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
-        run("list them, with what is wrong", "metawatch impact"),
+        ask("list them, with what is wrong", "impact"),
         say(
             "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
         ),

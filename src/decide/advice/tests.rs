@@ -132,6 +132,20 @@ fn a_command_carries_the_login_of_the_call() {
     assert_eq!(advice.command.as_deref(), Some("nats --context prod server list"));
     assert_eq!(say("x").with_login("--context prod"), say("x"));
     assert_eq!(list().with_login(""), list());
+    for (login, wanted) in [
+        ("--context prod", "nats --context prod --server B list"),
+        ("--context prod --server A", "nats --context prod --server B list"),
+        ("--server A --creds /c", "nats --creds /c --server B list"),
+        ("--server A", "nats --server B list"),
+    ] {
+        assert_eq!(run("", "nats --server B list").with_login(login).command.as_deref(), Some(wanted));
+    }
+    let mut steps = [ask("", "impact"), list()];
+    steps.iter_mut().for_each(|step| step.add_own_flags("--context prod"));
+    assert_eq!(
+        steps.map(|step| step.command.unwrap()),
+        ["metawatch impact --context prod", "nats server list"]
+    );
 }
 
 #[test]

@@ -58,6 +58,7 @@ impl Alert {
             announced_causes: Vec::new(),
             last_change: None,
             standing: Standing::Unpaged,
+            awaits_replicas: false,
         }
     }
 

@@ -64,6 +64,8 @@ pub struct SavedAlert {
     /// The incident of the lost quorum that it is part of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quorum_incident: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    awaits_replicas: bool,
 }
 
 /// Why a saved alert is rejected.
@@ -116,6 +118,7 @@ impl SavedAlert {
             told_of: alert.announced_causes.clone(),
             lost_bytes: None,
             quorum_incident: alert.quorum_incident().map(str::to_owned),
+            awaits_replicas: alert.awaits_replicas,
         }
     }
 
@@ -196,6 +199,7 @@ impl SavedAlert {
             announced_causes: self.told_of,
             last_change: None,
             standing: Standing::Unpaged,
+            awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
         };
         let standing =
             self.quorum_incident.map_or(alert.own_standing(), |incident| Standing::PartOf(incident, now));

@@ -59,7 +59,7 @@ impl Judgement {
     }
 
     /// Sets the situation, and from it the public cause.
-    pub(super) fn explain(&mut self, situation: Situation, because: Vec<String>) {
+    pub(crate) fn explain(&mut self, situation: Situation, because: Vec<String>) {
         self.situation = Some(situation);
         self.problem.change(|problem| problem.cause = Some(Cause { kind: situation.kind(), because }));
     }

@@ -3,7 +3,7 @@
 //! This check is in no published catalogue; the code is our own.
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
+use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{counted, some_names};
@@ -35,8 +35,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
     let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
     if words.is_empty() {
-        return findings
-            .extend(without_data(check, group, None, context).map(|open| open.with(Verdict::Clear)));
+        // The usual end, "… again", would read as if the loss were undone.
+        let words = Some(check.well.replace("{}", &format!("meta group {}", group.key)));
+        let over = without_data(check, group, None, context).map(|mut open| {
+            open.problem = Problem { words, ..Problem::default() }.into();
+            open.with(Verdict::Clear)
+        });
+        return findings.extend(over);
     }
     let finding = Judgement::new(check, group, None, Verdict::Fault);
     let finding = fault(finding, Situation::MessagesLost, words.join(", and "), because.concat());

@@ -77,7 +77,7 @@ fn why_epoch(view: &ClusterView) -> Option<String> {
     Some(why)
 }
 
-fn no_group(view: &ClusterView) -> String {
+pub(crate) fn no_group(view: &ClusterView) -> String {
     let names = |part: Part| {
         let names = view.servers.iter().filter(|server| server.part == part);
         Some(join_some(names.map(|server| server.name.to_string()))).filter(|names| !names.is_empty())

@@ -100,58 +100,67 @@
   const head = () => {
     const lost = stale();
     const word = lost ? 'STALE' : status ? status.status : 'WAITING';
-    document.title = status ? `${word} · metawatch` : 'metawatch';
+    document.title = status ? clean(`${word} · ${status.incidents.length ? status.summary : 'metawatch'}`) : 'metawatch';
     document.body.classList.toggle('stale', lost && Boolean(status));
     byId('head').className = `is-${lost ? 'unknown' : tone(word)}`;
     const facts = status ? [
-      `epoch ${status.epoch.number}, `, age(status.timestamp, '', ' ago'),
-      status.system ? ` · system ${status.system}` : '', ` · ${plural(status.counts.servers, 'server')}`,
+      age(status.timestamp, 'polled ', ' ago'),
+      status.system ? ` · system ${status.system}` : '', 
       status.source ? ` · from the active watcher${onHost(status.source)}` : '',
     ] : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
       : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
-    const [headline, ...rest] = status ? status.summary.split('; ') : ['Waiting for an epoch'];
+    const [headline, ...rest] = status ? status.summary.split('; ') : ['Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
-      el('div', {}, el('h1', {}, headline), el('p', {}, rest.join('; ')),
+      el('div', {}, el('h1', {}, headline), rest.length > 0 && el('p', {}, rest.join('; ')),
         el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner)),
     ];
   };
 
-  const incident = (one, index) => {
-    const bad = one.state === 'firing' && one.severity === 'critical';
+  // Commands that a sentence mentions stand between backticks.
+  const prose = text => text.split('`').map((part, at) => (at % 2 ? el('code', {}, part) : part));
+  const reasons = one => {
     const because = (one.cause && one.cause.because) || [];
     const says = one.diagnosis.map(d => el('li', {}, el('b', { class: 'name' }, d.server), `: ${d.says} (${d.asked})`));
-    const evidence = one.evidence || {};
-    const witnesses = (evidence.witnesses || []).map(witness).join('; ');
-    const why = [
-      because.length > 0 && [el('h4', {}, 'Because'), el('ul', {}, because.map(text => el('li', {}, text)))],
-      says.length > 0 && [el('h4', {}, 'The servers say'), el('ul', {}, says)],
-      (witnesses || one.evidence) && [el('h4', {}, 'Evidence'), el('div', { class: 'said' },
-        witnesses && el('div', {}, witnesses),
-        said(evidence.reporters || {}, 0, evidence.routes || {}))],
-    ];
-    const next = one.advice.map((advice, step) => el('li', {}, advice.do,
-      advice.command && command(advice.command, `${one.incident} ${step}`)));
-    const cause = one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : '';
-    const runbook = el('li', {}, 'read the runbook', command(`metawatch explain ${one.check}${cause}`, `${one.incident} runbook`));
-    const body = el('div', { class: 'lists' }, el('div', {}, why),
-      el('div', {}, el('h4', {}, 'Next'), el('ol', {}, next, runbook)));
-    return el('article', { class: `card incident ${bad ? 'bad' : ''}` },
-      el('div', { class: 'top' },
-        pill(`${bad ? 'CRITICAL' : 'WARNING'} ${one.state}`, bad ? 'critical' : 'warning'),
-        el('h3', {}, one.summary), age(one.since, 'for ')),
-      el('div', { class: 'soft small' }, `${one.check} ${one.title} · group ${one.group}`,
-        one.flaps ? ` · came back ${plural(one.flaps, 'time')}` : '',
-        one.basis ? ` · ${one.basis}` : '', ` · incident ${one.incident}`),
-      index < 3 ? body : details(`incident ${one.incident}`, 'Reasons and next steps', body));
+    return because.length + says.length > 0 && el('ul', {}, because.map(text => el('li', {}, text)), says);
   };
+  const steps = one => {
+    const step = (advice, at) => el('li', {}, prose(advice.do), advice.command && command(advice.command, `${one.incident} ${at}`));
+    const cause = one.cause && one.cause.kind !== 'unknown' ? ` ${one.cause.kind}` : '';
+    const hasRunbook = one.advice.some(advice => advice.command?.startsWith('metawatch explain '));
+    const runbook = hasRunbook ? [] : [{ do: 'read the runbook', command: `metawatch explain ${one.check}${cause}` }];
+    return [...one.advice, ...runbook].map(step);
+  };
+  const about = one => el('div', { class: 'soft small' }, age(one.since, 'for '), ` · ${one.check}`,
+    status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · came back ${plural(one.flaps, 'time')}`,
+    ` · incident ${one.incident}`);
+  const isCritical = one => one.state === 'firing' && one.severity === 'critical';
+  // The title of the page names the worst incident, so its card begins with what to do.
+  const worstIncident = (one, parts) => {
+    const [first, ...further] = steps(one);
+    const why = [reasons(one), parts.map(part => [el('h4', { class: 'name' }, part.name), reasons(part)])];
+    return el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
+      el('h4', {}, 'What to do'), el('ol', { class: 'first' }, first),
+      further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: 2 }, further)),
+      (why[0] || parts.length > 0) && details(`reasons ${one.incident}`, 'Why metawatch says so', why), about(one));
+  };
+  const otherIncident = one => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
+    el('div', { class: 'top' }, isCritical(one) ? pill('CRITICAL', 'critical') : pill(one.state === 'firing' ? 'WARNING' : 'SUSPECTED', 'warning'),
+      el('h3', {}, one.summary)),
+    details(`steps ${one.incident}`, 'What to do', el('ol', {}, steps(one))),
+    reasons(one) && details(`reasons ${one.incident}`, 'Why metawatch says so', reasons(one)), about(one));
   const incidents = () => {
-    const { incidents, counts } = status;
-    if (!incidents.length) return [];
-    const more = counts.incidents - incidents.length;
-    return [el('h2', {}, plural(counts.incidents, 'open incident')), incidents.map(incident),
-      more > 0 && el('p', { class: 'soft' }, `and ${more} more`)];
+    const [worst, ...rest] = status.incidents;
+    if (!worst) return [];
+    // The table of the peers shows those that a lost quorum lacks.
+    const isPart = one => worst.check === 'META_006' && worst.state === 'firing' && one.check === 'META_001'
+      && one.group === worst.group && !one.evidence?.answers;
+    const others = rest.filter(one => !isPart(one));
+    const more = status.counts.incidents - status.incidents.length;
+    return [worstIncident(worst, rest.filter(isPart)),
+      others.length > 0 && [el('h2', {}, 'Also open'), others.map(otherIncident)],
+      more > 0 && el('p', { class: 'soft' }, `and ${plural(more, 'more incident')}`)];
   };
 
   const harms = ({ streams, consumers }) => [
@@ -163,10 +172,10 @@
       el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
       one.state && ` is ${one.state}`, `: ${one.online} of ${plural(one.replicas, 'replica')} online`, one.reason && `; ${one.reason}`);
     const hurt = ({ group, impact }) => [
-      el('dl', { class: 'numbers' }, harms(impact).map(([term, count, kind]) =>
-        number(term, count, !impact.complete && ' or more', count > 0 && kind))),
-      impact.worst && details(`assets ${group}`, 'the most affected', el('ul', { class: 'notes said' }, impact.worst.map(asset))),
-      el('p', { class: 'soft small' }, `By an inventory that is ${ago(impact.age_ms)} old. `, el('code', {}, 'metawatch impact'), ' lists them all.')];
+      el('dl', { class: 'numbers' }, harms(impact).filter(([, count]) => count > 0).map(([term, count, kind]) =>
+        number(term, count, !impact.complete && ' or more', kind))),
+      details(`assets ${group}`, 'The most affected', el('ul', { class: 'notes said' }, (impact.worst || []).map(asset)),
+        el('p', { class: 'soft small' }, prose(`The list of streams is ${ago(impact.age_ms)} old. \`metawatch impact\` names all that are affected.`)))];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
     const cards = (status.assets || []).filter(one => one.summary || one.catch_up.length).map(one => el('article', { class: 'card' },
@@ -178,7 +187,7 @@
   const peer = (group, one) => {
     const kind = verdicts[one.verdict] || 'unknown';
     const lines = said(one.opinions, one.more_opinions, one.routes);
-    const against = [...one.witnesses.map(witness), one.says].filter(Boolean).join('; ');
+    const against = one.witnesses.map(witness).join('; ') || one.says;
     const name = one.name === null ? `peer ${one.id}` : one.name;
     return el('tr', {},
       el('td', {}, el('b', { class: `name ${kind === 'ok' ? '' : `fg-${kind}`}` }, name)),
@@ -200,18 +209,17 @@
       one.domain ? `domain ${one.domain}` : '', one.rescue ? 'quorum lowered by an operator (rescue)' : '',
       one.leader && !one.complete ? "the leader's list is not complete" : ''].filter(Boolean).join(' · ');
     const heads = ['Peer', 'Cluster', 'State', 'Contact', 'Lag', 'Verdict', 'Evidence'];
-    const none = (left === null || left === undefined) ? 'not known' : left < 0 ? 'quorum lost' : String(left);
     return el('article', { class: 'card' },
       el('div', { class: 'top' }, pill(one.status, tone(one.status)),
         el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)), el('div', { class: 'dots', 'aria-hidden': 'true' }, dots)),
       el('div', { class: 'soft small' }, where),
       el('dl', { class: 'numbers' },
         el('div', {}, el('dt', {}, 'Leader'), el('dd', { class: one.leader ? 'name' : 'bad' }, one.leader || 'none')),
-        number('Online', known(one.online), ` of ${known(one.size)}`),
+        one.online === null ? number('Answering', one.answering, ` of ${known(one.size)}`) : number('Online', one.online, ` of ${known(one.size)}`),
         number('Quorum', known(one.quorum)),
-        number('Failures left', none, '', left !== null && (left < 0 || (left === 0 && one.size > 2)) && 'bad'),
-        number('Answering', one.answering)),
-      one.leaderless && el('p', { class: 'soft small' }, one.leaderless),
+        left !== null && left >= 0 && number('Failures left', left, '', left === 0 && one.size > 2 && 'bad'),
+        one.online !== null && one.answering !== one.online && number('Answering', one.answering)),
+      one.leaderless !== 'no leader' && one.leaderless && el('p', { class: 'soft small' }, one.leaderless),
       el('table', {}, el('thead', {}, el('tr', {}, heads.map(text =>
         el('th', { scope: 'col', class: text === 'Contact' || text === 'Lag' ? 'num' : '' }, text)))),
       el('tbody', {}, one.peers.map(row => peer(one, row)))),
@@ -260,7 +268,7 @@
       el('div', { class: 'axis' }, el('span', {}, date(now() - span)), el('span', {}, 'now')));
   };
   const past = record => {
-    const lasted = record.ended ? `lasted ${ago(end(record) - Date.parse(record.since))}` : record.end_unknown ? 'its end is not known' : age(record.since, 'open for ');
+    const lasted = record.ended ? `lasted ${ago(end(record) - Date.parse(record.since))}` : 'its end is not known';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
       record.flap > 0 && 'soon after the last time',
@@ -280,10 +288,12 @@
       button.addEventListener('click', () => { chosen = ms; soon(); });
       return button;
     };
+    // What is open stands at the top of the page.
+    const over = records.filter(record => record.ended || record.end_unknown);
     const list = some => el('ol', { class: 'events past' }, some.map(past));
     return [el('h2', {}, 'History'), el('div', { class: 'card' }, el('div', { class: 'spans' }, spans.map(choice)),
       records.length ? timeline(records, span) : el('p', { class: 'soft' }, 'No incident is on record for this time.'),
-      list(records.slice(0, 8)), records.length > 8 && details('history', `${records.length - 8} earlier`, list(records.slice(8))),
+      list(over.slice(0, 8)), over.length > 8 && details('history', `${over.length - 8} earlier`, list(over.slice(8))),
       status.history.left_out > 0 && el('p', { class: 'soft small' }, `${status.history.left_out} more are left out: see `, el('code', {}, 'metawatch history')))];
   };
 
@@ -298,13 +308,17 @@
       return el('li', {}, el('time', { class: 'soft small', title: one.at, datetime: one.at }, time),
         el('span', {}, pill(word, tone(word))), el('span', { class: 'what' }, one.summary));
     };
-    return [el('h2', {}, 'Last events'), el('div', { class: 'card' }, el('ol', { class: 'events' }, status.recent.map(line)))];
+    const events = el('ol', { class: 'events' }, status.recent.map(line));
+    // Those of open incidents repeat what stands above them.
+    return [el('h2', {}, 'Last events'), el('div', { class: 'card' },
+      status.incidents.length ? details('events', plural(status.recent.length, 'event'), events) : events)];
   };
   const notes = () => {
     const { missing, expected, heard } = status.epoch;
     const more = expected - heard - missing.length;
     const silent = missing.join(', ') + (more > 0 ? ` and ${more} more` : '');
-    const all = [missing.length ? `no answer: ${silent}` : '', ...status.notes].filter(Boolean);
+    const isListed = name => status.groups.some(one => one.peers.some(peer => peer.name === name && peer.verdict !== 'clear'));
+    const all = [!missing.every(isListed) ? `no answer: ${silent}` : '', ...status.notes].filter(Boolean);
     return all.length ? [el('h2', {}, 'Notes'), el('div', { class: 'card' }, el('ul', { class: 'notes' }, all.map(text => el('li', {}, text))))] : [];
   };
   const watchers = () => {
@@ -325,19 +339,22 @@
     const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
     const roles = { active: 'active: it publishes', standby: 'standby: another watcher publishes', reserve: 'reserve: others watch and publish', joining: 'joining', taking_over: 'taking over' };
-    return [el('h2', {}, 'This watcher'), el('div', { class: 'card' }, el('dl', { class: 'facts' },
-      fact('Name', one.name + onHost(one)),
-      p && fact('Role', roles[p.role] || p.role), p && fact('Watchers', p.watchers),
-      fact('Running for', age(one.since)), fact('Epochs', one.epochs), one.blind_epochs > 0 && fact('Blind epochs', one.blind_epochs, true),
-      fact('Last epoch', `${status.epoch.heard} of ${status.epoch.expected} in ${status.epoch.elapsed_ms} ms`),
+    const troubles = p ? [p.lost > 0 && fact('Events lost', p.lost, true), p.unsaved && fact('State file', 'cannot be written', true),
+      !p.connected && fact('Connection for alerts', 'lost', true)].filter(Boolean) : [];
+    const counters = el('dl', { class: 'facts' },
+      p && fact('Watchers', p.watchers), fact('Running for', age(one.since)), fact('Polls', one.epochs),
+      one.blind_epochs > 0 && fact('Polls without an answer', one.blind_epochs, true),
+      fact('Last poll', `${status.epoch.heard} of ${status.epoch.expected} in ${status.epoch.elapsed_ms} ms`),
       fact('Ended', words(status.epoch.ended)),
       fact('Replies', one.replies), fact('Late', one.late), fact('Rejected', one.rejected, one.rejected > 0),
       fact('Duplicate', one.duplicate), one.conflicting > 0 && fact('Conflicting', one.conflicting, true),
       one.dropped > 0 && fact('Dropped', one.dropped, true),
-      p && [fact('Events sent', p.sent), fact('Waiting', p.waiting), fact('Lost', p.lost, p.lost > 0),
+      p && [fact('Events sent', p.sent), fact('Waiting', p.waiting),
         Object.entries(p.losses).map(([kind, count]) => fact(`Lost: ${words(kind)}`, count, true)),
-        p.unsaved && fact('State file', 'cannot be written', true), !p.connected && fact('Connection for alerts', 'lost', true),
-        fact('Subjects', `${p.prefix}.>`)]))];
+        fact('Subjects', `${p.prefix}.>`)]);
+    return [el('h2', {}, 'This watcher'), el('div', { class: 'card' },
+      el('dl', { class: 'facts' }, fact('Name', one.name + onHost(one)), p && fact('Role', roles[p.role] || p.role), troubles),
+      details('counters', 'Counters', counters))];
   };
 
   // Draws what has changed, and leaves the focus where it was.
@@ -350,7 +367,7 @@
         incidents: [incidents, [status.incidents, status.counts]], groups: [groups, [status.groups, status.counts]],
         assets: [assets, status.assets], watchers: [watchers, status.watchers],
         history: [history, [status.history?.incidents, chosen, Math.floor(now() / 5000)]],
-        recent: [recent, status.recent], notes: [notes, [status.notes, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
+        recent: [recent, [status.recent, status.incidents.length]], notes: [notes, [status.notes, status.groups, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
       };
       for (const [id, [make, of]] of Object.entries(parts)) {
         const text = JSON.stringify(of);
@@ -389,8 +406,8 @@
     if (!repeats) heard = performance.now();
     status = next;
     if (next === null) return soon();
-    const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.map(one => `incident ${one.incident}`)));
-    opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|incident) /.test(key)));
+    const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.flatMap(one => [`steps ${one.incident}`, `reasons ${one.incident}`])));
+    opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|steps|reasons) /.test(key)));
     const at = Date.parse(status.timestamp);
     if (!repeats && !Number.isNaN(at)) offset = at - Date.now();
     soon();

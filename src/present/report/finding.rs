@@ -79,7 +79,10 @@ impl FindingReport {
         let explained = judgement.and_then(|judgement| event::explain_judgement(&judgement, around));
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
-            Some(explained) => (explained.headline, explained.advice),
+            Some(own) => match assessment.paged.of(finding) {
+                Some(paged) => (paged.summary.clone().unwrap_or(own.headline), paged.advice.clone()),
+                None => (own.headline, own.advice),
+            },
             None => (settled(finding, group, peer, &subject, assessment), Vec::new()),
         };
         let summary = match held {

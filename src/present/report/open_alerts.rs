@@ -1,6 +1,6 @@
 //! A watcher's open alerts: how it explains them to commands, and what they add to the report of a look.
 
-use super::{CheckReport, FindingReport, Status, summary};
+use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
 use crate::base::code;
 use crate::base::rules::{Basis, Rules};
 use crate::decide::alert::{Alert, State};
@@ -15,7 +15,16 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> Explanation
     let FindingReport { summary, cause, advice, .. } =
         FindingReport::new(judged, group, group.impact(), assessment);
     let peers = assessment.judgements.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
-    Explanation { summary: Some(summary), cause, advice, peers }
+    let is_shown = judged.is_about_the_group() && judged.finding.verdict.is_bad();
+    let headline = is_shown.then(|| assessment.group_headline(group, judged));
+    Explanation {
+        summary: Some(summary),
+        headline,
+        page: assessment.page_summary(alert),
+        cause,
+        advice,
+        peers,
+    }
 }
 
 /// Returns the critical alerts as a command would get them.
@@ -60,11 +69,10 @@ impl CheckReport {
             let at = self.findings.iter().take_while(|own| own.status() >= finding.status()).count();
             self.findings.insert(at, finding);
         }
-        if status > self.status {
-            let assessment = Assessment { status, ..assessment.clone() };
-            self.summary = summary::of_system(&assessment, &self.findings).0;
-            (self.status, self.code) = (status, status.code());
-        }
+        let mut assessment = assessment.clone();
+        assessment.status = status;
+        self.summary = summary::of_system(&assessment, &self.findings).0;
+        (self.status, self.code) = (status, status.code());
         self
     }
 }
@@ -76,9 +84,7 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
     let check = check::by_code(&alert.check)
         .filter(|check| (alert.is_critical() || takes_time) && check.is_chosen(rules))?;
     let group = assessment.group(&alert.group.as_str().into());
-    let is_same = |Judged { finding, .. }: &Judged<'_>| {
-        finding.check == check.code && finding.peer.as_ref().map(|id| id.as_str()) == alert.peer.as_deref()
-    };
+    let is_same = |judged: &Judged<'_>| alert.is_about(judged.finding);
     let own = group.and_then(|group| {
         Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
     });
@@ -90,11 +96,12 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
     {
         return None;
     }
+    let domain = group.map(|group| group.view.domain.as_str().to_owned()).unwrap_or_default();
     Some(FindingReport {
         check: check.code,
         group: alert.group.clone(),
-        domain: group.map(|group| group.view.domain.as_str().to_owned()).unwrap_or_default(),
-        peer: own.and_then(|own| own.peer),
+        domain: domain.clone(),
+        peer: own.and_then(|own| own.peer).or_else(|| unlisted_peer(alert, &domain)),
         verdict: Verdict::Fault,
         severity: alert.severity,
         measure: None,
@@ -105,6 +112,23 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
         advice: alert.explanation.advice.clone(),
         summary: alert.summary(),
     })
+}
+
+/// Returns the peer of an alert if the look does not know it. Without a leader, no server lists the silent peers.
+fn unlisted_peer(alert: &OpenAlert, domain: &str) -> Option<PeerReport> {
+    let id = alert.peer.clone()?;
+    let name = Some(alert.name.clone()).filter(|name| *name != id);
+    let numbers = PeerNumbers {
+        group: alert.group.clone(),
+        domain: domain.to_owned(),
+        id: id.clone(),
+        name: name.clone(),
+        cluster: String::new(),
+        verdict: Verdict::Fault,
+        leader: false,
+        row: None,
+    };
+    Some(PeerReport { id, name, numbers })
 }
 
 #[cfg(test)]

@@ -59,8 +59,7 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
         |judged: &Judged<'_>| judged.is_about_the_group() && judged.finding.check == report.check;
     let judged =
         group.judged().find(is_reported).filter(|_| report.peer.is_none() && report.held.is_none())?;
-    let judgement = assessment.judgements.of(judged.finding);
-    Some(event::group_headline(report.check, group.view, Some(&judgement), &report.diagnosis))
+    Some(assessment.group_headline(group, judged))
 }
 
 /// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.

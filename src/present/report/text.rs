@@ -4,7 +4,7 @@ use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, Report};
 use crate::base::name::printable;
 pub use crate::compat::present::text_page as page;
-use crate::publish::event::explain_command;
+use crate::publish::event::runbook_command;
 
 /// Returns the report.
 pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style) -> String {
@@ -31,8 +31,8 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style)
                 text.push_str(&format!("             {}\n", style.paint(Tone::Strong, &printable(command))));
             }
         }
-        let cause = finding.cause.as_ref().map(|cause| cause.kind.to_string());
-        text.push_str(&format!("  runbook  {}\n", explain_command(finding.check, cause.as_deref())));
+        let runbook = runbook_command(finding.check, finding.cause.as_ref(), &finding.advice);
+        text.extend(runbook.map(|command| format!("  runbook  {command}\n")));
     }
     if let Some(more) = report.bad().count().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
         text.push_str(&format!(

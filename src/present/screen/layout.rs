@@ -4,22 +4,16 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::keys::{Controls, Sort};
-use super::{Size, since};
+use super::{Size, incidents};
 use crate::name::printable;
 use crate::present::text::line::{Line, filled, whole_parts};
-use crate::publish::event::explain_command;
 use crate::report::Status;
 use crate::report::style::{Tone, ago};
 use crate::report::words::no_answer;
-use crate::status::{GroupStatus, IncidentStatus, PeerStatus, RecentEvent, SystemStatus};
+use crate::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 
-/// For each full set of this many lines of the terminal, one incident is shown with its reasons. The others
-/// get one line.
-const ROWS_OF_DETAILS: usize = 20;
 /// The largest number of events.
 const EVENTS_MAX: usize = 12;
-/// From this width on, reasons and advice have labels.
-const WIDE: usize = 60;
 
 /// Returns the second line: the number and age of the epoch, the interval, and what is shown.
 pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
@@ -35,15 +29,13 @@ pub(super) fn subtitle(status: &SystemStatus, age: Duration) -> String {
         }
         interval => ago(interval),
     };
-    format!("epoch {}, {age} · every {every}{system}{only}", status.epoch.number)
+    format!("poll {}, {age} · every {every}{system}{only}", status.epoch.number)
 }
 
 /// Returns everything between the head and the foot.
 pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_ns: i64) -> Vec<Line> {
     let columns = size.columns;
-    let detailed = if controls.details { usize::MAX } else { size.rows / ROWS_OF_DETAILS };
-    let mut lines = Vec::new();
-    incidents(status, detailed, columns, now_ns, &mut lines);
+    let mut lines = incidents::lines(status, controls.details, size, now_ns);
     let (groups, hidden) = chosen(status, controls);
     for group in groups {
         group_lines(group, controls, columns, &mut lines);
@@ -61,7 +53,7 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
         lines.push(Line::toned(Tone::Faint, &format!("and {left_out} more meta groups")));
         lines.push(Line::default());
     }
-    events(status, columns, &mut lines);
+    events(status, controls.details, columns, &mut lines);
     notes(status, columns, &mut lines);
     while lines.last().is_some_and(|line| line.spans.is_empty()) {
         lines.pop();
@@ -83,75 +75,6 @@ fn chosen<'a>(status: &'a SystemStatus, controls: &Controls) -> (Vec<&'a GroupSt
     (groups, hidden)
 }
 
-fn incidents(status: &SystemStatus, detailed: usize, columns: usize, now_ns: i64, lines: &mut Vec<Line>) {
-    if status.incidents.is_empty() {
-        return;
-    }
-    let open = status.counts.incidents;
-    let heading = if open == 1 { "1 OPEN INCIDENT".to_owned() } else { format!("{open} OPEN INCIDENTS") };
-    lines.push(Line::toned(Tone::Strong, &heading));
-    for (index, incident) in status.incidents.iter().enumerate() {
-        incident_lines(incident, index < detailed, columns, now_ns, lines);
-    }
-    let more = open.saturating_sub(status.incidents.len() as u64);
-    if more > 0 {
-        lines.push(Line::toned(Tone::Faint, &format!("  and {more} more")));
-    }
-    lines.push(Line::default());
-}
-
-fn incident_lines(
-    incident: &IncidentStatus,
-    detailed: bool,
-    columns: usize,
-    now_ns: i64,
-    lines: &mut Vec<Line>,
-) {
-    let about = &incident.incident;
-    let status = Status::of_incident(about.state, about.severity);
-    let mut head = Line::plain("  ");
-    head.push(Some(Tone::from(status)), status.as_str());
-    head.push(None, &format!(" {}", since(&about.since, now_ns)));
-    head.push(Some(Tone::Strong), &format!("  {}", incident.summary));
-    head.push(Some(Tone::Faint), &format!("  {} {}", about.check, about.group));
-    lines.push(head);
-    if !detailed {
-        return;
-    }
-    for because in incident.cause.iter().flat_map(|cause| &cause.because) {
-        labelled("because", because, columns, None, lines);
-    }
-    for diagnosis in &incident.diagnosis {
-        labelled(
-            "says",
-            &format!("{}: {} ({})", diagnosis.server, diagnosis.says, diagnosis.asked),
-            columns,
-            None,
-            lines,
-        );
-    }
-    for advice in &incident.advice {
-        labelled("next", &advice.action, columns, None, lines);
-        if let Some(command) = &advice.command {
-            labelled("", command, columns, Some(Tone::Strong), lines);
-        }
-    }
-    let cause = incident.cause.as_ref().map(|cause| cause.kind.to_string());
-    labelled("runbook", &explain_command(&about.check, cause.as_deref()), columns, None, lines);
-}
-
-/// Adds a text such as `    because  …`, wrapped to as many lines as it needs.
-fn labelled(label: &str, text: &str, columns: usize, tone: Option<Tone>, lines: &mut Vec<Line>) {
-    let indent = if columns >= WIDE { 13 } else { 4 };
-    for (index, piece) in filled(&printable(text), columns.saturating_sub(indent)).into_iter().enumerate() {
-        let label = if index == 0 && columns >= WIDE { label } else { "" };
-        let mut line = Line::default();
-        line.push(Some(Tone::Faint), &format!("{:indent$}", format!("    {label}")));
-        line.push(tone, &piece);
-        lines.push(line);
-    }
-}
-
 fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: &mut Vec<Line>) {
     let mut head = Line::default();
     head.push(Some(Tone::from(group.status)), group.status.as_str());
@@ -169,35 +92,34 @@ fn group_lines(group: &GroupStatus, controls: &Controls, columns: usize, lines: 
     };
     head.push(Some(Tone::Faint), &clusters);
     lines.push(head);
-    let mut numbers = Line::plain("  ");
-    let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
-    let of = format!(
-        "{} of {} online, quorum {}, ",
-        or_unknown(group.online),
-        or_unknown(group.size),
-        or_unknown(group.quorum)
-    );
-    numbers.push(None, &of);
-    let (left, tone) = match group.failures_left {
-        None => ("?".to_owned(), Some(Tone::Unknown)),
-        Some(left) if left < 0 => ("quorum lost".to_owned(), Some(Tone::Bad)),
-        Some(0) if group.size.is_some_and(|size| size > 2) => ("0".to_owned(), Some(Tone::Bad)),
-        Some(left) => (left.to_string(), None),
-    };
-    numbers.push(None, "failures left: ");
-    numbers.push(tone, &left);
-    if group.rescue {
-        numbers.push(Some(Tone::Warning), ", quorum lowered by an operator");
-    }
-    lines.push(numbers);
+    lines.push(numbers(group));
     let peers = peers(group, controls);
-    lines.extend(crate::present::peers::table(&peers, Some(columns)));
+    // Without a quorum, the evidence against each silent peer only repeats that.
+    let with_evidence = controls.details || group.quorum.is_none_or(|quorum| group.answering >= quorum);
+    lines.extend(crate::present::peers::table(&peers, Some(columns), with_evidence));
     let hidden = group.peers.len() - peers.len();
     let more = group.more_peers + hidden as u64;
     if more > 0 {
         let what = if hidden > 0 { "more, not shown" } else { "more" };
         lines.push(Line::toned(Tone::Faint, &format!("  {more} {what}")));
     }
+}
+
+/// Returns a line such as `2 of 3 online, quorum 2, failures left: 0`. Without a leader nobody counts who is online.
+fn numbers(group: &GroupStatus) -> Line {
+    let or_unknown = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
+    let (count, what) = group.online.map_or((group.answering, "answering"), |online| (online, "online"));
+    let (size, quorum) = (or_unknown(group.size), or_unknown(group.quorum));
+    let mut line = Line::plain(&format!("  {count} of {size} {what}, quorum {quorum}"));
+    if let Some(left @ 0..) = group.failures_left {
+        let is_last = left == 0 && group.size.is_some_and(|size| size > 2);
+        line.push(None, ", failures left: ");
+        line.push(is_last.then_some(Tone::Bad), &left.to_string());
+    }
+    if group.rescue {
+        line.push(Some(Tone::Warning), ", quorum lowered by an operator");
+    }
+    line
 }
 
 fn peers<'a>(group: &'a GroupStatus, controls: &Controls) -> Vec<&'a PeerStatus> {
@@ -211,12 +133,16 @@ fn peers<'a>(group: &'a GroupStatus, controls: &Controls) -> Vec<&'a PeerStatus>
     peers
 }
 
-fn events(status: &SystemStatus, columns: usize, lines: &mut Vec<Line>) {
-    if status.recent.is_empty() {
+/// Adds the last events. Those of open incidents repeat what stands above them, so they are among the `details`.
+fn events(status: &SystemStatus, details: bool, columns: usize, lines: &mut Vec<Line>) {
+    let is_open =
+        |event: &RecentEvent| status.incidents.iter().any(|it| it.incident.incident == event.incident);
+    let mut events = status.recent.iter().filter(|event| details || !is_open(event)).peekable();
+    if events.peek().is_none() {
         return;
     }
     lines.push(Line::toned(Tone::Strong, "LAST EVENTS"));
-    lines.extend(status.recent.iter().take(EVENTS_MAX).map(|event| event_line(event, columns).cut(columns)));
+    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event, columns).cut(columns)));
     lines.push(Line::default());
 }
 
@@ -234,7 +160,9 @@ fn event_line(event: &RecentEvent, columns: usize) -> Line {
 
 fn notes(status: &SystemStatus, columns: usize, lines: &mut Vec<Line>) {
     let epoch = &status.epoch;
-    if !epoch.missing.is_empty() {
+    let peers = status.groups.iter().flat_map(|group| &group.peers).filter(|peer| !peer.verdict.is_well());
+    let is_listed = |name: &String| peers.clone().any(|peer| peer.name.as_ref() == Some(name));
+    if !epoch.missing.iter().all(is_listed) {
         let text = no_answer(&epoch.missing, epoch.expected, epoch.heard);
         lines.extend(filled(&printable(&text), columns).iter().map(|line| Line::toned(Tone::Unknown, line)));
     }
@@ -250,7 +178,7 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
         ("q", "quit (also Esc and Ctrl-C)"),
         ("p, space", "pause the screen; watching goes on"),
         ("s", "sort: worst first, by name, by lag"),
-        ("d", "details: reasons and next steps for every incident"),
+        ("d", "details: every incident with its reasons, steps and events"),
         ("o", "only problems: hide what is healthy"),
         ("↑ ↓, k j", "scroll by a line"),
         ("PgUp PgDn, b f", "scroll by a page"),
@@ -265,8 +193,8 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
         lines.push(line.cut(columns));
     }
     lines.push(Line::default());
-    let says = "Incidents begin with the first evidence that this command has seen. It publishes nothing: \
-                metawatch run does.";
+    let says = "A running watcher tells this command the cause and the age of each critical alert. Without one, it \
+                knows only what happened since it started. It publishes nothing.";
     lines.extend(filled(says, columns).iter().map(|line| Line::toned(Tone::Faint, line)));
     lines
 }

@@ -6,13 +6,17 @@ use super::{
     EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
     SystemStatus, Totals, WatcherStatus,
 };
-use crate::alert::{Alert, AlertTable, Identity};
+use crate::alert::{Alert, AlertTable, Identity, State};
+use crate::base::code;
 use crate::check::{self, Verdict};
+use crate::decide::asset_words::counted;
+use crate::decide::impact::carries_impact;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::{self, Monitor};
 use crate::name::Name;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
+use crate::present::assets::Assets;
 use crate::report::selection::ChosenGroups;
 use crate::report::{FindingReport, words};
 use crate::stamp::Stamp;
@@ -60,6 +64,38 @@ impl SystemStatus {
         status
     }
 
+    /// Whether an incident only says that a peer is silent, while the worst incident is the lost quorum of its group.
+    pub(crate) fn is_part_of_lost_quorum(
+        &self,
+        IncidentStatus { incident, evidence, .. }: &IncidentStatus,
+    ) -> bool {
+        let is_its_quorum = |worst: &IncidentStatus| {
+            let worst = &worst.incident;
+            worst.check == code::META_006 && worst.state == State::Firing && worst.group == incident.group
+        };
+        incident.check == code::META_001
+            && !evidence.as_ref().is_some_and(|evidence| evidence.answers)
+            && self.incidents.first().is_some_and(is_its_quorum)
+    }
+
+    /// Adds to the notes what is affected and what still catches up, without the names that the summary has.
+    pub(crate) fn note_assets(&mut self, assets: &Assets) {
+        let named = self
+            .incidents
+            .first()
+            .filter(|worst| worst.verdict == Some(Verdict::Fault) && carries_impact(&worst.incident.check));
+        let notes = assets.notes(named.map(|worst| worst.incident.group.as_str()));
+        self.notes.extend(notes);
+    }
+
+    /// Adds the connection flags of this call to the suggested commands of metawatch.
+    pub(crate) fn add_own_flags(&mut self, flags: &str) {
+        self.incidents
+            .iter_mut()
+            .flat_map(|it| &mut it.advice)
+            .for_each(|advice| advice.add_own_flags(flags));
+    }
+
     /// Returns the status after an epoch.
     pub(crate) fn of(
         assessment: &Assessment<'_>,
@@ -104,8 +140,16 @@ impl SystemStatus {
     }
 }
 
-/// Returns the worst incident, what is affected, and the numbers.
+/// Returns the summary that the worst incident is paged with. If that is not firing, returns the incident, what is
+/// affected, and the numbers.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
+    if let Some(paged) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst)) {
+        let parts = status.incidents.iter().filter(|it| status.is_part_of_lost_quorum(it)).count();
+        return match status.counts.incidents - 1 - parts as u64 {
+            0 => paged,
+            more => format!("{paged} And {}.", counted(more, "more incident")),
+        };
+    }
     let view = &assessment.step.view;
     let counts = status.counts;
     let mut parts = Vec::new();

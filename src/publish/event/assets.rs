@@ -20,6 +20,7 @@ impl Details {
             let done = || peer.name.as_ref().map(|name| CatchUp::done(name.as_str().to_owned()));
             report.catch_up.get(&peer.id).cloned().or_else(done)
         });
-        Self { impact: Some(report.impact.clone()), catch_up, ..Self::default() }
+        let recovered_at = alert.recovered_at().map(|at| at.to_string());
+        Self { impact: Some(report.impact.clone()), catch_up, recovered_at, ..Self::default() }
     }
 }

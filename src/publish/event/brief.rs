@@ -35,7 +35,8 @@ impl Brief<'_> {
         let forms = whole.chain([(1, NAME_SHORT, true), (1, NAME_SHORT, false), (0, NAME_SHORT, false)]);
         let mut parts = (String::new(), String::new());
         for (streams, name_max, peers) in forms {
-            let down = self.impact.and_then(|impact| down(impact, streams, name_max));
+            let down =
+                self.impact.and_then(|it| Some(format!("Down: {}", unavailable(it, streams, name_max)?)));
             let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| peers));
             parts = (self.head(name_max), rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")));
             if length(&parts.0) + length(&parts.1) <= SUMMARY_MAX {
@@ -60,8 +61,13 @@ impl Brief<'_> {
     }
 }
 
-/// Returns `Down: LOGS and 2 more`. Consumers are counted only if no stream is down.
-fn down(impact: &AssetImpact, named_max: usize, name_max: usize) -> Option<String> {
+/// Returns the sentence about what only the answering servers may lack.
+pub(super) fn down_on_this_side(impact: &AssetImpact) -> Option<String> {
+    Some(format!("Down on this side: {}.", unavailable(impact, STREAMS_NAMED_MAX, NAME_SHORT)?))
+}
+
+/// Returns `LOGS and 2 more`. Consumers are counted only if no stream is down.
+fn unavailable(impact: &AssetImpact, named_max: usize, name_max: usize) -> Option<String> {
     let streams = impact.streams.unavailable;
     let named = &impact.worst[..impact.worst.len().min(usize::try_from(streams).unwrap_or(usize::MAX))];
     let names = named.iter().take(named_max).map(|asset| {
@@ -79,7 +85,7 @@ fn down(impact: &AssetImpact, named_max: usize, name_max: usize) -> Option<Strin
         0 => format!("{at_least}{}", names.join(", ")),
         more => format!("{} and {at_least}{} more", names.join(", "), thousands(more)),
     };
-    Some(format!("Down: {what}"))
+    Some(what)
 }
 
 fn length(text: &str) -> usize {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::brief::Brief;
+use super::brief::{Brief, down_on_this_side};
 use super::summary::Words;
 use super::truncate::fit;
 use super::{
@@ -12,10 +12,10 @@ use super::{
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, Circumstances};
-use crate::decide::alert::Transition;
+use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Check, Finding, Impact, Judgement, Situation};
-use crate::decide::impact::{AssetImpact, AssetReports};
+use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
 /// What all events of one epoch have in common.
@@ -114,6 +114,30 @@ pub(crate) fn build(
     fit(&mut event);
     let subject = event.subject(context.prefix, alert.subject_name.as_str());
     Some(Outgoing::new(subject, event, details))
+}
+
+/// Returns the summary that a firing alert would be paged with now. A page leaves out what may be down on this side of
+/// a partition only. Whoever looks at this side is told, in one more sentence.
+pub(crate) fn page_summary(
+    alert: &Alert,
+    finding: &Judgement,
+    group: &GroupView,
+    impact: Impact,
+    assets: Option<&AssetImpact>,
+    system_name: Option<&str>,
+    now: Stamp,
+) -> Option<String> {
+    let check = check::by_code(alert.identity.check)?;
+    let peer = alert.identity.peer.and_then(|id| group.peer(id));
+    let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
+    let words = words_of(&transition, Some(finding), check, group, impact, now);
+    let (assets, is_local) = (assets.filter(|_| carries_impact(check.code)), may_work_elsewhere(group));
+    let mut details = Details { impact: assets.filter(|_| !is_local).cloned(), ..Details::default() };
+    let summary = summarize(&transition, words, &system_label(system_name, group, peer), peer, &mut details);
+    Some(match assets.filter(|_| is_local).and_then(down_on_this_side) {
+        Some(local) => format!("{summary} {local}"),
+        None => summary,
+    })
 }
 
 fn words_of(

@@ -39,6 +39,9 @@ pub(crate) struct Details {
     /// Whether the replicas of a peer that is back have caught up; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) catch_up: Option<CatchUp>,
+    /// Only in the second `resolved` event, which says that the replicas of a peer have caught up: the time of the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recovered_at: Option<String>,
 }
 
 impl Details {

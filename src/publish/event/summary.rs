@@ -103,7 +103,10 @@ pub(super) fn of_peer(
         State::Resolved if reason == Reason::Withdrawn && !has_restarted(alert, group) => {
             format!("{name} is healthy, the suspicion is withdrawn")
         }
-        State::Resolved => format!("{name} is back after {duration}"),
+        State::Resolved => match alert.recovered_at() {
+            Some(at) => format!("{name} has caught up, {} after its return", human_duration(now.since(at))),
+            None => format!("{name} is back after {duration}"),
+        },
     };
     Words::with_peers(headline.clone(), &headline, group, impact)
 }

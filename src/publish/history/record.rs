@@ -1,5 +1,7 @@
 //! One incident in the history.
 
+mod causes;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +15,9 @@ use crate::base::code;
 use crate::check::{CauseKind, Severity, Situation, by_code};
 use crate::decide::impact::AssetImpact;
 use crate::event::heartbeat::ActiveIncident;
-use crate::event::{LIST_MAX, Outgoing};
+use crate::event::{Details, LIST_MAX, Outgoing};
 use crate::stamp::{Stamp, parse_wall_ns};
+use causes::Causes;
 
 /// An incident. Its times are RFC 3339, UTC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,11 +51,14 @@ pub(crate) struct Record {
 
     #[serde(flatten)]
     pub(crate) worst: Description,
+    /// The causes of the outage of a peer, until its end shows which one describes it.
+    #[serde(default, skip_serializing_if = "Causes::is_empty")]
+    causes: Causes,
 
     /// The largest impact, without names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// These two events as they were published, by their seq.
+    /// Its last event and those that describe it, as they were published, by their seq.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) events: BTreeMap<u64, Arc<RawValue>>,
 }
@@ -61,7 +67,10 @@ pub(crate) struct Record {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Description {
     /// The seq of that event; 0 if it tells nothing of the fault, as an end.
-    described_by: u64,
+    pub(super) described_by: u64,
+    /// The seq of the event at which it was chosen among the causes of its outage. No event before that replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    chosen_at: Option<u64>,
     pub(crate) severity: Severity,
     /// Whether it was more than a suspicion.
     pub(crate) fired: bool,
@@ -83,10 +92,14 @@ impl Description {
     /// The latest event tells most, unless it is milder. So a stop never hides a crash before it, and the
     /// election that ends a lost quorum does not hide the loss.
     fn weight(&self) -> impl Ord + use<> {
+        (self.gravity(), self.chosen_at.unwrap_or(self.described_by), self.described_by)
+    }
+
+    fn gravity(&self) -> impl Ord + use<> {
         let mild = [CauseKind::Stopping, CauseKind::ElectionUnderWay];
         let is_grave = self.cause.as_ref().map(|cause| mild.iter().all(|mild| *cause != mild.to_string()));
         let fewest = Reverse(self.answering.unwrap_or(u64::MAX));
-        (self.severity, self.fired, self.described_by > 0, is_grave, fewest, self.described_by)
+        (self.severity, self.fired, self.described_by > 0, is_grave, fewest)
     }
 }
 
@@ -130,13 +143,30 @@ impl Record {
             ActiveIncident::reported_by(event);
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
         // The impact in an end is what other faults leave.
-        let impact = outgoing.details().impact.filter(|_| state != State::Resolved);
+        let Details { impact, recovered_at, .. } = outgoing.details();
+        let impact = impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
-        let ended = (state == State::Resolved).then(|| event.timestamp.clone());
+        let ended =
+            (state == State::Resolved).then(|| recovered_at.unwrap_or_else(|| event.timestamp.clone()));
         let cause = event.cause.as_ref().map(|cause| cause.kind);
         let runs_again = check == code::META_001 && cause == Some(CauseKind::Restarted);
         let answering = event.group.answering.filter(|_| check == code::META_006);
         let last_heard = event.peer.as_ref().and_then(|peer| peer.last_heard.clone());
+        let worst = Description {
+            // An end describes an incident only if nothing else does.
+            described_by: if state == State::Resolved || runs_again { 0 } else { seq },
+            chosen_at: None,
+            severity,
+            fired: state == State::Firing || severity == Severity::Critical,
+            cause: word(&json["cause"]["kind"])
+                .filter(|cause| cause != "unknown")
+                .or_else(|| word(&json["rule"]).filter(|rule| rule == Situation::CANNOT_WRITE)),
+            rule: word(&json["rule"]),
+            summary: event.summary.clone(),
+            answering,
+        };
+        let causes = (check == code::META_001 && worst.shows_a_fault())
+            .then(|| Causes::one(event.timestamp.clone(), worst.clone()));
         Self {
             incident,
             check,
@@ -162,18 +192,8 @@ impl Record {
             updated: event.timestamp.clone(),
             state,
             reason: word(&json["reason"]).unwrap_or_default(),
-            worst: Description {
-                // An end describes an incident only if nothing else does.
-                described_by: if state == State::Resolved || runs_again { 0 } else { seq },
-                severity,
-                fired: state == State::Firing || severity == Severity::Critical,
-                cause: word(&json["cause"]["kind"])
-                    .filter(|cause| cause != "unknown")
-                    .or_else(|| word(&json["rule"]).filter(|rule| rule == Situation::CANNOT_WRITE)),
-                rule: word(&json["rule"]),
-                summary: event.summary.clone(),
-                answering,
-            },
+            worst,
+            causes: causes.unwrap_or_default(),
             impact: impact.map(|impact| AssetImpact { worst: Vec::new(), ..impact }),
             events: to_raw_value(&outgoing.document()).map(|raw| (seq, raw.into())).into_iter().collect(),
         }
@@ -211,6 +231,7 @@ impl Record {
             reason: "reminder".to_owned(),
             worst: Description {
                 described_by: 0,
+                chosen_at: None,
                 severity,
                 fired: alert.fired,
                 cause: cause.map(|cause| cause.to_string()),
@@ -218,6 +239,7 @@ impl Record {
                 summary: format!("{title}; the details were lost with the history"),
                 answering: None,
             },
+            causes: Causes::default(),
             impact: None,
             events: BTreeMap::new(),
         }
@@ -244,13 +266,37 @@ impl Record {
             )
         });
         newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
-        newer.events.extend(older.events);
-        newer.events.retain(|seq, _| [newer.worst.described_by, newer.seq].contains(seq));
         // A watcher that did not hear of its end may have continued it.
         if let Some(last) = newer.periods.last_mut().filter(|last| last.returned_seq.is_none()) {
             last.ended.clone_from(&newer.ended);
         }
+        newer.choose_cause(older.causes);
+        newer.events.extend(older.events);
+        newer.events.retain(|seq, _| {
+            [newer.worst.described_by, newer.seq].contains(seq) || newer.causes.has_event(*seq)
+        });
         newer
+    }
+
+    /// Adds the causes of another copy. If the last outage is over, one of them describes it from now on.
+    fn choose_cause(&mut self, others: Causes) {
+        let Some(last) = self.periods.last_mut() else { return };
+        self.causes.join(others, last.first_seq);
+        let Some(ended) = &last.ended else { return };
+        let Some(longest) = std::mem::take(&mut self.causes).longest(ended) else { return };
+        let chosen = Description { chosen_at: Some(self.seq), ..longest };
+        for worst in [&mut self.worst].into_iter().chain(&mut last.worst) {
+            if worst.chosen_at < Some(last.first_seq) && chosen.weight() > worst.weight() {
+                worst.clone_from(&chosen);
+            }
+        }
+    }
+
+    /// Returns it without what only watchers need.
+    pub(super) fn published(&self) -> Self {
+        let mut record = Self { causes: Causes::default(), ..self.clone() };
+        record.events.retain(|seq, _| [self.worst.described_by, self.seq].contains(seq));
+        record
     }
 
     /// Returns its periods, each with its own description.

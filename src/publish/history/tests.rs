@@ -178,3 +178,78 @@ fn a_lost_quorum_is_described_by_its_worst_moment() {
     let worst = &log.incidents["a"].worst;
     assert_eq!((worst.cause.as_deref(), worst.summary.as_str()), (Some("too_few_members"), "1 of 5 answer"));
 }
+
+/// Returns the events of an outage with these causes, each from its second on, which ends at the second `end`.
+fn outage(causes: &[(u64, CauseKind)], end: u64) -> Vec<Outgoing> {
+    let firing = causes.iter().map(|(second, cause)| {
+        let mut one = event("a", *second, Firing);
+        (one.event.cause.as_mut().unwrap().kind, one.event.summary) = (*cause, cause.to_string());
+        one
+    });
+    firing.chain([event("a", end, Resolved)]).collect()
+}
+
+#[test]
+fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
+    use CauseKind::*;
+    for (causes, end, kept) in [
+        (&[(4, FrozenOrPartitioned), (299, PartlyCutOff)][..], 300, FrozenOrPartitioned),
+        (
+            &[(4, FrozenOrPartitioned), (290, FrozenOrPartitioned), (298, PartlyCutOff)],
+            300,
+            FrozenOrPartitioned,
+        ),
+        // An operator kills it and starts it again.
+        (&[(4, FrozenOrPartitioned), (280, Crashed), (298, MonitoringStuck)], 300, FrozenOrPartitioned),
+        (
+            &[(4, Crashed), (290, JetstreamDisabled), (293, Unlisted), (295, HiddenFromUs), (298, Unlisted)],
+            300,
+            Crashed,
+        ),
+        (&[(4, CrashedOrUnreachable), (6, FrozenOrPartitioned)], 300, FrozenOrPartitioned),
+        (&[(4, Stopping), (295, Crashed)], 300, Crashed),
+        // Corrections hold, however late they come.
+        (&[(4, Crashed), (299, PartlyCutOff)], 300, PartlyCutOff),
+        (&[(4, Crashed), (200, PartlyCutOff), (295, Crashed)], 300, PartlyCutOff),
+        (&[(4, Crashed), (290, Replaced)], 300, Replaced),
+    ] {
+        let events = outage(causes, end);
+        let (last, open) = events.split_last().unwrap();
+        let stale = log_of(open.iter().cloned());
+        let told = |log: &IncidentLog| log.incidents["a"].worst.summary.clone();
+        assert_eq!(
+            told(&stale),
+            open.last().unwrap().event.summary,
+            "while it is open, the last cause holds"
+        );
+        let query = Query { since: None, events: true };
+        let shown = serde_json::json!(stale.excerpt(&query, 1 << 20, None, at(end)).unwrap());
+        assert!(shown["incidents"][0]["causes"].is_null());
+        assert_eq!(shown["incidents"][0]["events"].as_object().unwrap().len(), 1);
+
+        let (mut whole, mut late) = (log_of(events.iter().cloned()), log_of([last.clone()]));
+        whole.merge(stale.clone());
+        late.merge(stale);
+        for log in [whole, late] {
+            let record = &log.incidents["a"];
+            assert_eq!(
+                (told(&log), &record.worst.cause),
+                (kept.to_string(), &Some(kept.to_string())),
+                "{causes:?}"
+            );
+            assert!(record.events.keys().eq(&[record.worst.described_by, end]), "{record:#?}");
+        }
+    }
+}
+
+#[test]
+fn each_outage_of_an_incident_keeps_its_own_cause() {
+    use CauseKind::{Crashed, FrozenOrPartitioned, PartlyCutOff};
+    let mut again = outage(&[(310, Crashed), (399, FrozenOrPartitioned)], 400);
+    again.iter_mut().for_each(|one| (one.event.flaps, one.event.since) = (1, at(309).to_string()));
+    let first = outage(&[(4, FrozenOrPartitioned), (299, PartlyCutOff)], 300);
+    let mut log = log_of(first.iter().cloned().chain(again));
+    log.merge(log_of(first[..2].iter().cloned()));
+    let causes = log.incidents["a"].described_periods().map(|(_, worst)| worst.cause.as_deref().unwrap());
+    assert_eq!(causes.collect::<Vec<_>>(), ["frozen_or_partitioned", "crashed"]);
+}

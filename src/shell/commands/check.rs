@@ -6,12 +6,11 @@ use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
 use super::health::HealthChecks;
-use super::look::{AssetFlags, Depth, assets, observe_and_then};
+use super::look::{AssetFlags, Depth, adopt_causes, assets, observe_and_then, with_connection};
 use super::place::Place;
 use super::settings::rules;
 use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::open_alert::OpenAlert;
-use crate::observe::view::RemarkKind;
 use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
 use crate::present::assets::Assets;
@@ -101,12 +100,7 @@ fn check_report(
     let (mut observation, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
     selection::select_groups(&mut observation.outcome, groups)?;
-    if matches!(asked, Err(NoAnswer::TimedOut)) {
-        let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
-        observation.outcome.remark(RemarkKind::Note, text.to_owned());
-    }
-    let (mut alerts, view) = (asked.unwrap_or_default(), &observation.outcome.step.view);
-    alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
+    let alerts = adopt_causes(&mut observation.outcome, asked, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.outcome, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
     let may_be_broken = health.have_complaints() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
@@ -128,8 +122,7 @@ fn check_report(
     let assessment = assessment.with_assets(&assets);
     let report =
         build(&assessment, observation.epochs.into()).with_alerts(&alerts, &assessment, &rules(&flags.rules));
-    let login = connection.map(|config| config.advice_flags(config.preferred.as_ref(), config.is_admin));
-    let report = report.with_login(&login.unwrap_or_default());
+    let report = with_connection(report, connection.as_ref(), &args.assets);
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(observation);
     Ok((report, assets))

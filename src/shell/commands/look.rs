@@ -9,16 +9,20 @@ use tokio::time::timeout;
 use super::place::Place;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
+use crate::base::rules::Rules;
 use crate::decide::check::{ASSETS_BROKEN, broken_assets, of_group};
 use crate::decide::impact;
+use crate::decide::open_alert::OpenAlert;
 use crate::observe::inventory::Inventories;
-use crate::observe::view::GroupView;
+use crate::observe::view::{GroupView, RemarkKind};
 use crate::pipeline::{Outcome, Settings, Step};
 use crate::present::assets::Assets;
+use crate::present::report::CheckReport;
 use crate::present::report::settled::SETTLED;
 use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
+use crate::shell::nats::ask_watcher::NoAnswer;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::Roamer;
 use crate::shell::nats::inventory;
@@ -101,17 +105,37 @@ pub(super) enum Depth {
     Verdict(Option<Duration>),
 }
 
-/// Looks at the content of a file, or at the servers. Returns how to ask those further.
-pub(super) fn observe(
-    path: Option<&Path>,
-    flags: &RuleFlags,
-    place: &Place<'_>,
-    depth: Depth,
-) -> Result<(Observed, Option<ConnectConfig>), Failure> {
-    observe_and_then(path, flags, place, depth, async |_, _| {})
+/// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
+pub(super) fn adopt_causes(
+    outcome: &mut Outcome,
+    asked: Result<Vec<OpenAlert>, NoAnswer>,
+    groups: &[String],
+    rules: &Rules,
+) -> Vec<OpenAlert> {
+    if matches!(asked, Err(NoAnswer::TimedOut)) {
+        let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
+        outcome.remark(RemarkKind::Note, text.to_owned());
+    }
+    let (mut alerts, view) = (asked.unwrap_or_default(), &outcome.step.view);
+    alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
+    outcome.adopt_causes(&alerts, rules);
+    alerts
 }
 
-/// Does the same as [`observe`], and `then` something on the connection of the look, if there is one.
+/// Adds the connection of the look to the commands that a report suggests.
+pub(super) fn with_connection(
+    report: CheckReport,
+    connection: Option<&ConnectConfig>,
+    flags: &AssetFlags,
+) -> CheckReport {
+    let Some(config) = connection else { return report };
+    let mut report = report.with_login(&config.advice_flags(config.preferred.as_ref(), config.is_admin));
+    report.add_own_flags(&config.own_flags(flags.prefix()));
+    report
+}
+
+/// Looks at the content of a file, or at the servers and `then` does something on that connection. Returns how to ask
+/// the servers further.
 pub(super) fn observe_and_then(
     path: Option<&Path>,
     flags: &RuleFlags,

@@ -1,10 +1,10 @@
 //! `metawatch view`.
 
-use super::look::{AssetFlags, Depth, assets, observe};
+use super::look::{AssetFlags, Depth, adopt_causes, assets, observe_and_then, with_connection};
 use super::place::Place;
 use super::runtime::{block_on, leave_signal};
-use super::settings::{instance, monitor, one_shot_settings};
-use crate::pipeline::Settings;
+use super::settings::{instance, monitor, one_shot_settings, rules};
+use crate::pipeline::{Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::selection::{self, ChosenGroups};
 use crate::present::report::table::{self, Shown};
@@ -14,7 +14,9 @@ use crate::present::status::SystemStatus;
 use crate::publish::event::Extended;
 use crate::shell::cli::{ViewFlags, ViewFormat};
 use crate::shell::failure::Failure;
+use crate::shell::nats::ask_watcher::open_alerts;
 use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::Roamer;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
@@ -32,19 +34,26 @@ pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(
         let config = place.config()?;
         let mut settings = one_shot_settings(&flags.rules, monitor(config.name.clone(), instance()));
         settings.rules.interval = flags.interval;
+        settings.prefix = args.assets.prefix().to_owned();
         return watch(&config, settings, &args.assets, flags, out);
     }
     let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
-    let (mut seen, connection) = observe(flags.from.as_deref(), &flags.rules, place, depth)?;
-    selection::select_groups(&mut seen.outcome, &flags.selection.groups)?;
+    let mut asked = Ok(Vec::new());
+    let ask = async |link: &Roamer, _: &Step| asked = open_alerts(link, args.assets.prefix()).await;
+    let (mut seen, connection) = observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
+    let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
+    selection::select_groups(&mut seen.outcome, groups)?;
+    let alerts = adopt_causes(&mut seen.outcome, asked, groups, &rules);
     let (assets, _) = assets(&mut seen, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
-    let assessment = Assessment::new(&seen.outcome, &seen.alerts);
+    let assessment = Assessment::new(&seen.outcome, &seen.alerts).with_assets(&assets);
+    let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
+    let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {
-        ViewFormat::Table => out.write(&table::render(&assessment.with_assets(&assets), shown, out.style())),
+        ViewFormat::Table => out.write(&table::render(&assessment, &report, shown, out.style())),
         ViewFormat::Json => {
-            let base = table::document(&assessment, shown);
-            let document = json::document(&Extended { base, more: assets }, out.is_terminal())?;
+            let base = table::document(&assessment, report, shown);
+            let document = json::document(&Extended { base, more: &assets }, out.is_terminal())?;
             out.write(&document)
         }
     }

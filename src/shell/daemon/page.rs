@@ -15,6 +15,7 @@ use crate::present::served::{More, Relayed, Served, critical_peers};
 use crate::publish::history::Query;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
+use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::Roamer;
 use crate::shell::peer_channel::Roster;
@@ -43,6 +44,8 @@ pub(super) struct Page {
     relayed: Option<(Stamp, Arc<Relayed>)>,
     /// The observing connection, whose server the suggested commands name.
     link: Option<(ConnectConfig, Roamer)>,
+    /// Finds out whether the login of this watcher may run the suggested commands.
+    is_admin: JoinSet<bool>,
 }
 
 impl Page {
@@ -51,7 +54,16 @@ impl Page {
     }
 
     pub(super) fn advise_through(&mut self, config: &ConnectConfig, roamer: Roamer) {
-        self.link = Some((config.clone(), roamer));
+        let config = config.for_the_public();
+        if self.server.is_some() && config.has_login() {
+            let roamer = roamer.clone();
+            // On the observing connection, a refusal would be logged as a missing permission.
+            self.is_admin.spawn(async move {
+                let Ok(link) = roamer.beside("page").await else { return false };
+                is_admin(&link.client).await
+            });
+        }
+        self.link = Some((config, roamer));
     }
 
     /// Updates the page when there is `news`. While this watcher collects no epochs, it does so every
@@ -74,11 +86,10 @@ impl Page {
             return;
         }
         self.shown = Some(now);
-        // Whoever reads the page has a login of their own.
-        let flags = |(config, roamer): &(ConnectConfig, Roamer)| {
-            config.advice_flags(roamer.address().as_ref(), false)
-        };
-        let own = || own(daemon, roster, &self.link.as_ref().map(flags).unwrap_or_default(), now);
+        if let (Some(Ok(is_admin)), Some((config, _))) = (self.is_admin.try_join_next(), &mut self.link) {
+            config.is_admin = is_admin;
+        }
+        let own = || own(daemon, roster, self.link.as_ref(), now);
         roster.answer(|| (daemon.role() == Role::Active).then(own)?.to_relay(now.wall_ns()));
         let Some(server) = self.server.as_ref().filter(|_| news || !daemon.answers_requests(now)) else {
             return;
@@ -104,11 +115,14 @@ impl Page {
 }
 
 /// Returns the status that this watcher knows from its own epochs.
-fn own(daemon: &Daemon, roster: &Roster, login: &str, now: Stamp) -> Served {
+fn own(daemon: &Daemon, roster: &Roster, link: Option<&(ConnectConfig, Roamer)>, now: Stamp) -> Served {
     let Some(outcome) = daemon.current_outcome(now) else { return Served::default() };
     let assets = Assets::new(&outcome.assets, &outcome.step.view);
     let assessment = Assessment::new(outcome, daemon.pipeline().alert_table()).with_assets(&assets);
-    let status = daemon.status_of(&assessment, login, Limits::PAGE);
+    let login = link.map(|(config, roamer)| config.advice_flags(roamer.address().as_ref(), config.is_admin));
+    let mut status = daemon.status_of(&assessment, &login.unwrap_or_default(), Limits::PAGE);
+    let prefix = &daemon.pipeline().settings().prefix;
+    status.add_own_flags(&link.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
     let (since, bytes) = HISTORY;
     let history =
         daemon.history(&Query { since: Some(since.to_owned()), ..Query::default() }, bytes, now).ok();

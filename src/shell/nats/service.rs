@@ -108,7 +108,16 @@ pub struct Request {
     /// The largest reply, in bytes.
     limit: usize,
     answers: mpsc::Sender<Response>,
-    refused: Arc<AtomicU64>,
+    refused: Arc<Refused>,
+}
+
+/// How many requests got an error or no reply.
+#[derive(Debug, Default)]
+struct Refused {
+    /// There were too many, or the answer could not be made or sent.
+    failed: AtomicU64,
+    /// They were mistyped, or asked for something that does not exist. The watcher has lost nothing by them.
+    malformed: AtomicU64,
 }
 
 /// The active alerts, as the service reports them.
@@ -138,7 +147,7 @@ pub struct Requests {
     waiting: Vec<Request>,
     /// The replies since the last epoch. Everyone gets the same reply, so each is in memory only once.
     answered: BTreeMap<Topic, Result<Bytes, Refusal>>,
-    refused: Arc<AtomicU64>,
+    refused: Arc<Refused>,
     clock: Clock,
     /// Whether this watcher stands by, so that there will be no epoch.
     stands_by: bool,
@@ -232,7 +241,8 @@ impl Requests {
         let assets = || Assets::new(&outcome.assets, &outcome.step.view);
         let written = || match topic {
             Topic::View => {
-                let base = table::document(&Assessment::new(outcome, alerts), Shown::All);
+                let assessment = Assessment::new(outcome, alerts);
+                let base = table::document(&assessment, table::problems(&assessment), Shown::All);
                 written(&Extended { base, more: assets() })
             }
             Topic::Alerts => written(&overview(outcome, alerts)),
@@ -276,7 +286,17 @@ impl Requests {
 
     /// Returns how many requests got an error or no reply.
     pub fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+        self.failed() + self.malformed()
+    }
+
+    /// Returns how many requests this watcher could not answer.
+    pub(crate) fn failed(&self) -> u64 {
+        self.refused.failed.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many requests were wrong themselves.
+    pub(crate) fn malformed(&self) -> u64 {
+        self.refused.malformed.load(Ordering::Relaxed)
     }
 
     /// Offers the service on this connection, in a task of its own: a connection that is stuck delays nothing
@@ -350,7 +370,7 @@ struct ReplyPolicy {
     client: Client,
     /// The prefix of metawatch's own subjects.
     own: String,
-    refused: Arc<AtomicU64>,
+    refused: Arc<Refused>,
 }
 
 impl ReplyPolicy {
@@ -359,13 +379,13 @@ impl ReplyPolicy {
     fn reply_of(&self, message: &Message) -> Option<Subject> {
         let reply = message.reply.clone().filter(|reply| may_answer(reply, &self.own));
         if reply.is_none() {
-            self.count_refused();
+            self.refused.malformed.fetch_add(1, Ordering::Relaxed);
         }
         reply
     }
 
     fn count_refused(&self) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
+        self.refused.failed.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -437,12 +457,17 @@ impl Request {
         });
         let span = self.pending.span.clone();
         let _request = span.enter();
-        let mut failed = answer.is_err();
+        let mut counter = answer.as_ref().err().map(|refusal| match refusal.code {
+            400 | 403 | 404 => &self.refused.malformed,
+            _ => &self.refused.failed,
+        });
         if self.answers.try_send((self.pending, answer)).is_err() {
             tracing::debug!("the connection accepts no more answers");
-            failed = true;
+            counter = Some(&self.refused.failed);
         }
-        self.refused.fetch_add(failed.into(), Ordering::Relaxed);
+        if let Some(counter) = counter {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
@@ -455,7 +480,8 @@ fn written(answer: &impl Serialize) -> Result<Bytes, Refusal> {
 }
 
 fn overview<'a>(outcome: &'a Outcome, alerts: &AlertTable) -> Overview<'a> {
-    let (heartbeat, assessment) = (&outcome.step.heartbeat, Assessment::new(outcome, alerts));
+    let (heartbeat, assets) = (&outcome.step.heartbeat, Assets::new(&outcome.assets, &outcome.step.view));
+    let assessment = Assessment::new(outcome, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
         base: ActiveIncident::of(alert),

@@ -3,6 +3,7 @@
 //! Epochs run in a task, and separate threads read keys and draw. So neither a slow server nor a stuck
 //! terminal delays the end.
 
+mod alerts;
 mod assets;
 mod terminal;
 
@@ -29,6 +30,7 @@ use crate::shell::nats::connect::{Retry, connect};
 use crate::shell::nats::follow_up::FollowUpTask;
 use crate::shell::nats::poller::{Polled, Poller};
 use crate::watcher::daemon::EPOCHS_APART_MIN;
+use alerts::WatcherAlerts;
 use assets::AssetWatch;
 use terminal::{Input, Terminal};
 
@@ -58,6 +60,7 @@ pub struct Observer {
     totals: Totals,
     since: Stamp,
     assets: AssetWatch,
+    watcher: WatcherAlerts,
 }
 
 impl Observer {
@@ -72,7 +75,11 @@ impl Observer {
         let mut config = config.watching_every(settings.rules.interval);
         let link = connect(&config, Retry::Once).await?;
         link.tend();
-        config.is_admin = is_admin(&link.client).await;
+        let watcher;
+        (config.is_admin, watcher) = tokio::join!(
+            is_admin(&link.client),
+            WatcherAlerts::start(link.roamer(), settings.prefix.clone())
+        );
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
         let follow_ups = FollowUpTask::on(link.roamer());
         let poller = Poller::new(link, &config, clock, options).await;
@@ -87,6 +94,7 @@ impl Observer {
             totals: Totals::default(),
             since: clock.now(),
             assets: AssetWatch::default(),
+            watcher,
         };
         let (outcome, trouble) = observer.epoch().await;
         match trouble {
@@ -108,7 +116,9 @@ impl Observer {
         let Polled { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
+        self.pipeline.watcher_alerts = self.watcher.current().to_vec();
         let outcome = self.pipeline.run_epoch(&gathered);
+        self.watcher.update(&outcome.step);
         self.totals.take(&outcome.step.view.epoch);
         for outgoing in &outcome.step.events {
             self.recent.take(&outgoing.event);
@@ -133,7 +143,8 @@ impl Observer {
         let (selected, assets) = (self.chosen.selected(outcome), self.assets.current());
         let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
         let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
-        status.notes.extend(assets.notes());
+        status.note_assets(assets);
+        status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));
         Seen { status: Arc::new(status), trouble: trouble.map(ToString::to_string) }
     }
 

@@ -43,6 +43,13 @@ pub struct AccountFacts<'a> {
     pub imported: bool,
 }
 
+/// What to do about a login outside the system account. A new server has that account, but no user in it.
+pub(crate) const SYSTEM_LOGIN: &str = "use a login of the system account: the one that system_account names in the \
+    server's configuration, else $SYS. A server without accounts gets one from this line in its configuration, and a \
+    reload: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. If it already has an \
+    accounts or authorization block, or is started with -js, read docs/permissions.md first: a wrong edit can lock \
+    your clients out, or switch JetStream off";
+
 /// Reports whether this is the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {
     let named = |else_words: &str| {
@@ -52,10 +59,7 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
         AccountFacts { nobody_answers: true, .. } => {
             let text =
                 format!("{} is not the system account: no server answers there", named("this account"));
-            Item::new("account", Outcome::Failed, text).next(
-                "use a login of the system account: the one that system_account names in the server's \
-                 configuration, else $SYS",
-            )
+            Item::new("account", Outcome::Failed, text).next(SYSTEM_LOGIN)
         }
         AccountFacts { heard: 0, .. } => Item::new(
             "account",

@@ -25,6 +25,8 @@ pub(crate) enum Input {
     AssetsRefreshed(Surveyed),
     HealthChecked(HealthAnswers),
     GateReported(GateReport),
+    /// How many requests to the service were wrong themselves, since the start.
+    MalformedRequests(u64),
     /// The file of an annex was written, or the reason why not.
     AnnexSaved(Annex, Result<(), String>),
 }

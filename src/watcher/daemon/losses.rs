@@ -22,7 +22,7 @@ pub enum LossKind {
     PeerMessages,
     /// Messages of watchers that were not believed.
     Disbelieved,
-    /// Service requests that were refused, or whose answer could not be sent.
+    /// Service requests that were too many, or whose answer could not be made or sent.
     Requests,
     /// Replies and events of servers that exceeded the limit.
     Replies,
@@ -100,8 +100,7 @@ impl LossKind {
             ),
             Self::Requests => (
                 "requests to the micro service are refused, or cannot be answered",
-                "check who sends them: there are too many, or their reply subject or their body is not \
-                 allowed",
+                "check who sends them: there are too many, or their answers are too large",
             ),
             Self::Replies => (
                 "too many messages from servers, some were lost: missing answers do not count in these \
@@ -155,6 +154,8 @@ struct Count {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Losses {
     counts: BTreeMap<LossKind, Count>,
+    /// They are no loss, and count only as refused.
+    pub(super) malformed_requests: u64,
 }
 
 impl Losses {
@@ -212,7 +213,7 @@ impl Daemon {
     /// The number of watcher messages and service requests that were not understood, believed or answered.
     pub(super) fn refused(&self) -> u64 {
         let outside = self.losses.total(LossKind::PeerMessages) + self.losses.total(LossKind::Requests);
-        self.coordinator.refused().saturating_add(outside)
+        self.coordinator.refused().saturating_add(outside).saturating_add(self.losses.malformed_requests)
     }
 }
 

@@ -6,10 +6,9 @@ use super::Daemon;
 use super::effect::Line;
 use super::losses::LossKind;
 use crate::election::Role;
-use crate::event::Heartbeat;
 use crate::event::heartbeat::Status;
 use crate::pipeline::{Outcome, Step};
-use crate::present::assessment::Assessment;
+use crate::present::assessment::{Assessment, reasons};
 use crate::stamp::Stamp;
 use crate::status::numbers::{LeaderChanges, Numbers, Seen};
 use crate::status::vitals::Vitals;
@@ -18,6 +17,9 @@ use crate::view::ClusterView;
 
 /// Older results are not shown as current. As for heartbeats, the limit is four intervals if that is longer.
 const FRESH: Duration = Duration::from_secs(10);
+/// What to do if the servers answer, and none is in a meta group.
+const NO_GROUP: &str = "metawatch watches JetStream clusters, and sends no alert about a single server. Connect it to \
+    a server of a cluster, or try `metawatch demo`. It goes on asking, in case these servers join one";
 
 /// What is remembered for the status page and the metrics.
 #[derive(Clone, Debug)]
@@ -60,8 +62,13 @@ impl StatusHistory {
 
 impl Daemon {
     /// Logs the status if it has changed, unless events of the same epoch already report the change.
-    pub(super) fn log_status(&mut self, heartbeat: &Heartbeat, reported: bool) {
-        let (status, summary) = (heartbeat.status, heartbeat.summary.as_str());
+    pub(super) fn log_status(&mut self, Step { view, heartbeat, events, .. }: &Step) {
+        let (status, summary, reported) = (heartbeat.status, heartbeat.summary.as_str(), !events.is_empty());
+        if view.epoch.is_complete() && view.groups.is_empty() && self.status != Some(Status::Unknown) {
+            self.status = Some(Status::Unknown);
+            self.lines
+                .push(Line::warn(format!("nothing to watch: {}", reasons::no_group(view))).hint(NO_GROUP));
+        }
         // The shell logs why nothing is known: it owns the connection.
         if status == Status::Unknown {
             self.lines.push(Line::debug(summary));

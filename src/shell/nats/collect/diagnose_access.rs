@@ -3,6 +3,7 @@
 use super::PING_JSZ;
 use crate::epoch::{Ended, EpochData};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::tools::doctor::judge::SYSTEM_LOGIN;
 
 /// What keeps the monitor from seeing anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +42,7 @@ impl Trouble {
             Self::NotSystemAccount => Failure::new(
                 FailureKind::NotSystemAccount,
                 format!("no server listens to {PING_JSZ}: this login is not in the system account"),
-                "use a login of the system account: the one that system_account names in the server's \
-                 configuration, else $SYS; `nats server list` works with the right one",
+                SYSTEM_LOGIN,
             ),
             Self::MayNotAsk => Failure::new(
                 FailureKind::Permission,

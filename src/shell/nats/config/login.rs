@@ -5,8 +5,9 @@ use std::path::Path;
 
 use async_nats::ServerAddr;
 
-use super::{Auth, ConnectConfig, DEFAULT_SERVER, SecretSource};
+use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource};
 use crate::advice::shell_quoted;
+use crate::publish::event::PREFIX;
 
 /// What the `nats` CLI has to know about contexts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub(crate) enum CliContext {
     Absent,
     /// There is one that must not be used.
     Ignored,
+    /// The selected one has the login, but may name the servers of another system.
+    Selected,
     /// The login is from this context.
     Used {
         /// Its name or its path.
@@ -38,9 +41,9 @@ impl ConnectConfig {
                 return format!("{} {}", flag("context", name), flag("server", &servers));
             }
             CliContext::Ignored => flags.push("--no-context".to_owned()),
-            CliContext::Absent => {}
+            CliContext::Selected | CliContext::Absent => {}
         }
-        if servers != DEFAULT_SERVER {
+        if servers != DEFAULT_SERVER || self.cli_context == CliContext::Selected {
             flags.push(flag("server", &servers));
         }
         match &self.auth {
@@ -64,8 +67,8 @@ impl ConnectConfig {
         flags.join(" ")
     }
 
-    /// Returns the flags for suggested commands, which go to a `server` that answers. They contain our own login
-    /// only if that is an admin's.
+    /// Returns the flags for suggested commands of the `nats` CLI, which go to a `server` that answers. They contain
+    /// our own login only if that is an admin's.
     pub(crate) fn advice_flags(&self, server: Option<&ServerAddr>, is_admin: bool) -> String {
         let mut config = self.clone();
         if let Some(server) = server.filter(|server| self.servers != [(*server).clone()]) {
@@ -76,16 +79,84 @@ impl ConnectConfig {
                 *servers = false;
             }
         }
-        if !is_admin {
-            // Without another login, the certificate is the login.
-            config.tls.client.take_if(|_| self.auth == Auth::Nothing);
-            config.auth = Auth::Nothing;
-            if config.cli_context != CliContext::Absent {
-                config.cli_context = CliContext::Ignored;
-            }
-        }
-        config.login()
+        let config = if is_admin { config } else { config.without_login() };
+        config.whole_login().join(" ")
     }
+
+    /// Returns the flags for suggested commands of metawatch, which ask the watchers under `prefix`.
+    pub(crate) fn own_flags(&self, prefix: &str) -> String {
+        let mut flags = self.whole_login();
+        flags.extend((self.inbox_prefix != DEFAULT_INBOX).then(|| flag("inbox-prefix", &self.inbox_prefix)));
+        flags.extend((prefix != PREFIX).then(|| flag("prefix", prefix)));
+        flags.join(" ")
+    }
+
+    /// Returns the connection for commands that anybody may read. It keeps a login only if the name of a context or
+    /// of a file is all that a command needs.
+    pub(crate) fn for_the_public(&self) -> Self {
+        let is_in_a_file =
+            matches!(self.auth, Auth::Creds(SecretSource::File(_)) | Auth::Nkey(SecretSource::File(_)));
+        if is_in_a_file || self.logs_in_by_context() { self.clone() } else { self.without_login() }
+    }
+
+    /// Whether a command with the flags of this connection logs in by itself.
+    pub(crate) fn has_login(&self) -> bool {
+        self.auth != Auth::Nothing || self.logs_in_by_context()
+    }
+
+    fn logs_in_by_context(&self) -> bool {
+        matches!(self.cli_context, CliContext::Used { .. })
+    }
+
+    /// Returns the connection for a reader with a login of their own, in the selected context or in variables.
+    fn without_login(&self) -> Self {
+        let mut config = self.clone();
+        // Without another login, the certificate is the login.
+        config.tls.client.take_if(|_| self.auth == Auth::Nothing);
+        (config.auth, config.secret_in_shell) = (Auth::Nothing, None);
+        if config.cli_context != CliContext::Absent {
+            config.cli_context = CliContext::Selected;
+        }
+        config
+    }
+
+    /// Returns the flags of [`Self::login`], and where the shell finds the password or the token. Without a password,
+    /// the name of a user would be sent as a token.
+    fn whole_login(&self) -> Vec<String> {
+        let name = if matches!(self.auth, Auth::Token(_)) { "token" } else { "password" };
+        let secret = self.secret_in_shell.as_ref().filter(|_| !self.logs_in_by_context());
+        let flags = [self.login()].into_iter().chain(secret.map(|secret| format!("--{name} {secret}")));
+        flags.filter(|flags| !flags.is_empty()).collect()
+    }
+}
+
+/// Returns the word with which a shell gets the password or the token of a login. `None` if it has neither, or if both
+/// programs read its variable anyway.
+pub(super) fn secret_in_shell(auth: &Auth, env: &Env) -> Option<String> {
+    let (secret, usual) = match auth {
+        Auth::Password { password, .. } => (password, "NATS_PASSWORD"),
+        Auth::Token(token) => (token, "NATS_TOKEN"),
+        Auth::Nothing | Auth::Nkey(_) | Auth::Creds(_) | Auth::Jwt { .. } => return None,
+    };
+    let text = match secret {
+        SecretSource::File(path) => {
+            return Some(format!("\"$(cat {})\"", shell_quoted(&path.to_string_lossy())));
+        }
+        SecretSource::Text(text) => text,
+    };
+    if env.variable(usual) == Some(text.expose()) {
+        return None;
+    }
+    // Naming a variable such as USER would give away a password that happens to be the same.
+    let is_for_secrets = |name: &&str| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            && ["PASS", "TOKEN", "SECRET"].iter().any(|word| name.to_ascii_uppercase().contains(word))
+    };
+    Some(match env.names_of(text).find(is_for_secrets) {
+        Some(name) => format!("\"${name}\""),
+        // It was given as text, which must not be shown. The shell then says what is missing.
+        None => format!("\"${{{usual}:?set it first}}\""),
+    })
 }
 
 fn flag(name: &str, value: &str) -> String {

@@ -84,6 +84,8 @@ pub struct ConnectConfig {
     pub context: Option<String>,
     /// What the nats CLI has to know about contexts to connect in the same way.
     pub(crate) cli_context: CliContext,
+    /// How a shell gets the password or the token without showing it, as in `"$METAWATCH_PASSWORD"`.
+    pub(crate) secret_in_shell: Option<String>,
 }
 
 /// The login.
@@ -178,6 +180,7 @@ impl ConnectConfig {
         let tls = layers.tls()?;
         Ok(Self {
             cli_context: layers.cli_context(&choice, &login),
+            secret_in_shell: login::secret_in_shell(&auth, env),
             servers: if tls.required() {
                 servers.into_iter().map(server::encrypted).collect()
             } else {

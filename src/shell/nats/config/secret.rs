@@ -71,6 +71,11 @@ impl Env {
         self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// Returns the names of the variables that have this value.
+    pub(super) fn names_of(&self, value: &Secret) -> impl Iterator<Item = &str> {
+        self.variables.iter().filter(|(_, own)| *own == value.expose()).map(|(name, _)| name.as_str())
+    }
+
     /// Returns the home directory.
     pub fn home(&self) -> Option<PathBuf> {
         self.variable("HOME").or_else(|| self.variable("USERPROFILE")).map(PathBuf::from)

@@ -282,16 +282,47 @@ fn suggested_commands_name_the_server_that_answers_and_only_the_login_of_an_admi
     let tls =
         ConnectFlags { server: some("a"), tlscert: Some("/c".into()), tlskey: Some("/k".into()), ..none() };
     for (flags, server, is_admin, wanted) in [
-        (user(), "nats://b:4222", true, "--server nats://b:4222 --user u"),
+        (
+            user(),
+            "nats://b:4222",
+            true,
+            r#"--server nats://b:4222 --user u --password "${NATS_PASSWORD:?set it first}""#,
+        ),
         (user(), "nats://192.0.2.1:4222", false, "--server nats://192.0.2.1:4222"),
         (context(), "nats://a:4222", true, "--context CONTEXT"),
         (context(), "nats://b:4222", true, "--context CONTEXT --server nats://b:4222"),
-        (context(), "nats://a:4222", false, "--no-context --server nats://a:4222"),
+        (context(), "nats://a:4222", false, "--server nats://a:4222"),
+        (context(), "nats://127.0.0.1:4222", false, "--server nats://127.0.0.1:4222"),
         (tls, "nats://a:4222", false, "--server nats://a:4222"),
     ] {
         let config = resolve(&flags, home.path(), &[]).expect("a configuration");
         let flags = config.advice_flags(Some(&server.parse().expect("an address")), is_admin);
         assert_eq!(flags.replace(&path, "CONTEXT"), wanted);
+    }
+}
+
+#[test]
+fn suggested_commands_find_the_password_without_showing_it() {
+    let home = home();
+    let file = home.path().join("password").to_str().expect("UTF-8").to_owned();
+    std::fs::write(&file, "hunter2").expect("a file");
+    let flags = |password: Option<&str>| ConnectFlags {
+        user: some("u"),
+        password: password.map(Secret::from),
+        ..ConnectFlags::default()
+    };
+    for (flags, variable, wanted) in [
+        (flags(None), "NATS_PASSWORD", "--user u"),
+        (flags(None), "METAWATCH_PASSWORD", r#"--user u --password "$METAWATCH_PASSWORD""#),
+        (flags(Some("env://SYS_PASS")), "SYS_PASS", r#"--user u --password "$SYS_PASS""#),
+        (flags(Some(&format!("file://{file}"))), "USER", r#"--user u --password "$(cat FILE)""#),
+        (flags(Some("hunter2")), "USER", r#"--user u --password "${NATS_PASSWORD:?set it first}""#),
+        (ConnectFlags::default(), "METAWATCH_TOKEN", r#"--token "$METAWATCH_TOKEN""#),
+    ] {
+        let config = resolve(&flags, home.path(), &[(variable, "hunter2")]).expect("a configuration");
+        assert_eq!(config.advice_flags(None, true).replace(&file, "FILE"), wanted);
+        assert_eq!(config.own_flags("other").replace(&file, "FILE"), format!("{wanted} --prefix other"));
+        assert_eq!(config.for_the_public().own_flags("metawatch"), "", "the status page has no login");
     }
 }
 

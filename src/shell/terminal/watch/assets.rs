@@ -43,7 +43,7 @@ impl AssetWatch {
         let (state, now) = ((step.view.epoch.heard, step.heartbeat.incidents), step.view.epoch.closed);
         let is_outdated = self.last.is_none_or(|(last, _)| last != state);
         self.is_current = !is_outdated;
-        let every = if is_outdated || self.known.notes().next().is_some() { EVERY.0 } else { EVERY.1 };
+        let every = if is_outdated || self.known.notes(None).next().is_some() { EVERY.0 } else { EVERY.1 };
         if self.looking.is_empty() && self.last.is_none_or(|(_, at)| now.since(at) >= every) {
             if is_outdated {
                 self.known = Assets::default();

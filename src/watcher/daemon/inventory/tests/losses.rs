@@ -56,7 +56,8 @@ fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
         watcher.world.dead.clear();
         watcher.world.changes.clear();
-        assert!(losses(&watcher.run(30)).concat().starts_with("resolved"));
+        let end = "resolved no further loss of messages in meta group default for 10 minutes";
+        assert_eq!(losses(&watcher.run(30)), [end]);
     }
 }
 

@@ -1,0 +1,74 @@
+//! An alert resolves when its peer is back in the meta group, and the peer's replicas may still be behind then. The
+//! event says so, and that must not stay the last word: one more `resolved` follows when they have caught up.
+
+use std::time::Duration;
+
+use super::{Alert, AlertTable, Identity, Reason, Transition};
+use crate::base::code;
+use crate::base::stamp::Stamp;
+use crate::decide::check::{self, Finding, Verdict};
+
+/// How long an alert waits for the replicas. Long before that, META_106 or META_107 has said what holds them up.
+const AWAITED_MAX: Duration = Duration::from_secs(86_400);
+
+/// The state of the replicas on a peer that is back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replicas {
+    /// There is no inventory of its group.
+    Unknown,
+    /// They are behind, missing, or not listed yet.
+    Pending,
+    InSync,
+    /// Messages are lost, which no catch-up undoes. META_109 tells the rest.
+    Lost,
+}
+
+impl Alert {
+    /// Returns when it was resolved, if its replicas had not caught up then.
+    pub(crate) fn recovered_at(&self) -> Option<Stamp> {
+        self.awaits_replicas.then_some(self.last_event_at)
+    }
+}
+
+impl AlertTable {
+    /// Remembers the recoveries among these transitions whose replicas are pending.
+    pub(crate) fn await_replicas(
+        &mut self,
+        transitions: &[Transition],
+        replicas: impl Fn(&Identity) -> Replicas,
+    ) {
+        for Transition { alert: Alert { identity, .. }, reason, .. } in transitions {
+            if let Some(alert) = self.alerts.get_mut(identity).filter(|_| identity.check == code::META_001) {
+                alert.awaits_replicas =
+                    *reason == Reason::Recovered && replicas(identity) == Replicas::Pending;
+            }
+        }
+    }
+
+    /// Returns a transition for each peer that has caught up since its recovery. Call this before [`Self::apply`],
+    /// which then forgets the alerts that wait no longer.
+    pub(crate) fn caught_up(
+        &mut self,
+        findings: &[Finding],
+        replicas: impl Fn(&Identity) -> Replicas,
+        now: Stamp,
+    ) -> Vec<Transition> {
+        let mut transitions = Vec::new();
+        for alert in self.alerts.values_mut().filter(|alert| alert.awaits_replicas) {
+            let identity = &alert.identity;
+            let finding = check::position(findings, &identity.group, |it| Identity::of(it) == *identity);
+            let verdict = finding.map_or(Verdict::Unknown, |index| findings[index].verdict);
+            alert.awaits_replicas = match (verdict, replicas(identity)) {
+                (Verdict::Clear, Replicas::InSync) => {
+                    // `last_event_at` stays, because the flap window counts from the recovery.
+                    alert.sequence = alert.sequence.saturating_add(1);
+                    transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });
+                    false
+                }
+                (Verdict::Suspect | Verdict::Fault | Verdict::Gone, _) | (_, Replicas::Lost) => false,
+                (Verdict::Clear | Verdict::Unknown, _) => now.since(alert.last_event_at) < AWAITED_MAX,
+            };
+        }
+        transitions
+    }
+}

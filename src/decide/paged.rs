@@ -1,0 +1,103 @@
+//! Lets a command tell an incident as the running watcher has paged it.
+//!
+//! A command sees only the present. The routes of a frozen server time out, and then it looks like a crashed one; a
+//! server that was replaced looks like any other that is down. The watcher saw how it began.
+
+use std::collections::BTreeMap;
+
+use super::alert::Identity;
+use super::check::{
+    self, CauseKind, Finding, Grounds, Judgement, Judgements, Situation, Subject, Verdict, offline,
+};
+use super::open_alert::{Explanation, OpenAlert};
+use crate::base::code;
+use crate::base::rules::{Basis, Rules};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::observe::view::{Answer, ClusterView, GroupView};
+
+/// The explanations that have taken the place of a command's own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Paged(BTreeMap<Identity, Explanation>);
+
+impl Paged {
+    pub(crate) const NONE: &Self = &Self(BTreeMap::new());
+
+    /// Gives each finding that a critical alert of the watcher is about the cause of that alert.
+    pub(crate) fn adopt(
+        alerts: &[OpenAlert],
+        view: &ClusterView,
+        rules: &Rules,
+        findings: &mut [Finding],
+        judgements: &mut Judgements,
+    ) -> Self {
+        let mut paged = Self::default();
+        for alert in alerts.iter().filter(|alert| alert.is_critical()) {
+            let Some(group) = view.group(&alert.group.as_str().into()) else { continue };
+            let Some(index) = check::position(findings, &group.key, |it| alert.is_about(it)) else {
+                continue;
+            };
+            let own = judgements.of(&findings[index]).into_owned();
+            if let Some(adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
+                paged.0.insert(Identity::of(&adopted), alert.explanation.clone());
+                findings[index] = adopted.finding.clone();
+                judgements.insert(adopted);
+            }
+        }
+        paged
+    }
+
+    /// Returns how the watcher explains a finding, if the finding has taken that over.
+    pub(crate) fn of(&self, finding: &Finding) -> Option<&Explanation> {
+        self.0.get(&Identity::of(finding))
+    }
+}
+
+/// Returns a judgement with the cause of an alert; `None` if the command knows better, or the watcher gave no cause.
+fn explained_by(
+    alert: &OpenAlert,
+    mut own: Judgement,
+    group: &GroupView,
+    rules: &Rules,
+    now: Stamp,
+) -> Option<Judgement> {
+    let cause = alert.explanation.cause.clone()?;
+    let peer = own.peer.and_then(|id| group.peer(id));
+    let is_still_so = match own.verdict {
+        // With `--basis reported`, only the servers' own flag makes a peer offline.
+        Verdict::Suspect | Verdict::Unknown
+            if own.check == code::META_001 && rules.basis == Basis::Reported =>
+        {
+            false
+        }
+        Verdict::Fault | Verdict::Suspect => true,
+        Verdict::Unknown => peer.map_or(group.authority.is_none(), |peer| peer.answer == Answer::None),
+        Verdict::Clear | Verdict::Gone => false,
+    };
+    // The watcher may lack the permission or the address to hear what a server says about itself.
+    let has_own_word = matches!(
+        own.situation,
+        Some(
+            Situation::CannotWrite
+                | Situation::WithoutRoutes
+                | Situation::Plain(CauseKind::JetstreamDisabled)
+        )
+    );
+    let is_same_kind = own.cause() == Some(cause.kind);
+    let knows_better = has_own_word && (own.verdict == Verdict::Fault || !is_same_kind);
+    if own.about() != Subject::Membership || !is_still_so || knows_better {
+        return None;
+    }
+    let situation = own.situation.filter(|_| is_same_kind).unwrap_or(Situation::Plain(cause.kind));
+    let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
+    own.explain(situation, cause.because);
+    (own.finding.verdict, own.finding.severity, own.occurrence) = (Verdict::Fault, alert.severity, None);
+    own.problem.change(|problem| {
+        problem.grounds = problem.grounds.or(Some(Grounds::Observed));
+        problem.since = since.or(problem.since);
+        problem.words = None;
+    });
+    let words = Some(alert.summary())
+        .filter(|words| peer.is_some_and(|it| *words != offline(&it.label(), Some(&own))));
+    own.problem.change(|problem| problem.words = words);
+    Some(own)
+}

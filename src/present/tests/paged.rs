@@ -1,0 +1,179 @@
+//! A command that starts during an outage tells it as the watcher does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis::Replies;
+use crate::decide::open_alert::OpenAlert;
+use crate::observe::epoch::{Epoch, EpochInput};
+use crate::pipeline::{Outcome, Pipeline};
+use crate::present::assessment::Assessment;
+use crate::present::report::selection::ChosenGroups;
+use crate::present::report::style::Style;
+use crate::present::report::{CheckReport, open_alerts};
+use crate::present::table::{self, Shown};
+use crate::simulation::player::{BEGIN_NS, Script};
+use crate::support::pipeline;
+
+/// A watcher, or a command.
+struct Observer {
+    pipeline: Pipeline,
+    epochs: u64,
+    last: Option<Outcome>,
+}
+
+impl Observer {
+    fn new() -> Self {
+        Self { pipeline: pipeline(Duration::from_secs(1)), epochs: 0, last: None }
+    }
+
+    fn poll(&mut self, script: &Script, now: Stamp) {
+        let mut replies = Replies::default();
+        script.health.iter().for_each(|(question, reply)| replies.receive(question, reply.as_bytes()));
+        self.pipeline.take_meta_health(&replies);
+        self.epochs += 1;
+        let plan = self.pipeline.plan(self.epochs, now, Duration::from_secs(5));
+        let statsz = if plan.ask_statsz { script.world.statsz() } else { Vec::new() };
+        let mut epoch = Epoch::open(plan, now);
+        for reply in script.world.jsz() {
+            epoch.receive(now, EpochInput::Jsz { epoch: self.epochs, payload: reply.as_bytes() });
+        }
+        for reply in statsz {
+            epoch.receive(now, EpochInput::Statsz { epoch: self.epochs, payload: reply.as_bytes() });
+        }
+        let ended = epoch.ended(now.plus(Duration::from_secs(60))).unwrap();
+        self.last = Some(self.pipeline.run_epoch(&epoch.close(now, ended)));
+    }
+
+    fn assessment(&self) -> Assessment<'_> {
+        Assessment::new(self.last.as_ref().unwrap(), self.pipeline.alert_table())
+    }
+
+    fn adopt(&mut self, alerts: &[OpenAlert]) {
+        self.pipeline.watcher_alerts = alerts.to_vec();
+        self.last.as_mut().unwrap().adopt_causes(alerts, &self.pipeline.settings().rules);
+    }
+
+    /// Returns what `check` says about the worst problem.
+    fn story(&self) -> Value {
+        let (assessment, rules) = (self.assessment(), &self.pipeline.settings().rules);
+        let report =
+            CheckReport::brief(&assessment, 1).with_alerts(&self.pipeline.watcher_alerts, &assessment, rules);
+        let worst = &report.findings[0];
+        let peers: BTreeSet<_> =
+            report.bad().filter_map(|finding| finding.peer.as_ref()?.name.as_ref()).collect();
+        json!([report.status, report.summary, worst.summary, worst.cause, worst.advice, peers])
+    }
+
+    fn title(&self) -> String {
+        super::status(&self.pipeline, &self.assessment(), &ChosenGroups::default()).summary
+    }
+}
+
+/// Three servers with a watcher that sees everything.
+struct System {
+    script: Script,
+    watcher: Observer,
+    now: Stamp,
+}
+
+impl System {
+    /// Plays these lines of a scenario, each for so many seconds.
+    fn after(lines: &[(u32, &str)]) -> Self {
+        let mut script = Script::default();
+        assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
+        let mut system = Self { script, watcher: Observer::new(), now: Stamp::new(0, BEGIN_NS) };
+        for (seconds, clauses) in [(3, "all well")].iter().chain(lines) {
+            clauses.split("; ").for_each(|clause| system.script.apply(clause).unwrap());
+            (0..*seconds).for_each(|_| system.poll());
+        }
+        system
+    }
+
+    fn poll(&mut self) {
+        self.now = self.now.plus(Duration::from_secs(1));
+        self.script.world.epoch += 1;
+        self.watcher.poll(&self.script, self.now);
+    }
+
+    /// Returns a command that has looked for 15 s. Like `view --watch`, it may ask the watcher before each poll.
+    fn command(&mut self, asks: bool) -> Observer {
+        let mut command = Observer::new();
+        for _ in 0..15 {
+            self.poll();
+            command.pipeline.watcher_alerts = if asks { self.alerts() } else { Vec::new() };
+            command.poll(&self.script, self.now);
+        }
+        command
+    }
+
+    fn alerts(&self) -> Vec<OpenAlert> {
+        serde_json::from_value(json!(open_alerts::critical(&self.watcher.assessment()))).unwrap()
+    }
+}
+
+const FROZEN: &[(u32, &str)] =
+    &[(80, "s3 silent; s1 says s3 lost 11s"), (5, "s3 crashed; s1 says s3 lost 90s")];
+const REPLACED: &[(u32, &str)] =
+    &[(9, "s3 crashed; s1 says s3 lost 11s"), (9, "s3 renamed t3; t3 well; t3 joins")];
+const TWO_CRASHES: &[(u32, &str)] =
+    &[(9, "s3 crashed; s1 says s3 lost 11s"), (20, "s2 crashed; nobody leads")];
+
+#[test]
+fn check_and_view_tell_what_the_watcher_has_paged() {
+    for (lines, cause, words) in [
+        (FROZEN, "frozen_or_partitioned", "s3 is offline (frozen or partitioned)"),
+        (REPLACED, "replaced", "s3 is offline (perhaps replaced)"),
+        (TWO_CRASHES, "too_few_members", "has lost its quorum, the JetStream API does not work"),
+    ] {
+        let mut system = System::after(lines);
+        let mut command = system.command(false);
+        let paged = system.watcher.story();
+        assert_eq!(paged[3]["kind"], cause, "{paged:#}");
+        assert_ne!(command.story(), paged, "by itself, the command knows less");
+        command.adopt(&system.alerts());
+        assert_eq!(command.story(), paged);
+
+        let assessment = command.assessment();
+        let report = table::problems(&assessment);
+        let view = table::render(&assessment, &report, Shown::All, Style::new(false));
+        let document = json!(table::document(&assessment, report, Shown::All)).to_string();
+        assert!(view.contains(words) && document.contains(cause), "{view}");
+        assert!(cause == "too_few_members" || !document.contains("crashed"), "{document}");
+
+        let screen = system.command(true);
+        assert_eq!((screen.title(), screen.story()), (system.watcher.title(), system.watcher.story()));
+    }
+}
+
+#[test]
+fn released_watchers_give_what_they_know() {
+    let mut system = System::after(FROZEN);
+    let mut command = system.command(false);
+    let (alone, mut alerts) = (command.story(), system.alerts());
+    // Up to 0.2.0 they explain nothing.
+    let explanation = std::mem::take(&mut alerts[0].explanation);
+    command.adopt(&alerts);
+    assert_eq!(command.story(), alone);
+    alerts[0].explanation = explanation;
+    (alerts[0].explanation.headline, alerts[0].explanation.page) = (None, None);
+    command.adopt(&alerts);
+    assert_eq!(command.story(), system.watcher.story());
+}
+
+#[test]
+fn what_a_server_says_itself_and_a_recovery_hold_over_the_watcher() {
+    let alerts = System::after(&[(9, "s3 crashed; s1 says s3 lost 11s")]).alerts();
+    for clauses in ["s3 disabled; s1 says s3 lost 11s", "s3 replies RAFTZ with a write error"] {
+        let mut command = System::after(&[(1, clauses)]).command(false);
+        let alone = command.story();
+        command.adopt(&alerts);
+        assert_eq!((command.story(), &alone[0]), (alone.clone(), &json!("CRITICAL")), "{clauses}");
+    }
+    let mut command = System::after(&[]).command(false);
+    command.adopt(&alerts);
+    assert!(command.last.unwrap().step.findings.iter().all(|finding| finding.verdict.is_well()));
+}

@@ -1,0 +1,83 @@
+//! An incident that ended with replicas behind or missing gets a last word.
+
+use super::*;
+use crate::publish::event::Outgoing;
+use crate::publish::history::{IncidentLog, Query};
+
+/// Returns a watcher whose s3 is back after a stop, with its replica of R3 behind, and the events until then.
+fn back_but_behind() -> (Watcher, Vec<Value>) {
+    let (mut watcher, mut events) = Watcher::after_a_crash();
+    watcher.world.dead.clear();
+    watcher.world.change(3, "R3", "/state/last_seq", 200);
+    events.extend(watcher.run(5));
+    assert!(events.last().unwrap()["summary"].as_str().unwrap().contains(", but is behind"), "{events:#?}");
+    (watcher, events)
+}
+
+#[test]
+fn one_more_end_says_that_the_replicas_have_caught_up() {
+    // The second is longer than the flap window.
+    for wait in [0, 150] {
+        let (mut watcher, mut events) = back_but_behind();
+        assert_eq!(watcher.run(wait), [] as [Value; 0]);
+        watcher.world.changes.clear();
+        let (end, [last]) = (events.last().unwrap(), &watcher.run(300)[..]) else { panic!("one event") };
+        assert!(last["summary"].as_str().unwrap().starts_with("c: s3 has caught up, "), "{last:#}");
+        for same in ["incident", "state", "reason", "severity", "flaps"] {
+            assert_eq!(last[same], end[same], "{same}");
+        }
+        assert_eq!(last["seq"], end["seq"].as_u64().unwrap() + 1);
+        assert_eq!(
+            (&last["catch_up"]["state"], &last["recovered_at"]),
+            (&json!("caught_up"), &end["timestamp"])
+        );
+
+        let (ended, mut history) = (end["timestamp"].clone(), IncidentLog::default());
+        events.push(last.clone());
+        for event in events {
+            let (public, details) = (serde_json::from_value(event.clone()), serde_json::from_value(event));
+            history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
+        }
+        let excerpt = json!(history.excerpt(&Query::default(), 1 << 20, None, watcher.world.now).unwrap());
+        let record = &excerpt["incidents"][0];
+        assert_eq!(
+            [&record["ended"], &record["periods"][0]["ended"]],
+            [&ended; 2],
+            "the outage got no longer"
+        );
+    }
+}
+
+#[test]
+fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
+    let (mut first, _) = Watcher::after_a_crash();
+    first.world.dead.clear();
+    first.world.change(3, "R3", "/state/messages", 0);
+    let end = first.run(5).pop().unwrap();
+    assert!(end["summary"].as_str().unwrap().contains(", but lacks replicas"), "{end:#}");
+    let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
+    let mut next = Watcher::new(World { now: first.world.now, ..world() });
+    next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.world.now);
+    let [last] = &next.run(20)[..] else { panic!("one event") };
+    assert_eq!((&last["incident"], &last["catch_up"]["state"]), (&end["incident"], &json!("caught_up")));
+}
+
+#[test]
+fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
+    let (mut watcher, _) = Watcher::after_a_crash();
+    watcher.world.dead.clear();
+    assert_eq!(watcher.run(300).len(), 1);
+
+    for (wait, is_reopened) in [(10, true), (150, false)] {
+        let (mut watcher, before) = back_but_behind();
+        watcher.run(wait);
+        watcher.world.dead.insert(3);
+        watcher.world.changes.clear();
+        let events = watcher.run(60);
+        assert!(
+            events.iter().all(|it| it["state"] != "resolved" && it["recovered_at"].is_null()),
+            "{events:#?}"
+        );
+        assert_eq!(events[0]["incident"] == before[0]["incident"], is_reopened);
+    }
+}

@@ -1,0 +1,87 @@
+//! Every command that an alert suggests is one that its program accepts.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::process::Command;
+
+use metawatch::advice::{self, GroupCase, PeerCase};
+use metawatch::check::CauseKind;
+use regex::Regex;
+use serde_json::json;
+
+use super::metawatch;
+use crate::core::scenarios;
+use crate::support::skipped;
+
+/// Returns the commands in the events of all scenarios, those that the source of the advice names, and those with
+/// arguments.
+fn suggested() -> BTreeSet<String> {
+    let events = scenarios::all().iter().flat_map(|(_, played)| &played.events);
+    let explained = events.filter_map(|it| json!(it.document())["explain"].as_str().map(str::to_owned));
+    let written = Regex::new(r#"["`]((?:nats|metawatch) [\w -]+)["`]|ask\("[^"]*", "([^"]+)"\)"#).unwrap();
+    let mut commands: BTreeSet<String> = explained.collect();
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/decide/advice")).unwrap() {
+        let file = file.unwrap().path();
+        let source =
+            if file.ends_with("tests.rs") { String::new() } else { std::fs::read_to_string(file).unwrap() };
+        commands.extend(written.captures_iter(&source).map(|found| match found.get(1) {
+            Some(command) => command.as_str().to_owned(),
+            None => format!("metawatch {}", &found[2]),
+        }));
+    }
+    let case = PeerCase {
+        name: Some("-it's s3"),
+        id: "3ahZoO2Q",
+        can_agree: true,
+        through: None,
+        answers: false,
+        off_since_start: true,
+        removed: false,
+        diagnosis: &[],
+    };
+    let advice = advice::for_peer(CauseKind::JetstreamDisabled, &case).into_iter();
+    let advice = advice.chain(advice::for_group(CauseKind::TooFewMembers, &GroupCase::default()));
+    commands.extend(advice.filter_map(|advice| advice.command));
+    commands
+}
+
+/// Returns the address of a port that takes no connection.
+fn closed_port() -> String {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+}
+
+#[test]
+fn metawatch_accepts_the_commands_that_it_suggests() {
+    let (commands, server) = (suggested(), closed_port());
+    assert!(
+        commands.contains("metawatch ok-to-stop --any") && commands.contains("metawatch explain interest")
+    );
+    for command in commands.iter().filter_map(|command| command.strip_prefix("metawatch ")) {
+        let words: Vec<&str> = command.split(' ').collect();
+        let is_offline = words[0] == "explain";
+        let flags = if is_offline {
+            &[][..]
+        } else {
+            &["--server", &server, "--prefix", "p", "--inbox-prefix", "_I"]
+        };
+        let output = metawatch(&words).args(flags).output().unwrap();
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let has_run = if is_offline { output.status.success() } else { said.contains("nothing listens at") };
+        assert!(has_run, "metawatch {command}: {said}");
+    }
+}
+
+#[test]
+fn the_nats_cli_accepts_the_commands_that_metawatch_suggests() {
+    if Command::new("nats").arg("--version").output().is_err() {
+        return skipped("the suggested commands, because the nats CLI is not installed");
+    }
+    let (commands, server, home) = (suggested(), closed_port(), tempfile::tempdir().unwrap());
+    assert!(commands.iter().any(|command| command.starts_with("nats server cluster peer-remove ")));
+    for command in commands.iter().filter_map(|command| command.strip_prefix("nats ")) {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("nats --server {server} {command}")]).env("XDG_CONFIG_HOME", home.path());
+        let said = String::from_utf8_lossy(&shell.output().unwrap().stderr).into_owned();
+        assert!(said.contains("no servers available"), "nats {command}: {said}");
+    }
+}
