@@ -12,7 +12,9 @@ use crate::base::code;
 use crate::cadence::Cadence;
 use crate::check::{self, CauseKind, Check, Finding, Judgements, KnownAlerts, Verdict};
 use crate::decide::health_questions::HealthQuestions;
-use crate::decide::impact::{AssetReports, InventoryKeeper, Updates};
+use crate::decide::impact::{AssetReports, InventoryKeeper, Updates, replicas_of};
+use crate::decide::open_alert::OpenAlert;
+use crate::decide::paged::Paged;
 use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::epoch::{EpochData, Plan};
 use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
@@ -63,6 +65,8 @@ pub struct Pipeline {
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) gates: Gates,
+    /// For `view --watch`: the alerts of a running watcher, whose causes the next epoch takes over.
+    pub(crate) watcher_alerts: Vec<OpenAlert>,
     impact_updates: Updates,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
@@ -86,6 +90,10 @@ pub(crate) struct Outcome {
     pub(crate) remarks: Remarks,
     /// What the epoch means for streams and consumers.
     pub(crate) assets: AssetReports,
+    /// The findings that a running watcher has explained to a command.
+    pub(crate) paged: Paged,
+    /// The name that the user gave to the system.
+    pub(crate) system_name: Option<String>,
 }
 
 impl Outcome {
@@ -93,6 +101,12 @@ impl Outcome {
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
         self.remarks.add(kind, Scope::System, text);
         self.remarks.list_in(&mut self.step.view);
+    }
+
+    /// Takes over the causes that a running watcher has paged.
+    pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
+        let Step { view, findings, .. } = &mut self.step;
+        self.paged = Paged::adopt(alerts, view, rules, findings, Arc::make_mut(&mut self.judgements));
     }
 }
 
@@ -143,6 +157,7 @@ impl Pipeline {
             asks_only_leaders: false,
             planned_grace: None,
             gates: Gates::default(),
+            watcher_alerts: Vec::new(),
             impact_updates: Updates::default(),
             learned: false,
             standby: false,
@@ -315,7 +330,8 @@ impl Pipeline {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
-        let (findings, judgements) = self.judge(&view);
+        let (mut findings, mut judgements) = self.judge(&view);
+        let paged = Paged::adopt(&self.watcher_alerts, &view, rules, &mut findings, &mut judgements);
         self.judgements = Arc::new(judgements);
         self.keeper.follow(&view, &findings, &self.alert_table);
         let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
@@ -331,7 +347,15 @@ impl Pipeline {
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
         let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
-        Outcome { step, judgements: Arc::clone(&self.judgements), remarks, assets: self.assets().clone() }
+        let (judgements, assets) = (Arc::clone(&self.judgements), self.assets().clone());
+        Outcome {
+            step,
+            judgements,
+            remarks,
+            assets,
+            paged,
+            system_name: self.system.name().map(str::to_owned),
+        }
     }
 
     /// See [`check::conclude_early`].
@@ -402,9 +426,13 @@ impl Pipeline {
         let (now, life) = (view.epoch.closed, &self.settings.life);
         let held = AlertRules { resolve_after: u32::MAX, ..*life };
         let life = if self.holds_recoveries { &held } else { life };
+        let replicas = |identity: &Identity| replicas_of(self.keeper.reports(), identity);
+        let caught_up = self.alert_table.caught_up(findings, replicas, now);
         let mut transitions =
             self.alert_table
                 .apply(findings, &self.judgements, now, life, shown, |identity| about(view, identity));
+        self.alert_table.await_replicas(&transitions, replicas);
+        transitions.extend(caught_up);
         for alert in self.alert_table.active().filter(|alert| alert.identity.check == code::META_108) {
             self.history.blackouts.mark_reported(&alert.identity.group);
         }

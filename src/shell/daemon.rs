@@ -436,6 +436,7 @@ impl Driver {
             EpochReport::Ended { mut end, news, lost } => {
                 end.news = self.take_news(&news);
                 self.wake_next(Wake::Lost(self.lost(lost)));
+                self.undone.push_back(Input::MalformedRequests(self.requests.malformed()));
                 self.wake_next(Wake::EpochEnded(end));
             }
         }
@@ -455,7 +456,7 @@ impl Driver {
         let unsynced = self.writer.as_ref().map_or(0, StateWriter::unsynced);
         let own = [
             (LossKind::PeerMessages, self.peers.refused()),
-            (LossKind::Requests, self.requests.refused()),
+            (LossKind::Requests, self.requests.failed()),
             (LossKind::Unsynced, unsynced),
         ];
         let parts = own.into_iter().chain(self.publisher.lost()).chain(seen);

@@ -32,7 +32,7 @@ use crate::check::Severity;
 use crate::daemon::Line;
 use crate::event::heartbeat::ActiveIncident;
 use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
-use crate::event::{AlertEvent, Heartbeat};
+use crate::event::{AlertEvent, Details, Heartbeat};
 use crate::name::printable;
 use crate::stamp::{Stamp, parse_wall_ns};
 use alertmanager::{Annotations, Labels};
@@ -554,8 +554,11 @@ impl Forward {
         let is_end = notice.state == State::Resolved;
         // A firing alert whose end was missed can be suspected again. It stays open until the next end.
         let was_forwarded = before == Some(State::Firing) || self.followed.contains_key(&notice.incident);
+        // The second end, which says that the replicas have caught up, follows only an alert that has fired.
+        let has_fired =
+            || was_forwarded || Details::of_payload(notice.body.as_bytes()).recovered_at.is_some();
         let unwanted =
-            self.rules.only_firing && (notice.state == State::Suspected || (is_end && !was_forwarded));
+            self.rules.only_firing && (notice.state == State::Suspected || (is_end && !has_fired()));
         let has_gap = match notice.origin {
             Origin::Event(seq) => self.sequences.has_gap_after(&notice.incident, Some(seq)),
             Origin::Heartbeats => self.sequences.has_gap_after(&notice.incident, None),

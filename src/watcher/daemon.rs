@@ -283,6 +283,7 @@ impl Daemon {
             Input::AssetsRefreshed(result) => self.take_refresh(result, now),
             Input::HealthChecked(answers) => self.take_health(answers, now),
             Input::GateReported(report) => self.pipeline.gates.take(report, now),
+            Input::MalformedRequests(total) => self.losses.malformed_requests = total,
             Input::AnnexSaved(annex, result) => self.annex_saved(annex, result, now),
         }
         self.advance(now, &mut effects);
@@ -396,7 +397,7 @@ impl Daemon {
         self.last = None;
         let mut outcome = self.pipeline.run_epoch(&gathered);
         let step = &mut outcome.step;
-        self.log_status(&step.heartbeat, !step.events.is_empty());
+        self.log_status(step);
         self.count_losses(&gathered);
         self.shown.take(&step.view);
         let events = std::mem::take(&mut step.events);

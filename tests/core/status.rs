@@ -248,6 +248,32 @@ fn a_group_without_a_leader_is_never_well_on_the_screen() {
 }
 
 #[test]
+fn the_first_screen_of_a_lost_quorum_has_the_page_the_first_step_and_the_peers() {
+    let mut looking = outage();
+    let mut world = healthy();
+    crash(&mut world, "s3");
+    crash(&mut world, "s2");
+    world.groups[0].leader = None;
+    looking.watch(&world, 15);
+    let status = looking.status();
+    let page = status.recent.iter().find(|event| event.check == "META_006").expect("a page");
+    assert_eq!(status.summary, page.summary);
+    let mut viewer = looking.viewer();
+    let screen = |viewer: &Viewer, size| {
+        viewer.draw(size, looking.wall_ns()).iter().map(Line::text).collect::<Vec<_>>().join("\n")
+    };
+    let first = screen(&viewer, SIZES[0]);
+    for once in ["quorum lost", "bring back s2, s3", "\n  s2 ", "\n  s3 ", "\n  s1 ", "1 of 3", "press d"] {
+        assert_eq!(first.matches(once).count(), 1, "{once:?} in\n{first}");
+    }
+    viewer.press(Key::Char('d'), SIZES[0]);
+    let whole = screen(&viewer, Size { columns: 200, rows: 200 });
+    for folded in ["the quorum is 2", "cluster rescue", "s3 is offline (crashed)", "LAST EVENTS"] {
+        assert!(whole.contains(folded) && !first.contains(folded), "{folded:?} in\n{whole}");
+    }
+}
+
+#[test]
 fn whoever_chose_a_group_sees_it_alone_and_never_well_without_evidence() {
     let mut looking = outage();
     let choose = |looking: &Looking, name: &str| {

@@ -280,8 +280,11 @@ fn a_suspicion_that_becomes_a_fault_ends_as_a_warning_and_begins_as_critical() {
     quiet.event("b", 1, State::Suspected);
     quiet.event("b", 2, State::Firing);
     quiet.event("b", 3, State::Resolved);
+    let mut caught_up = json!(event("b", 4, State::Resolved));
+    caught_up["recovered_at"] = caught_up["timestamp"].clone();
+    quiet.raw(&caught_up);
     quiet.post(|_| OK);
-    assert_eq!(quiet.keys(), ["b.2", "b.3"]);
+    assert_eq!(quiet.keys(), ["b.2", "b.3", "b.4"]);
     assert_eq!(quiet.alerts().len(), 1);
 }
 

@@ -1,4 +1,5 @@
 mod broken;
+mod caught_up;
 mod gate;
 mod listing;
 mod losses;
