@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{AssetKey, Census};
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
+use crate::observe::wire::health::errno_in_words;
 
 /// The largest reply after decompression: some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
@@ -165,19 +166,9 @@ fn is_path(text: &str) -> bool {
 }
 
 /// Returns the words for `wal_error` of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as `{}`.
-/// These numbers mean the same on Linux, macOS and the BSDs.
 fn wal_error_in_words(error: &Value) -> Arc<str> {
-    let reason = match error["Err"].as_u64() {
-        Some(5) => "input/output error".to_owned(),
-        Some(13) => "permission denied".to_owned(),
-        Some(24) => "too many open files".to_owned(),
-        Some(27) => "file too large".to_owned(),
-        Some(28) => "no space left on device".to_owned(),
-        Some(30) => "read-only file system".to_owned(),
-        Some(number) => format!("errno {number}"),
-        None => return "node write error".into(),
-    };
-    format!("node write error: {reason}").into()
+    let reason = errno_in_words(error).map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("node write error{reason}").into()
 }
 
 impl Faults {

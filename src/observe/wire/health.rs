@@ -243,21 +243,26 @@ impl RaftData {
 }
 
 /// Go encodes an error of the file system by its fields, with the number that the operating system gave, and most
-/// other errors as an empty object. These numbers are the same on Linux, macOS and the BSDs.
+/// other errors as an empty object.
 fn error_in_words(error: &Value) -> String {
     let (Some(operation), Some(path)) = (error["Op"].as_str(), error["Path"].as_str()) else {
         return error.as_str().unwrap_or_default().to_owned();
     };
-    let reason = match error["Err"].as_u64() {
-        Some(5) => ": input/output error".to_owned(),
-        Some(13) => ": permission denied".to_owned(),
-        Some(27) => ": file too large".to_owned(),
-        Some(28) => ": no space left on device".to_owned(),
-        Some(30) => ": read-only file system".to_owned(),
-        Some(number) => format!(": error {number}"),
-        None => String::new(),
-    };
+    let reason = errno_in_words(error).map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("{operation} {path}{reason}")
+}
+
+/// Returns the reason for such an error. These numbers mean the same on Linux, macOS and the BSDs.
+pub(crate) fn errno_in_words(error: &Value) -> Option<String> {
+    Some(match error["Err"].as_u64()? {
+        5 => "input/output error".to_owned(),
+        13 => "permission denied".to_owned(),
+        24 => "too many open files".to_owned(),
+        27 => "file too large".to_owned(),
+        28 => "no space left on device".to_owned(),
+        30 => "read-only file system".to_owned(),
+        number => format!("errno {number}"),
+    })
 }
 
 /// Parses a duration in the format of Go, such as `1m2.5s`; `None` for anything else and for values that mean
