@@ -113,12 +113,11 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
                 .is_some_and(|all| all.iter().any(|one| one["fired"] == true && one["impact"].is_object()))
     };
     let (reserve, outage) = status_of(&addresses, |status| is(status, "reserve") && is_hurt(status)).await;
-    let (assets, offline) = (&outage["assets"][0], format!("{lost} is offline"));
+    let (assets, offline) = (&outage["assets"][0], format!("{lost} crashed."));
     assert_eq!(assets["impact"]["streams"]["no_margin"], 4, "{outage:#}");
-    assert!(
-        get(reserve, "/").await.unwrap().contains(&format!("<pre>CRITICAL  {offline}")),
-        "without scripts"
-    );
+    let page = get(reserve, "/").await.unwrap();
+    let title = page.split("<pre>").nth(1).and_then(|text| text.lines().next()).unwrap();
+    assert!(title.starts_with("CRITICAL  ") && title.contains(&offline), "without scripts: {title}");
     let (active, _) = status_of(&addresses, |status| is(status, "active") && is_hurt(status)).await;
     let samples = Samples::read(&get(active, "/metrics").await.unwrap());
     assert_eq!(samples.value("metawatch_streams_no_margin", &[]), "4");
@@ -137,7 +136,7 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         browser.helper.tell(json!(["open", format!("http://{reserve}/")])).await;
         browser.wait("document.querySelector('.track .fg-critical') !== null").await;
         let text = browser.text().await;
-        for words in [&offline, "Streams degraded", "open for", "(this page)", host.trim()] {
+        for words in [&offline, "Streams degraded", "What to do", "(this page)", host.trim()] {
             assert!(text.contains(words), "no {words:?} in {text}");
         }
         browser.picture("reserve").await;
