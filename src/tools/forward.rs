@@ -195,23 +195,18 @@ impl Forward {
 
     /// Handles a received alert event. `raw` is its original payload.
     pub fn event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
-        let arrival = if self.is_late(event, now) {
+        self.receive(event, raw, self.arrival_of(event, now), now)
+    }
+
+    fn arrival_of(&self, event: &AlertEvent, now: Stamp) -> Arrival {
+        let AlertEvent { system, monitor, timestamp, .. } = event;
+        if self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
             Arrival::Late
         } else if self.incidents.lacks_beginning_of(event) {
             Arrival::AfterGap
         } else {
             Arrival::InTime
-        };
-        self.receive(event, raw, arrival, now)
-    }
-
-    fn is_late(&self, event: &AlertEvent, now: Stamp) -> bool {
-        self.incidents.is_late(
-            &event.system,
-            &event.monitor.instance,
-            &event.timestamp,
-            now.since(self.started),
-        )
+        }
     }
 
     fn receive(&mut self, event: &AlertEvent, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {

@@ -268,10 +268,16 @@ impl Incidents {
         self.systems.get(system).is_some_and(|system| system.delay_of(instance).is_late(timestamp, now))
     }
 
-    /// Whether the event before this one has not arrived, and its incident is not known to be open.
+    /// Whether the event before this one has not arrived, and no earlier one has shown its incident to be open.
     pub(crate) fn lacks_beginning_of(&self, event: &AlertEvent) -> bool {
-        let known = self.known.get(&event.incident).map(|known| &known.incident);
-        known.map_or(event.seq > 1, |known| known.state == State::Resolved && event.seq > known.seq + 1)
+        let Some(Known { incident, heard, .. }) = self.known.get(&event.incident) else {
+            return event.seq > 1;
+        };
+        match incident.state {
+            State::Resolved => event.seq > incident.seq + 1,
+            // Heartbeats have overtaken this very event, which makes up for none before it.
+            State::Suspected | State::Firing => event.seq == incident.seq && event.seq > heard + 1,
+        }
     }
 
     /// Handles a received event.

@@ -96,7 +96,7 @@ impl Forward {
             // The history can have an event before it is published. Only heartbeats show whether it is that new.
             let is_new = self.last_beats.contains_key(&event.system)
                 && now.since(self.started) > YOUNG
-                && !self.is_late(&event, now);
+                && self.arrival_of(&event, now) == Arrival::InTime;
             let arrival = if is_new { Arrival::InTime } else { Arrival::AfterGap };
             lines.extend(self.receive(&event, raw.get(), arrival, now));
             if let Some(labels) = unseen {

@@ -125,3 +125,28 @@ fn each_gap_that_heartbeats_show_is_asked_about_once() {
     });
     assert_eq!(asks, [false, true, false, true, false]);
 }
+
+#[test]
+fn a_fresh_update_of_an_incident_that_began_behind_a_cut_wakes_nobody_however_it_arrives() {
+    let update = AlertEvent { timestamp: wall(33), ..event("a", 3, State::Firing) };
+    for way in ["published", "after heartbeats", "from the history"] {
+        let mut stage = Stage::new(&BOTH);
+        stage.ask(&[]);
+        stage.run(30, &[], |_| OK);
+        stage.run(34, &[&update][..usize::from(way == "after heartbeats")], |_| OK);
+        if way == "from the history" {
+            let mut log = IncidentLog::default();
+            log.take(&Outgoing { subject: String::new(), headers: Vec::new(), event: update.clone() });
+            let excerpt = log.excerpt(&stage.forward.query(at(34)), 1 << 20, Some("sys"), at(34)).unwrap();
+            stage.forward.catch_up(&excerpt, at(34));
+        } else {
+            stage.raw(&json!(update));
+        }
+        stage.run(38, &[&update], |_| OK);
+        assert_eq!(stage.keys(), [""; 0], "{way}");
+        stage.raw(&json!(AlertEvent { timestamp: wall(38), ..event("a", 4, State::Resolved) }));
+        stage.post(|_| OK);
+        assert!(stage.keys().iter().any(|key| key == "a.3"), "{way}: {:?}", stage.keys());
+        stage.assert_nobody_is_woken();
+    }
+}
