@@ -47,8 +47,8 @@ pub struct AccountFacts<'a> {
 pub(crate) const SYSTEM_LOGIN: &str = "use a login of the system account: the one that system_account names in the \
     server's configuration, else $SYS. A server without accounts gets one from this line in its configuration, and a \
     reload: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. If it already has an \
-    accounts or authorization block, or is started with -js, read docs/permissions.md first: a wrong edit can lock \
-    your clients out, or switch JetStream off";
+    accounts or authorization block, or is started with -js, read \"Permissions\" in the manual first: a wrong \
+    edit can lock your clients out, or switch JetStream off";
 
 /// Reports whether this is the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {
