@@ -87,9 +87,11 @@ impl Reach {
 
     pub(super) fn record(&mut self, manner: Manner, answer: &Answer, now: Stamp) {
         let lasted = self.pages.values().flatten().map(|since| now.since(*since)).min();
+        // A post that has hung in the cut since before the page tells as much as a probe.
+        let is_back = manner == Manner::Probe || self.manner() == Manner::Probe;
         self.contact = match answer {
             Answer::None(_) => Contact::Lost,
-            Answer::Status { .. } if manner == Manner::Probe => {
+            Answer::Status { .. } if is_back => {
                 Contact::Back(now.plus(lasted.unwrap_or_default().min(WAIT_MAX)))
             }
             Answer::Status { .. } => Contact::Held,

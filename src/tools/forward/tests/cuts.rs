@@ -184,6 +184,23 @@ fn a_page_about_a_cut_waits_when_its_receiver_is_back_but_not_beside_a_crash() {
 }
 
 #[test]
+fn a_warning_that_gets_through_at_the_heal_lets_no_page_about_the_cut_follow_at_once() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.forward.set_audience(0, Audience::Program);
+    stage.raw(&unheard("a", 1, State::Suspected, 0));
+    stage.post(|_| down());
+    stage.now = 5;
+    let hanging = stage.forward.next(at(5)).unwrap();
+    stage.raw(&unheard("b", 1, State::Firing, 5));
+    stage.now = 9;
+    stage.forward.done(hanging.receiver, &OK, at(9));
+    stage.posts.clear();
+    stage.run(40, &[&event("a", 1, State::Suspected), &event("b", 1, State::Firing)], |_| OK);
+    let paged = stage.posts.iter().find(|(_, post)| post.key.as_deref() == Some("b.1"));
+    assert_eq!(paged.unwrap().0, 18);
+}
+
+#[test]
 fn an_end_is_repeated_under_a_new_key_unless_its_incident_was_posted_whole_and_in_time() {
     for (seqs, answer, repeats) in
         [([1, 2], OK, 0), ([2, 3], OK, 1), ([1, 3], OK, 1), ([1, 2], status(503), 1)]
