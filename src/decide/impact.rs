@@ -143,7 +143,7 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
         return Replicas::Unknown;
     };
     match report.catch_up.get(&peer) {
-        Some(catch_up) if catch_up.lost_messages => Replicas::Lost,
+        Some(CatchUp { lost_messages: true, streams: 0, lacking: None, .. }) => Replicas::Lost,
         Some(_) => Replicas::Pending,
         None if report.online.contains(&peer) => Replicas::InSync,
         None => Replicas::Unknown,

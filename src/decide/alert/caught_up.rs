@@ -19,7 +19,7 @@ pub(crate) enum Replicas {
     /// They are behind, missing, or not listed yet.
     Pending,
     InSync,
-    /// Messages are lost, which no catch-up undoes. META_109 tells the rest.
+    /// Nothing is left to catch up, but messages are lost. META_109 names the streams.
     Lost,
 }
 
@@ -59,13 +59,13 @@ impl AlertTable {
             let finding = check::position(findings, &identity.group, |it| Identity::of(it) == *identity);
             let verdict = finding.map_or(Verdict::Unknown, |index| findings[index].verdict);
             alert.awaits_replicas = match (verdict, replicas(identity)) {
-                (Verdict::Clear, Replicas::InSync) => {
+                (Verdict::Clear, Replicas::InSync | Replicas::Lost) => {
                     // `last_event_at` stays, because the flap window counts from the recovery.
                     alert.sequence = alert.sequence.saturating_add(1);
                     transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });
                     false
                 }
-                (Verdict::Suspect | Verdict::Fault | Verdict::Gone, _) | (_, Replicas::Lost) => false,
+                (Verdict::Suspect | Verdict::Fault | Verdict::Gone, _) => false,
                 (Verdict::Clear | Verdict::Unknown, _) => now.since(alert.last_event_at) < AWAITED_MAX,
             };
         }

@@ -81,3 +81,13 @@ fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
         assert_eq!(events[0]["incident"] == before[0]["incident"], is_reopened);
     }
 }
+
+#[test]
+fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
+    let (mut watcher, _) = back_but_behind();
+    watcher.world.changes.clear();
+    watcher.world.store(3, "R1", [1, 4, 4]);
+    let events = watcher.run(120);
+    let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
+    assert!(last["summary"].as_str().unwrap().contains(", but has lost messages"), "{last:#}");
+}
