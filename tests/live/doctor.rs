@@ -110,7 +110,7 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
         let (code, report) = examine(&cluster, "s1", "metawatch", more).await;
         assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
         assert!(says(&report, "group", "ok", "3 of 3 meta peers online"), "{report:#}");
-        assert!(says(&report, "watchers", "note", "no other watcher found"), "{report:#}");
+        assert!(says(&report, "watchers", "note", "no running watcher found"), "{report:#}");
     }
     // Servers log whatever they refuse. Nothing that is tried may be refused to users who lack nothing.
     let log = std::fs::read_to_string(cluster.folder().join("s1/log")).unwrap();

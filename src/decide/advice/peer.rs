@@ -98,7 +98,10 @@ impl Case<'_> {
     /// Advises to start the server under its existing name. Under any other name it would be a new member.
     fn start(&self) -> Advice {
         match self.name {
-            Some(name) => say(format!("start {} again", printable(name))),
+            Some(name) => say(format!(
+                "start {} again; if its store is gone, first read `metawatch explain lost-store`",
+                printable(name)
+            )),
             None => say(format!(
                 "start the server that is missing, under its old name: the peer id {} is derived from it",
                 printable(self.id)

@@ -167,7 +167,7 @@ fn for_crash_loop() -> Vec<Advice> {
                  memory, or a supervisor that kills the server",
         ),
         say("if it hits whichever server leads, look for a client request that sets it off"),
-        say("do not stop another server until the restarts have ended"),
+        say("do not stop another server until this alert ends, 5 minutes after the last restart"),
     ]
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::level::{fault, without_data};
 use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
 use crate::base::code;
-use crate::name::join_some;
+use crate::name::{PeerId, join_some};
 use crate::stamp::human_duration;
 use crate::view::{GroupView, LOOP_WINDOW, Loop, Restarts};
 
@@ -38,11 +38,21 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
 
 fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found: Loop) -> Judgement {
     let recent = restarts.recent();
-    let names: BTreeSet<String> = recent.iter().map(|crash| group.label_of(crash.peer)).collect();
+    // A single crash beside a server that crashes again and again is not the loop.
+    let peers: BTreeSet<_> = recent.iter().map(|crash| crash.peer).collect();
+    let repeats = |peer: &_| recent.iter().filter(|crash| crash.peer == *peer).count() > 1;
+    let (looping, others): (Vec<PeerId>, Vec<PeerId>) =
+        peers.iter().partition(|peer| repeats(peer) || peers.len() == recent.len());
+    let labels = |peers: &[PeerId]| peers.iter().map(|peer| group.label_of(*peer)).collect::<BTreeSet<_>>();
+    let names = labels(&looping);
+    let with = (!others.is_empty()).then(|| format!(", counting {}", join_some(labels(&others))));
     let is = if names.len() == 1 { "is" } else { "are" };
     let within = human_duration(recent.back().map_or(found.since, |last| last.at).since(found.since));
     let (names, count) = (join_some(names), found.restarts);
-    let words = format!("{names} {is} in a crash loop: {count} unannounced restarts in {within}");
+    let words = format!(
+        "{names} {is} in a crash loop: {count} unannounced restarts in {within}{}",
+        with.unwrap_or_default()
+    );
     let leaders = recent.iter().filter(|crash| crash.cost_leader).count();
     let mut costs = Vec::new();
     if leaders > 0 {
@@ -58,10 +68,6 @@ fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found
     costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
     finding.rule = Some(CHECK.event);
     finding.occurrence = Some(count);
-    // A single crash beside a server that crashes again and again is not the loop.
-    let peers: BTreeSet<_> = recent.iter().map(|crash| crash.peer).collect();
-    let repeats = |peer: &_| recent.iter().filter(|crash| crash.peer == *peer).count() > 1;
-    finding.due_to =
-        peers.iter().copied().filter(|peer| repeats(peer) || peers.len() == recent.len()).collect();
+    finding.due_to = looping;
     fault(finding, Situation::CrashLoop, words, costs).since(Some(found.since))
 }

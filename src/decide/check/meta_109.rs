@@ -2,6 +2,8 @@
 //! is ahead of its stream. Nothing undoes a loss, so the alert ends by itself, unless a consumer is still ahead.
 //! This check is in no published catalogue; the code is our own.
 
+use std::collections::BTreeSet;
+
 use super::level::{fault, without_data};
 use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
 use crate::base::name::shortened;
@@ -53,6 +55,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
 /// Returns the headline and the reasons for the streams of these losses.
 fn of_streams(losses: &[&Loss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
+    // A stream can lose messages twice.
+    let labels: Vec<&str> = losses.iter().flat_map(|loss| &loss.named).map(|stream| &*stream.label).collect();
+    let count = count.saturating_sub((labels.len() - BTreeSet::from_iter(&labels).len()) as u64);
     let named: Vec<&LostStream> = losses.iter().rev().flat_map(|loss| &loss.named).take(NAMED_MAX).collect();
     let first = named.first()?;
     let streams =

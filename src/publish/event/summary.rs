@@ -305,7 +305,7 @@ fn group_words(
         ),
         Some(Situation::MajorityUnreachable) => (
             "quorum lost, JetStream API down",
-            "has lost its quorum, or metawatch's server is cut off from it; the JetStream API does not work there",
+            "has lost its quorum, or metawatch's server is cut off; the JetStream API is down here",
         ),
         Some(Situation::LeaderOverloaded) => (
             "the meta leader is probably overloaded",

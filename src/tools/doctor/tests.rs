@@ -222,7 +222,7 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
     };
     let v = crate::election::MESSAGE_VERSION;
     for (item, outcome, words) in [
-        (judge(&[], &[], true), Outcome::Note, "no other watcher found"),
+        (judge(&[], &[], true), Outcome::Note, "no running watcher found"),
         (judge(&[], &[], false), Outcome::Unknown, "other watchers cannot be heard"),
         (judge(&[beat("a", "0.1.0", 1)], &[], true), Outcome::Ok, "a runs, version 0.1.0"),
         (
@@ -253,7 +253,7 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
             "a: blind",
         ),
         (judge(&[], &[message("a", "reserve", v)], true), Outcome::Note, "1 found"),
-        (judge(&["nonsense".into()], &["nonsense".into()], true), Outcome::Note, "no other watcher found"),
+        (judge(&["nonsense".into()], &["nonsense".into()], true), Outcome::Note, "no running watcher found"),
     ] {
         assert_eq!(item.outcome, outcome, "{item:?}");
         assert!(item.text.starts_with(words), "{item:?}");

@@ -150,7 +150,7 @@ impl Watchers {
                 let text = format!("{count} run, {} is active, version {own_version}", printable(name));
                 item(Outcome::Ok, text)
             }
-            (None, 0) if hears => item(Outcome::Note, "no other watcher found".to_owned()),
+            (None, 0) if hears => item(Outcome::Note, "no running watcher found".to_owned()),
             (None, 0) => item(Outcome::Unknown, "other watchers cannot be heard".to_owned()),
             (None, count) => item(Outcome::Note, format!("{count} found, none is active yet")),
         }

@@ -26,7 +26,7 @@ impl Link {
     /// Returns what missing heartbeats mean.
     pub(super) fn headline(self) -> &'static str {
         match self {
-            Self::Up => "nobody watches, no heartbeats of metawatch arrive",
+            Self::Up => "nobody is watching: no heartbeats arrive from metawatch",
             Self::Lost => "no server can be reached: all are down, or forward is cut off",
             Self::NotAdmitted => "no server can be reached, or none accepts the login of forward",
         }

@@ -252,7 +252,7 @@ fn a_system_with_a_generated_id_is_called_by_its_cluster() {
         let summaries: Vec<_> = stage.posts.iter().map(|(_, post)| Message::of(&post.body).summary).collect();
         let wanted = [
             "peer-of-a: NATS Offline Replica, firing.",
-            "nobody watches, no heartbeats of metawatch arrive.",
+            "nobody is watching: no heartbeats arrive from metawatch.",
         ];
         assert_eq!(summaries, wanted.map(|words| format!("{name}: {words}")));
     }

@@ -285,9 +285,7 @@ fn held(case: &Case<'_>) -> Option<String> {
 }
 
 fn stale(_: &Case<'_>) -> Option<String> {
-    say(
-        "its routes stayed open at first; that they closed later shows no crash, because silent routes time out",
-    )
+    say("its routes stayed open at first, which a crash would not allow; later they timed out")
 }
 
 fn standstill(case: &Case<'_>) -> Option<String> {

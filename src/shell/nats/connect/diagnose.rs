@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
+use crate::base::stamp::millis;
 use crate::shell::config::{Auth, ConnectConfig, ConnectionRole};
 use crate::shell::failure::{Failure, FailureKind};
 
@@ -52,7 +53,7 @@ pub(super) fn failure(
 
 /// Returns the failure for a server that did not answer within the given time.
 pub(super) fn too_late(server: &ServerAddr, share: Duration) -> Failure {
-    let waited = humantime::format_duration(share);
+    let waited = humantime::format_duration(Duration::from_millis(millis(share)));
     unreachable(
         format!("no answer from {} within {waited}", server.as_url_str()),
         "check the address, the port and the firewall; the server may also be frozen, or wait for TLS \
