@@ -85,7 +85,8 @@ async fn the_least_user_watches_and_an_application_imports_its_alerts() {
     assert_eq!(firing.summary.split(". ").next(), Some(format!("c1: {follower} crashed").as_str()));
     let alive = cluster.names().into_iter().find(|name| *name != follower).unwrap();
     let (dead, alive) = (cluster.url(&follower), cluster.url(&alive));
-    for (user, login) in [("metawatch", ""), ("admin", " --user admin")] {
+    let as_admin = r#" --user admin --password \"${NATS_PASSWORD:?set it first}\""#;
+    for (user, login) in [("metawatch", ""), ("admin", as_admin)] {
         let mut check = tokio::process::Command::new(env!("CARGO_BIN_EXE_metawatch"));
         check.args(["check", "--format", "json", "--no-impact", "--user", user, "--password", user]);
         let output = check.args(["--server", &format!("{dead},{alive}")]).env_clear().output().await.unwrap();

@@ -25,6 +25,8 @@ impl Daemon {
     pub(super) fn recall_runs(&mut self, now: Stamp) {
         if let Some(saved) = self.take_annex(Annex::Runs) {
             self.pipeline.history().recall_runs(saved, now);
+            // The active watcher's copy has replaced our file, and may lack a crash that only we have seen.
+            self.kept_runs.confirmed = None;
         }
     }
 

@@ -144,8 +144,11 @@ async fn a_server_without_routes_is_left_by_a_screen() {
     says(&shown, "3 of 3 meta peers online").await;
     cluster.routes(&own, Mode::Reset);
     says(&shown, "the server is cut off").await;
-    says(&shown, &format!("{own} is offline")).await;
-    says(&shown, "2 of 3 meta peers online").await;
+    says(
+        &shown,
+        &format!("CRITICAL c1: {own} runs, but has no routes to the other servers. 2 of 3 peers online."),
+    )
+    .await;
 }
 
 #[tokio::test]
