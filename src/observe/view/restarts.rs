@@ -106,7 +106,8 @@ impl Restarts {
                 // Without a reply the flag is an old one, and the recalled run may have begun since.
                 let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
                 let run = earlier.map_or(peer.server_id.clone(), |(run, _)| run);
-                self.on_stop(now, peer.id, &run);
+                let ago_ns = peer.row.as_ref().map_or(0, |row| row.active_ns.max(0));
+                self.on_stop(Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now), peer.id, &run);
             }
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
             let waits =

@@ -12,6 +12,8 @@ const REPEATED_MIN: usize = 3;
 /// Stops are in a row if they are at most this far apart. Kubernetes waits up to 5 minutes before the next start,
 /// and the probe and lame duck mode take minutes, too.
 const APART_MAX: Duration = Duration::from_secs(600);
+/// The leader's last contact to a server is at most a heartbeat before its announcement.
+const SAME_WITHIN: Duration = Duration::from_millis(1_500);
 /// At most this many stops are remembered.
 const KEPT_MAX: usize = 32;
 
@@ -55,7 +57,12 @@ impl Stops {
     }
 
     fn insert(&mut self, stop: Stop) {
-        match self.0.iter_mut().find(|known| known.run == stop.run) {
+        // A watcher that was away finds the stop in the leader's list, and may blame an older run for it.
+        let is_same = |known: &&mut Stop| {
+            let apart = known.at.since(stop.at).max(stop.at.since(known.at));
+            known.run == stop.run || (known.peer == stop.peer && apart <= SAME_WITHIN)
+        };
+        match self.0.iter_mut().find(is_same) {
             Some(known) => known.upgraded |= stop.upgraded,
             None if stop.run.is_empty() => {}
             None => {
