@@ -1,6 +1,8 @@
 //! What the releases stored beside the state file opens whole. These types are private, so the other tests of
 //! stored files, in `tests/cli/releases.rs`, cannot reach them.
 
+use std::fs::read_to_string;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -8,7 +10,7 @@ use serde_json::Value;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::SavedRuns;
 use crate::publish::history::IncidentLog;
-use crate::support::holds;
+use crate::support::{holds, path};
 
 /// Reads a file as `T`, checks that nothing is missing when it is written again, and returns that JSON.
 #[track_caller]
@@ -43,14 +45,14 @@ fn released_runs_open_whole() {
 }
 
 #[test]
-fn the_files_of_release_0_3_0_open_whole() {
-    let log = read_and_written::<IncidentLog>(include_str!(
-        "../../tests/data/releases/ceade69/run.state.incidents"
-    ));
-    assert!(log["incidents"].as_object().is_some_and(|incidents| incidents.len() >= 2), "{log}");
-    let file = include_str!("../../tests/data/releases/ceade69/run.state.inventory");
-    assert!(read_and_written::<Inventories>(file).to_string().contains("billing"));
-    let runs =
-        read_and_written::<SavedRuns>(include_str!("../../tests/data/releases/ceade69/run.state.runs"));
-    assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
+fn the_files_of_later_releases_open_whole() {
+    for release in ["ceade69", "4849147"] {
+        let file =
+            |name: &str| read_to_string(path(&format!("releases/{release}/run.state.{name}"))).unwrap();
+        let log = read_and_written::<IncidentLog>(&file("incidents"));
+        assert!(log["incidents"].as_object().is_some_and(|incidents| incidents.len() >= 2), "{log}");
+        assert!(read_and_written::<Inventories>(&file("inventory")).to_string().contains("billing"));
+        let runs = read_and_written::<SavedRuns>(&file("runs"));
+        assert_eq!(runs["groups"]["default"]["restarts"]["restarts"].as_array().map(Vec::len), Some(1));
+    }
 }

@@ -126,4 +126,11 @@ mod tests {
         std::fs::write(&path, "{\"given\":").unwrap();
         assert!(remembered("nats://a:4222").await.is_empty());
     }
+
+    #[test]
+    fn the_released_addresses_open_whole() {
+        let content = read(&crate::support::path("releases/4849147/run.state.servers")).unwrap();
+        assert!(!content.advertised.is_empty());
+        assert_eq!(urls(&content.advertised_to(&content.given)), content.advertised);
+    }
 }
