@@ -26,9 +26,9 @@ pub(crate) mod shell;
 mod stored;
 
 moved! {
-    advice, "use `metawatch::advice`" { pub use crate::advice::{Advice, for_disagreement}; }
-    outbox, "use `metawatch::outbox`" { pub use crate::outbox::Outbox; }
+    advice, "use `metawatch::advice`" { pub use crate::decide::advice::{Advice, for_disagreement}; }
+    outbox, "use `metawatch::outbox`" { pub use crate::publish::outbox::Outbox; }
     ledger, "use `metawatch::replicated_state`" {
-        pub use crate::replicated_state::{ReplicatedState as Ledger, Restored as Entries, SavedEvent};
+        pub use crate::publish::replicated_state::{ReplicatedState as Ledger, Restored as Entries, SavedEvent};
     }
 }

@@ -20,9 +20,9 @@
 //! Each stage is one module with one main type, and takes the output of the stage before it.
 //! `Pipeline::run_epoch` runs the whole path in one function: start reading there.
 //!
-//! The public types cannot grow, so the program works with private ones that contain them. A `Judgement` is a
-//! finding with its rule, its `Situation` and the state of a planned stop. An `Outcome` is a
-//! [`pipeline::Step`] with the judgements, the assets and the remarks. Text is made last, from these values.
+//! The public types cannot grow, so the program works with private ones that contain them. A `CheckResult` is a
+//! finding with its rule, its `ProbableCause` and the state of a planned stop. An `EpochResult` is a
+//! [`pipeline::Step`] with the check results, the assets and the remarks. Text is made last, from these values.
 //!
 //! One path leads back. When the cause of an alert leaves a question open, [`pipeline::Pipeline::follow_ups`]
 //! asks the servers after the alert has been published, and [`pipeline::Pipeline::answer`] turns the replies
@@ -31,11 +31,12 @@
 //! peers they expect ([`view::History::apply_raft_replies`]). So does what a server says about its own meta Raft
 //! node, such as a failed write; `decide::health_questions` chooses whom to ask about that.
 //!
-//! A second path runs beside it, and the first never waits for it. `observe::census` holds what the servers say
-//! about their streams and consumers, and `observe::replication` makes the one judgement of each replica and each
-//! asset. `decide::stop_gate` reads it to tell whether a server may stop. `observe::inventory` remembers it for
-//! `decide::impact`, `decide::catch_up` and the checks about streams. The servers' own health checks are cheap
-//! enough to be asked often, and a new complaint in one starts an inventory (`decide::impact::health_checks`).
+//! A second path runs beside it, and the first never waits for it. `observe::asset_snapshot` holds what the
+//! servers say about their streams and consumers, and `observe::replication` makes the one judgement of each
+//! replica and each asset. `decide::stop_gate` reads it to tell whether a server may stop. `observe::inventory`
+//! remembers it for `decide::impact`, `decide::catch_up` and the checks about streams. The servers' own health
+//! checks are cheap enough to be asked often, and a new complaint in one starts an inventory
+//! (`decide::impact::health_checks`).
 //!
 //! # From decision to delivery
 //!
@@ -53,7 +54,7 @@
 //! The active watcher also replicates what it remembers of the servers ([`view::SavedHistory`]). A reserve,
 //! which polls no server, therefore detects a crash at the moment of its takeover as fast as any other
 //! watcher. The inventory, the history of incidents and the runs of the servers are saved and shared apart from
-//! the state, each as an *annex*, so their size or damage holds up no alert.
+//! the state, each as an auxiliary state, so their size or damage holds up no alert.
 //!
 //! # Invariants
 //!
@@ -77,7 +78,7 @@
 //! - A peer counts as removed only if the members that had to agree on the removal were able to
 //!   ([`view::UnagreedRemoval`]).
 //! - Time in which metawatch itself saw nothing counts against no server, unless every server has a new id
-//!   afterwards (`observe::view::blackouts`).
+//!   afterwards (`observe::view::total_outages`).
 //! - What the servers do by themselves, such as closing a silent route, changes no cause.
 //! - A verdict of the service rests only on requests that were sent after the question came.
 //!
@@ -137,12 +138,12 @@
 //! |---|---|
 //! | a check | one file in `decide/check`, its name in `checks!` in `decide/check.rs`, one scenario, an entry in the runbook |
 //! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
-//! | a cause | a `Situation` in `decide/check/situation.rs`, with its headline and its advice |
+//! | a cause | a `ProbableCause` in `decide/check/probable_cause.rs`, with its headline and its advice |
 //! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
-//! | a warning or a note | `observe/view/inconsistencies.rs` or `notes.rs`, with its `Scope` |
+//! | a warning or a note | `observe/view/inconsistencies.rs` or `notes.rs`, with its `RemarkScope` |
 //! | a way for a replica to be wrong | a `ReplicaState` in `observe/replication.rs`, and its words in `decide/asset_words.rs` |
 //! | the words of a page | `publish/event/summary.rs`; `brief.rs` fits them into 120 characters |
-//! | a request that asks the servers | a `Question` in `shell/nats/service/question.rs` |
+//! | a request that asks the servers | a `ServiceQuestion` in `shell/nats/service/question.rs` |
 //! | a field of an event | `publish/event/details.rs` |
 //! | a visible value | `present/assessment.rs`, then the outputs that show it |
 //! | a flag | a field of the command's arguments in `shell/commands`; for `run`, of `WatcherFlags` |

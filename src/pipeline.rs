@@ -4,29 +4,29 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alert::{
+use crate::base::code;
+use crate::base::name::Name;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{
     Alert, AlertRules, AlertTable, EpochCoverage, Identity, Reason, SavedAlert, State, SubjectInfo,
     Transition,
 };
-use crate::base::code;
-use crate::cadence::Cadence;
-use crate::check::{self, CauseKind, Check, Finding, Judgements, KnownAlerts, Verdict};
+use crate::decide::cadence::Cadence;
+use crate::decide::check::{self, CauseKind, Check, CheckResults, Finding, KnownAlerts, Verdict};
+use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_questions::HealthQuestions;
-use crate::decide::impact::{AssetReports, InventoryKeeper, Updates, replicas_of};
+use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::paged::Paged;
-use crate::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
-use crate::epoch::{EpochData, Plan};
-use crate::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
-use crate::name::Name;
-use crate::observe::gate_reports::Gates;
-use crate::observe::view::{RemarkKind, Remarks, Scope};
+use crate::decide::paged::WatcherExplanations;
+use crate::observe::epoch::{EpochData, Plan};
+use crate::observe::gate_reports::LastGateReports;
+use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
+use crate::observe::view::{RemarkKind, RemarkScope, Remarks};
 use crate::observe::wire::has_raftz;
-use crate::replicated_state::ReplicatedState;
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::system::{KnownSystem, SystemId};
-use crate::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
+use crate::publish::event::{self, EventContext, Heartbeat, Monitor, Outgoing};
+use crate::publish::replicated_state::ReplicatedState;
+use crate::publish::system::{KnownSystem, SystemId};
 
 /// One follow-up covers at most this many alerts.
 const ABOUT_MAX: usize = 16;
@@ -58,16 +58,16 @@ pub struct Pipeline {
     system: KnownSystem,
     cadence: Cadence,
     keeper: InventoryKeeper,
-    /// The judgements of the last epoch, for the answers that arrive after it.
-    judgements: Arc<Judgements>,
+    /// The check results of the last epoch, for the answers that arrive after it.
+    check_results: Arc<CheckResults>,
     /// Whether the followers were not asked, as in the answers of a monitoring port.
     pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
-    pub(crate) gates: Gates,
+    pub(crate) gates: LastGateReports,
     /// For `view --watch`: the alerts of a running watcher, whose causes the next epoch takes over.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
-    impact_updates: Updates,
+    impact_updates: PublishedImpacts,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
     /// Whether another watcher is active. This one then only follows the servers.
@@ -82,31 +82,32 @@ pub struct Pipeline {
 
 /// The result of one epoch. Every output is made from it.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct EpochResult {
     pub(crate) step: Step,
     /// What the checks know beyond the findings of the step.
-    pub(crate) judgements: Arc<Judgements>,
+    pub(crate) check_results: Arc<CheckResults>,
     /// The remarks of the view, with what each is about.
     pub(crate) remarks: Remarks,
     /// What the epoch means for streams and consumers.
     pub(crate) assets: AssetReports,
     /// The findings that a running watcher has explained to a command.
-    pub(crate) paged: Paged,
+    pub(crate) paged: WatcherExplanations,
     /// The name that the user gave to the system.
     pub(crate) system_name: Option<String>,
 }
 
-impl Outcome {
+impl EpochResult {
     /// Adds a remark about the whole system.
     pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
-        self.remarks.add(kind, Scope::System, text);
+        self.remarks.add(kind, RemarkScope::System, text);
         self.remarks.list_in(&mut self.step.view);
     }
 
     /// Takes over the causes that a running watcher has paged.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Step { view, findings, .. } = &mut self.step;
-        self.paged = Paged::adopt(alerts, view, rules, findings, Arc::make_mut(&mut self.judgements));
+        self.paged =
+            WatcherExplanations::adopt(alerts, view, rules, findings, Arc::make_mut(&mut self.check_results));
     }
 }
 
@@ -153,12 +154,12 @@ impl Pipeline {
             system: KnownSystem::default(),
             cadence: Cadence::default(),
             keeper: InventoryKeeper::default(),
-            judgements: Arc::default(),
+            check_results: Arc::default(),
             asks_only_leaders: false,
             planned_grace: None,
-            gates: Gates::default(),
+            gates: LastGateReports::default(),
             watcher_alerts: Vec::new(),
-            impact_updates: Updates::default(),
+            impact_updates: PublishedImpacts::default(),
             learned: false,
             standby: false,
             holds_recoveries: false,
@@ -291,8 +292,8 @@ impl Pipeline {
 
     /// Lets the next epoch ask all servers for their routes. Returns whether it will.
     #[cfg(feature = "shell")]
-    pub(crate) fn survey_next(&mut self) -> bool {
-        check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.survey_next()
+    pub(crate) fn check_routes_next(&mut self) -> bool {
+        check::ROUTE_MISSING.is_chosen(&self.settings.rules) && self.history.check_routes_next()
     }
 
     /// Whether the last answer may change what the next epoch shows.
@@ -326,17 +327,18 @@ impl Pipeline {
     }
 
     /// Does the same as [`Self::step`], and returns the whole result.
-    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> Outcome {
+    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
-        let (mut findings, mut judgements) = self.judge(&view);
-        let paged = Paged::adopt(&self.watcher_alerts, &view, rules, &mut findings, &mut judgements);
-        self.judgements = Arc::new(judgements);
+        let (mut findings, mut check_results) = self.judge(&view);
+        let paged =
+            WatcherExplanations::adopt(&self.watcher_alerts, &view, rules, &mut findings, &mut check_results);
+        self.check_results = Arc::new(check_results);
         self.keeper.follow(&view, &findings, &self.alert_table);
         let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
         if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
-            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.judgements, now));
+            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.check_results, now));
         }
         if !self.standby {
             self.alert_table.fold_into_lost_quorum(&findings, &mut transitions, now);
@@ -347,10 +349,10 @@ impl Pipeline {
         let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
         let checks = check::chosen(rules);
         let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
-        let (judgements, assets) = (Arc::clone(&self.judgements), self.assets().clone());
-        Outcome {
+        let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
+        EpochResult {
             step,
-            judgements,
+            check_results,
             remarks,
             assets,
             paged,
@@ -359,8 +361,8 @@ impl Pipeline {
     }
 
     /// See [`check::conclude_early`].
-    pub(crate) fn conclude(&self, outcome: &mut Outcome, least: Duration) {
-        let Outcome { step: Step { view, findings, .. }, judgements, .. } = outcome;
+    pub(crate) fn conclude(&self, outcome: &mut EpochResult, least: Duration) {
+        let EpochResult { step: Step { view, findings, .. }, check_results, .. } = outcome;
         self.with_context(view, |context| {
             for finding in findings {
                 let group = view.group(&finding.group);
@@ -368,30 +370,30 @@ impl Pipeline {
                     group.and_then(|group| check::conclude_early(finding, group, least, context))
                 {
                     *finding = early.finding.clone();
-                    Arc::make_mut(judgements).insert(early);
+                    Arc::make_mut(check_results).insert(early);
                 }
             }
         });
     }
 
     /// Runs the checks on every group, and grants the grace of planned stops.
-    fn judge(&self, view: &ClusterView) -> (Vec<Finding>, Judgements) {
-        let (mut findings, mut judgements) = (Vec::new(), Judgements::default());
+    fn judge(&self, view: &ClusterView) -> (Vec<Finding>, CheckResults) {
+        let (mut findings, mut check_results) = (Vec::new(), CheckResults::default());
         self.with_context(view, |context| {
             for group in &view.groups {
                 let mut judged = context.judge(group);
                 if let Some(grace) = self.planned_grace {
                     self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut judged);
                 }
-                for judgement in judged {
-                    if judgement.verdict.is_bad() || context.is_open(&judgement) {
-                        judgements.insert(judgement.clone());
+                for check_result in judged {
+                    if check_result.verdict.is_bad() || context.is_open(&check_result) {
+                        check_results.insert(check_result.clone());
                     }
-                    findings.push(judgement.finding);
+                    findings.push(check_result.finding);
                 }
             }
         });
-        (findings, judgements)
+        (findings, check_results)
     }
 
     /// Lends the input of the checks. They need to know which alerts are open, and which causes were announced.
@@ -430,11 +432,11 @@ impl Pipeline {
         let caught_up = self.alert_table.caught_up(findings, replicas, now);
         let mut transitions =
             self.alert_table
-                .apply(findings, &self.judgements, now, life, shown, |identity| about(view, identity));
+                .apply(findings, &self.check_results, now, life, shown, |identity| about(view, identity));
         self.alert_table.await_replicas(&transitions, replicas);
         transitions.extend(caught_up);
         for alert in self.alert_table.active().filter(|alert| alert.identity.check == code::META_108) {
-            self.history.blackouts.mark_reported(&alert.identity.group);
+            self.history.total_outages.mark_reported(&alert.identity.group);
         }
         self.impact_updates.add(
             self.keeper.reports(),
@@ -462,8 +464,9 @@ impl Pipeline {
             groups.map(|group| (group.key.clone(), self.alert_table.impact(group, findings))).collect();
         let context = EventContext { view, findings, impacts, system, monitor, prefix, now };
         let event = |transition: &Transition| {
-            let judgement = transition.finding.and_then(|at| Some(self.judgements.of(findings.get(at)?)));
-            event::build(transition, judgement.as_deref(), self.assets(), self.system.name(), &context)
+            let check_result =
+                transition.finding.and_then(|at| Some(self.check_results.of(findings.get(at)?)));
+            event::build(transition, check_result.as_deref(), self.assets(), self.system.name(), &context)
         };
         transitions.iter().filter_map(event).collect()
     }

@@ -12,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
-use text::Text;
+use text::SharedStr;
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -131,13 +131,13 @@ impl<'de> Deserialize<'de> for PeerId {
 /// A longer name is cut and ends in the hash of the whole name, so that two different names stay different.
 /// Cloning allocates nothing: names of usual length are stored in the value itself, longer ones are shared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Name(Text);
+pub struct Name(SharedStr);
 
 impl Name {
     /// Keeps `text`, cut to [`NAME_BYTES_MAX`] if it is longer.
     #[inline]
     pub fn new(text: &str) -> Self {
-        if text.len() <= NAME_BYTES_MAX { Self(Text::new(text)) } else { Self::cut(text) }
+        if text.len() <= NAME_BYTES_MAX { Self(SharedStr::new(text)) } else { Self::cut(text) }
     }
 
     fn cut(text: &str) -> Self {
@@ -145,7 +145,7 @@ impl Name {
         while !text.is_char_boundary(end) {
             end -= 1;
         }
-        Self(Text::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
+        Self(SharedStr::new(&format!("{}…{}", &text[..end], PeerId::of_server(text))))
     }
 
     /// Returns the name as it is kept. Print it through [`printable`].

@@ -3,14 +3,19 @@
 use crate::base::stamp::Stamp;
 use crate::decide::impact::InventoryOptions;
 use crate::publish::replicated_state::ReplicatedState;
-use crate::watcher::daemon::{AnnexContents, Config, Daemon, Effect, Input, Options, Output, Wake};
+use crate::watcher::daemon::{AuxStateContents, Config, Daemon, Effect, Input, Options, Output, Wake};
 
 impl Daemon {
     /// Creates a daemon that continues from `restored`. It grants no planned grace, keeps no inventory, and has
     /// no file but the state file.
     pub fn new(options: Options, restored: Option<ReplicatedState>, now: Stamp) -> Self {
         let inventory = InventoryOptions { every: None, ..InventoryOptions::default() };
-        Self::start(Config { options, planned_grace: None, inventory }, restored, AnnexContents::new(), now)
+        Self::start(
+            Config { options, planned_grace: None, inventory },
+            restored,
+            AuxStateContents::new(),
+            now,
+        )
     }
 
     /// Handles a wake and returns the effects to carry out, in this order.

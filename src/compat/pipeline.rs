@@ -1,21 +1,21 @@
 //! Released items of the data path.
 
-pub(crate) mod judgement;
+pub(crate) mod check_result;
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::alert::{AlertTable, Identity};
-use crate::check::{CauseKind, Finding};
-use crate::diagnosis::{Question, Replies};
-use crate::epoch::{Epoch, EpochData, EpochInput};
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{AlertEvent, Outgoing};
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertTable, Identity};
+use crate::decide::check::{CauseKind, Finding};
+use crate::decide::diagnosis::{Question, Replies};
+use crate::observe::epoch::{Epoch, EpochData, EpochInput};
+use crate::observe::view::{self, ClusterView, History, Streak};
 use crate::pipeline::{FollowUp, Pipeline, Step};
-use crate::replicated_state::ReplicatedState;
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::view::{self, ClusterView, History, Streak};
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{AlertEvent, Outgoing};
+use crate::publish::replicated_state::ReplicatedState;
 
 /// Does the same as [`view::merge`]. No group is taken from the last view, so none is returned as unchanged.
 pub fn merge_after(

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::pipeline::judgement::judgements_of;
+use super::pipeline::check_result::check_results_of;
 use crate::decide::alert::AlertTable;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::PeerView;
 use crate::pipeline::{Pipeline, Settings, Step};
 use crate::present::assessment::{Assessment, Status};
-use crate::present::assets::Assets;
+use crate::present::assets::AssetOverview;
 use crate::present::report::exposition::{Exposition, Format};
 use crate::present::report::selection::{self, ChosenGroups};
 use crate::present::report::style::Style;
@@ -24,8 +24,8 @@ pub(crate) mod shell;
 
 /// Lends the assessment of a step, with what else its epoch most likely had.
 fn assessed<T>(step: &Step, alerts: &AlertTable, make: impl FnOnce(&Assessment<'_>) -> T) -> T {
-    let judgements = judgements_of(&step.findings, Some(&step.view));
-    make(&Assessment::of_parts(step, &judgements, &remarks::warnings_of(&step.view), alerts))
+    let check_results = check_results_of(&step.findings, Some(&step.view));
+    make(&Assessment::of_parts(step, &check_results, &remarks::warnings_of(&step.view), alerts))
 }
 
 impl CheckReport {
@@ -86,12 +86,12 @@ pub fn only_problems(step: &mut Step) {
 
 /// Returns the report as a Nagios plugin prints it.
 pub fn nagios_page(report: &CheckReport) -> String {
-    nagios::render(Report { check: report, assets: Assets::NONE })
+    nagios::render(Report { check: report, assets: AssetOverview::NONE })
 }
 
 /// Returns the report for people.
 pub fn text_page(report: &CheckReport, style: Style) -> String {
-    text::render(Report { check: report, assets: Assets::NONE }, style)
+    text::render(Report { check: report, assets: AssetOverview::NONE }, style)
 }
 
 /// Returns the report for the textfile collector of Prometheus.

@@ -9,29 +9,29 @@ pub(crate) mod one_shot;
 #[cfg(feature = "cli")]
 pub(crate) mod replay;
 
-use crate::shell::collect::{Capture, Collector, NatsTransport};
-use crate::shell::config::{ConnectConfig, ConnectFlags, Env};
-use crate::shell::connect::LinkEvent;
 use crate::shell::failure::Failure;
-use crate::shell::service::Requests;
+use crate::shell::nats::collect::{Capture, Collector, NatsTransport};
+use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
+use crate::shell::nats::connect::LinkEvent;
+use crate::shell::nats::service::Requests;
 
 moved! {
-    ask, "use `shell::follow_up`" { pub use crate::shell::follow_up::FollowUpTask as Asker; }
+    ask, "use `shell::follow_up`" { pub use crate::shell::nats::follow_up::FollowUpTask as Asker; }
     look, "use `shell::one_shot`" {
         pub use crate::shell::one_shot::{Observation as Looked, ObserveUntil as Look, observe as look};
     }
     place, "use `shell::atomic_file`" { pub use crate::shell::atomic_file::file_at; }
-    state, "use `shell::state_file`" { pub use crate::shell::state_file::{StateFile, StateLocation as Keep}; }
+    state, "use `shell::state_file`" { pub use crate::shell::files::state_file::{StateFile, StateLocation as Keep}; }
     verdict, "use `metawatch::report`" {
-        pub use crate::report::{CheckReport as Judgement, FindingReport as Judged, PeerReport as JudgedPeer};
-        pub use crate::report::{GroupNumbers, Status};
+        pub use crate::present::report::{CheckReport as Judgement, FindingReport as Judged, PeerReport as JudgedPeer};
+        pub use crate::present::report::{GroupNumbers, Status};
     }
 }
 
 #[cfg(feature = "cli")]
 moved! {
     from, "use `shell::offline`" {
-        pub use crate::shell::offline::observe as look;
+        pub use crate::shell::files::offline::observe as look;
         pub use crate::shell::one_shot::Observation as FromFile;
     }
 }

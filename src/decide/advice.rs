@@ -7,17 +7,17 @@
 mod condition;
 mod group;
 mod peer;
-mod situation;
+mod probable_cause;
 mod store;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::name::printable;
+use crate::base::name::printable;
 
 pub use group::{GroupCase, for_disagreement, for_group};
 pub use peer::{PeerCase, for_peer};
-pub(crate) use situation::{Circumstances, for_judgement};
+pub(crate) use probable_cause::{AdviceContext, for_check_result};
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -18,15 +18,15 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::check::{self, CauseKind, Finding, Grounds, Impact, Judgements, Severity, Verdict};
-use crate::diagnosis::Diagnosis;
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::view::GroupView;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::decide::check::{self, CauseKind, CheckResults, Finding, Grounds, Impact, Severity, Verdict};
+use crate::decide::diagnosis::Diagnosis;
+use crate::observe::view::GroupView;
 
-pub(crate) use caught_up::Replicas;
-use limits::{Groups, SHOWN_TRANSITIONS_MAX};
-use quorum::Standing;
+pub(crate) use caught_up::ReplicaProgress;
+use limits::{GroupShares, SHOWN_TRANSITIONS_MAX};
+use quorum::QuorumRelation;
 pub use saved::{InvalidAlert, SavedAlert};
 
 /// At most this many alerts are followed at once. Alerts over the limit are counted.
@@ -165,9 +165,9 @@ pub struct Alert {
     shown: Stamp,
     last_event_at: Stamp,
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
-    /// The last restart or removal ([`check::Judgement::occurrence`]).
+    /// The last restart or removal ([`check::CheckResult::occurrence`]).
     last_change: Option<u64>,
-    standing: Standing,
+    standing: QuorumRelation,
     /// Whether it is resolved, and its last event said that the replicas of the peer had not caught up.
     awaits_replicas: bool,
 }
@@ -236,7 +236,7 @@ pub struct SubjectInfo {
 #[derive(Clone, Debug, Default)]
 pub struct AlertTable {
     alerts: BTreeMap<Identity, Alert>,
-    groups: Groups,
+    groups: GroupShares,
     overflow: u64,
 }
 
@@ -293,7 +293,7 @@ impl AlertTable {
     pub(crate) fn apply(
         &mut self,
         findings: &[Finding],
-        judgements: &Judgements,
+        check_results: &CheckResults,
         now: Stamp,
         rules: &AlertRules,
         shown: EpochCoverage<'_>,
@@ -319,7 +319,8 @@ impl AlertTable {
             alert.shown = now;
             alert.size = about(&identity).size.or(alert.size);
             let before = (!has_room).then(|| alert.clone());
-            let reason = alert.take(&judgements.of(finding), now, rules).or_else(|| alert.remind(now, rules));
+            let reason =
+                alert.take(&check_results.of(finding), now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
                 // The next epoch publishes it.

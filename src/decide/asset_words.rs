@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::name::{PeerId, join_some, printable, shortened, thousands};
-use crate::observe::replication::{Condition, ReplicaState};
+use crate::base::name::{PeerId, join_some, printable, shortened, thousands};
+use crate::observe::replication::{AssetCondition, ReplicaState};
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
@@ -70,7 +70,7 @@ pub(super) fn membership_in_words(
 
 /// Returns what is wrong with an asset besides offline servers; `None` if nothing is.
 pub(super) fn condition_in_words(
-    condition: &Condition,
+    condition: &AssetCondition,
     members: usize,
     label: impl Fn(PeerId) -> String,
 ) -> Option<String> {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::alert::{AlertTable, Identity, State};
 use crate::base::code;
-use crate::check::{Finding, Verdict};
-use crate::name::PeerId;
-use crate::stamp::Stamp;
-use crate::view::{ClusterView, Contact, GroupView, PeerView};
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertTable, Identity, State};
+use crate::decide::check::{Finding, Verdict};
+use crate::observe::view::{ClusterView, Contact, GroupView, PeerView};
 
 /// An unsettled state is polled faster for this long after the last change of a verdict.
 const FAST_FOR: Duration = Duration::from_secs(30);
@@ -64,9 +64,9 @@ fn is_settled_fault(group: &GroupView, peer: PeerId, table: &AlertTable) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::epoch::{Epoch, EpochInput, Plan};
-    use crate::rules::Rules;
-    use crate::view::{History, merge};
+    use crate::base::rules::Rules;
+    use crate::observe::epoch::{Epoch, EpochInput, Plan};
+    use crate::observe::view::{History, merge};
 
     const INTERVAL: Duration = Duration::from_secs(4);
 
@@ -106,12 +106,12 @@ mod tests {
         let mut next = |contact, millis| {
             let finding = Finding {
                 check: "META_001",
-                group: crate::name::Name::new("c"),
+                group: crate::base::name::Name::new("c"),
                 peer: None,
                 verdict: Verdict::Clear,
-                severity: crate::check::Severity::Critical,
+                severity: crate::decide::check::Severity::Critical,
                 measure: None,
-                problem: crate::rare::Rare::default(),
+                problem: crate::base::rare::Rare::default(),
             };
             cadence.next_in(&view(contact), &[finding], &table, INTERVAL, at(millis))
         };

@@ -47,7 +47,7 @@ impl CatchUp {
     /// Returns the state of an answering peer; `None` if it has nothing to catch up.
     pub(crate) fn pending(peer: &PeerView, inventory: &Inventory) -> Option<Self> {
         let unknown = Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
-        let Some(holder) = inventory.measured(peer) else {
+        let Some(host) = inventory.measured(peer) else {
             let has_some = |it: &Placement| it.members.contains(&peer.id);
             return inventory.placements.iter().any(has_some).then_some(unknown);
         };
@@ -55,12 +55,12 @@ impl CatchUp {
         let lacking = Some(lacking.map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
         let lost_messages = inventory.losses.iter().any(|loss| loss.runs.contains(&peer.server_id));
         let found = Self { lacking, lost_messages, ..unknown };
-        let Some(backlog) = &holder.backlog else {
+        let Some(backlog) = &host.backlog else {
             return (lacking.is_some() || lost_messages || inventory.in_doubt.contains(&peer.id))
                 .then_some(found);
         };
         // Time since the last measurement is no evidence of a stall.
-        let stalled = between(backlog.moved_ns, holder.listed_ns);
+        let stalled = between(backlog.moved_ns, host.listed_ns);
         let made_up = backlog.peak.saturating_sub(backlog.messages);
         Some(Self {
             state: if stalled >= STALLED_AFTER { "stalled" } else { "catching_up" }.to_owned(),

@@ -6,9 +6,9 @@
 
 mod announced;
 pub mod cause;
+mod check_result;
 mod finding;
 mod headline;
-mod judgement;
 mod level;
 mod meta_001;
 mod meta_002;
@@ -29,12 +29,12 @@ mod meta_108;
 mod meta_109;
 mod meta_110;
 mod meta_111;
+mod probable_cause;
 mod returning;
 mod server_002;
 mod server_008;
 mod server_017;
 mod server_019;
-mod situation;
 pub(crate) mod unreachable;
 
 use std::cmp::Reverse;
@@ -44,22 +44,22 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::name::{Name, PeerId};
-use crate::observe::gate_reports::Gates;
-use crate::observe::inventory::{Inventories, OwnHealth};
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::view::{Answer, ClusterView, GroupView, History, PeerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::observe::gate_reports::LastGateReports;
+use crate::observe::inventory::{Inventories, TaskHealth};
+use crate::observe::view::{Answer, ClusterView, GroupView, History, PeerView};
 
 pub use announced::Announced;
 use announced::keep_announced;
 pub use cause::{Cause, CauseKind};
+pub(crate) use check_result::{CheckResult, CheckResults, PlannedStop};
 pub use finding::{Finding, Measure, Problem, Unit};
 pub(crate) use headline::offline;
-pub(crate) use judgement::{Judgement, Judgements, PlannedStop};
 pub(crate) use meta_006::conclude_early;
 pub(crate) use meta_107::broken_assets;
-pub(crate) use situation::Situation;
+pub(crate) use probable_cause::ProbableCause;
 
 /// A check, as a row of the table [`CHECKS`].
 #[derive(Debug)]
@@ -95,15 +95,15 @@ pub enum Subject {
     Condition,
 }
 
-/// The function that judges one group. It adds to the judgements of the checks before it.
-type Judge = fn(&Check, &GroupView, &Context<'_>, &mut Vec<Judgement>);
+/// The function that judges one group. It adds to the check results of the checks before it.
+type CheckFn = fn(&Check, &GroupView, &Context<'_>, &mut Vec<CheckResult>);
 
-/// Lists the modules of the checks. The public [`Check`] has no room for a [`Judge`].
+/// Lists the modules of the checks. The public [`Check`] has no room for a [`CheckFn`].
 macro_rules! checks {
     ($($module:ident),* $(,)?) => {
         /// All checks, in the order in which they run: those of [`Subject::Membership`] come first.
         pub const CHECKS: &[Check] = &[$($module::CHECK),*];
-        const JUDGES: &[Judge] = &[$($module::run),*];
+        const JUDGES: &[CheckFn] = &[$($module::run),*];
     };
 }
 
@@ -115,7 +115,7 @@ checks! {
 
 /// The released [`Check::run`] of every check.
 fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let mut judged = findings.drain(..).map(Judgement::from).collect();
+    let mut judged = findings.drain(..).map(CheckResult::from).collect();
     for (_, judge) in CHECKS.iter().zip(JUDGES).filter(|(known, _)| known.code == check.code) {
         judge(check, group, context, &mut judged);
     }
@@ -277,10 +277,10 @@ pub struct Context<'a> {
     /// Whether findings may name accounts, streams and consumers.
     pub(crate) names_assets: bool,
     /// What `ok-to-stop --any` has told a watcher.
-    pub(crate) gates: Option<&'a Gates>,
+    pub(crate) gates: Option<&'a LastGateReports>,
     /// How the attempts of a watcher to connect and to take its inventory went.
-    pub(crate) own_health: Option<&'a OwnHealth>,
-    chosen: Vec<(&'static Check, Judge)>,
+    pub(crate) own_health: Option<&'a TaskHealth>,
+    chosen: Vec<(&'static Check, CheckFn)>,
 }
 
 impl<'a> Context<'a> {
@@ -311,7 +311,7 @@ impl<'a> Context<'a> {
 
     /// Runs the chosen checks on a group. If this watcher knows less about a cause than was announced before,
     /// the announced cause is kept.
-    pub(crate) fn judge(&self, group: &GroupView) -> Vec<Judgement> {
+    pub(crate) fn judge(&self, group: &GroupView) -> Vec<CheckResult> {
         let mut found = Vec::with_capacity(group.peers.len() * 4 + self.chosen.len());
         for (check, judge) in &self.chosen {
             judge(check, group, self, &mut found);
@@ -486,7 +486,7 @@ fn is_lost(finding: &Finding, peer: Option<&PeerView>) -> bool {
     }
 }
 
-pub use crate::compat::pipeline::judgement::{evaluate, evaluate_after};
+pub use crate::compat::pipeline::check_result::{evaluate, evaluate_after};
 
 // Names of release ae79cf5.
 #[doc(hidden)]

@@ -13,13 +13,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::code;
+use crate::base::name::{Name, PeerId, join_some};
 use crate::base::rules::LEADERLESS_MIN;
-use crate::check::{CauseKind, Finding, Witness};
-use crate::name::{Name, PeerId, join_some};
-use crate::stamp::human_duration;
-use crate::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};
-use crate::wire::health::{Health, Raft, Role, decode_healthz, decode_raftz};
-use crate::wire::{Server, version};
+use crate::base::stamp::human_duration;
+use crate::decide::check::{CauseKind, Finding, Witness};
+use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};
+use crate::observe::wire::health::{Health, Raft, Role, decode_healthz, decode_raftz};
+use crate::observe::wire::{Server, version};
 
 /// At most this many questions are asked at once. The others follow after the next epoch.
 pub const QUESTIONS_MAX: usize = 4;
@@ -280,7 +280,7 @@ pub fn conclude(
     if cause == Some(CauseKind::LeaderFlapping) {
         return terms(group, replies);
     }
-    let mut statements: Vec<Statement> = Vec::new();
+    let mut statements: Vec<ServerStatement> = Vec::new();
     let of_it = |health: &&Health| Some(health.server.peer) == about && is_of(group, &health.server);
     for health in replies.health.iter().filter(of_it) {
         let Health { server, error } = health;
@@ -295,7 +295,7 @@ pub fn conclude(
             Some(error) => DiagnosisKind::of_health(error),
             None => disabled.then_some(DiagnosisKind::NotConfigured),
         };
-        statements.push(Statement {
+        statements.push(ServerStatement {
             rank: 0,
             server: server.name.clone(),
             asked: "HEALTHZ",
@@ -320,7 +320,7 @@ pub fn conclude(
             let kind = DiagnosisKind::of_raft(raft).filter(|_| own || about.is_none());
             let kind = kind.filter(|kind| *kind != DiagnosisKind::NeverHadLeader || nobody_had_a_leader);
             let server = raft.server.name.clone();
-            statements.push(Statement { rank, server, asked: "RAFTZ", says, kind, missing });
+            statements.push(ServerStatement { rank, server, asked: "RAFTZ", says, kind, missing });
         }
     }
     statements.sort();
@@ -342,7 +342,7 @@ fn is_of(group: &GroupView, server: &Server) -> bool {
 
 /// Returns the terms of the members. Each election starts a new term, even one that nobody else saw.
 fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
-    let mut statements: Vec<Statement> = members(group, replies)
+    let mut statements: Vec<ServerStatement> = members(group, replies)
         .filter_map(|raft| {
             let term = raft.term?;
             let (rank, does) = match raft.role {
@@ -352,7 +352,7 @@ fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
             };
             let says = format!("{does} in term {term}");
             let server = raft.server.name.clone();
-            Some(Statement { rank, server, asked: "RAFTZ", says, kind: None, missing: Vec::new() })
+            Some(ServerStatement { rank, server, asked: "RAFTZ", says, kind: None, missing: Vec::new() })
         })
         .collect();
     statements.sort();
@@ -362,7 +362,7 @@ fn terms(group: &GroupView, replies: &Replies) -> Vec<Diagnosis> {
 
 /// The statement of one server, ordered by importance.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Statement {
+struct ServerStatement {
     rank: u8,
     server: Name,
     asked: &'static str,
@@ -372,9 +372,9 @@ struct Statement {
 }
 
 /// Combines servers that said the same into one sentence.
-fn join_same(statements: Vec<Statement>) -> Vec<Diagnosis> {
+fn join_same(statements: Vec<ServerStatement>) -> Vec<Diagnosis> {
     let mut merged: Vec<Diagnosis> = Vec::new();
-    for Statement { server, asked, says, kind, missing, .. } in statements {
+    for ServerStatement { server, asked, says, kind, missing, .. } in statements {
         let says: String = says.chars().take(SAYS_MAX).collect();
         let same = |merged: &&mut Diagnosis| merged.asked == asked && merged.says == says;
         if let Some(same) = merged.iter_mut().find(same) {

@@ -19,10 +19,10 @@ const TIMES_BEFORE_BACKOFF: u32 = 3;
 
 /// The questions that are wanted now, and when each was last asked.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HealthQuestions(BTreeMap<Question, Asked>);
+pub(crate) struct HealthQuestions(BTreeMap<Question, QuestionTimes>);
 
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct QuestionTimes {
     at: Stamp,
     /// How often it was asked without news.
     times: u32,
@@ -39,7 +39,7 @@ impl HealthQuestions {
         let due: BTreeSet<Question> = wanted.into_iter().filter(is_due).take(QUESTIONS_MAX).collect();
         for question in &due {
             let times = self.0.get(question).map_or(0, |asked| asked.times).saturating_add(1);
-            self.0.insert(question.clone(), Asked { at: now, times });
+            self.0.insert(question.clone(), QuestionTimes { at: now, times });
         }
         due
     }
@@ -54,7 +54,7 @@ impl HealthQuestions {
     }
 }
 
-impl Asked {
+impl QuestionTimes {
     fn pause(self, question: &Question) -> Duration {
         let longest = match question {
             Question::Health(_) => HEALTH_ASKED_EVERY_MAX,

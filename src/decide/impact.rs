@@ -18,16 +18,16 @@ pub(crate) use super::catch_up::CatchUp;
 use super::lost_data::{self, LostData};
 pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
-pub(crate) use updates::{Updates, carries_impact};
+pub(crate) use updates::{PublishedImpacts, carries_impact};
 
-use crate::alert::{Alert, AlertTable, Identity, Replicas, State};
-use crate::check::{self, Finding, Verdict};
-use crate::name::{Name, PeerId, printable, shortened};
-use crate::observe::census::{AccountNames, AssetKey};
+use crate::base::name::{Name, PeerId, printable, shortened};
+use crate::base::stamp::{Stamp, between, millis};
+use crate::decide::alert::{Alert, AlertTable, Identity, ReplicaProgress, State};
+use crate::decide::check::{self, Finding, Verdict};
+use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::inventory::{Inventories, Inventory, Placement};
-pub(crate) use crate::observe::replication::Harm;
-use crate::stamp::{Stamp, between, millis};
-use crate::view::{Answer, ClusterView, GroupView, PeerView};
+pub(crate) use crate::observe::replication::Availability;
+use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// How many assets an event names.
 const WORST_MAX: usize = 5;
@@ -38,9 +38,9 @@ const LOSSES_NAMED: (usize, usize) = (3, 80);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct AssetImpact {
     /// How many streams are affected.
-    pub(crate) streams: Counts,
+    pub(crate) streams: ImpactCounts,
     /// How many consumers are affected.
-    pub(crate) consumers: Counts,
+    pub(crate) consumers: ImpactCounts,
     /// Whether the assets of every peer are known. If not, more may be affected.
     pub(crate) complete: bool,
     /// The age of the oldest part of the inventory, in milliseconds.
@@ -56,7 +56,7 @@ pub(crate) struct AssetImpact {
 /// Numbers of affected streams or consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AssetCounts")]
-pub(crate) struct Counts {
+pub(crate) struct ImpactCounts {
     /// They have no quorum or no leader.
     pub(crate) unavailable: u64,
     /// They are degraded: they work, but a replica is broken, or the next failure would leave them without a quorum in sync.
@@ -83,7 +83,7 @@ pub(crate) struct AffectedAsset {
     pub(crate) online: u64,
     /// How it is affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) state: Option<Harm>,
+    pub(crate) state: Option<Availability>,
     /// What is wrong with it besides offline servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
@@ -92,13 +92,13 @@ pub(crate) struct AffectedAsset {
 /// An account, a stream, or both; by default all. As JSON, it is a request on `<prefix>.impact`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Selection {
+pub(crate) struct AssetFilter {
     /// Its id or its name.
     account: Option<String>,
     stream: Option<String>,
 }
 
-impl Selection {
+impl AssetFilter {
     pub(crate) fn has(&self, account: &str, account_name: Option<&str>, stream: &str) -> bool {
         self.account.as_deref().is_none_or(|wanted| wanted == account || Some(wanted) == account_name)
             && self.stream.as_deref().is_none_or(|wanted| wanted == stream)
@@ -130,7 +130,7 @@ pub(crate) fn reports(
     names: bool,
 ) -> AssetReports {
     let reports = inventories.iter().filter_map(|(key, inventory)| {
-        let group = view.group(key).filter(|group| group.heard && !inventory.holders.is_empty())?;
+        let group = view.group(key).filter(|group| group.heard && !inventory.hosts.is_empty())?;
         let online = online(group, check::of_group(findings, key), alerts);
         Some((key.clone(), AssetReport::new(inventory, group, online, names, view.epoch.closed)))
     });
@@ -138,15 +138,15 @@ pub(crate) fn reports(
 }
 
 /// Returns the state of the replicas on the peer of an alert.
-pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replicas {
+pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> ReplicaProgress {
     let Some((report, peer)) = reports.get(&identity.group).zip(identity.peer) else {
-        return Replicas::Unknown;
+        return ReplicaProgress::Unknown;
     };
     match report.catch_up.get(&peer) {
-        Some(CatchUp { lost_messages: true, streams: 0, lacking: None, .. }) => Replicas::Lost,
-        Some(_) => Replicas::Pending,
-        None if report.online.contains(&peer) => Replicas::InSync,
-        None => Replicas::Unknown,
+        Some(CatchUp { lost_messages: true, streams: 0, lacking: None, .. }) => ReplicaProgress::Lost,
+        Some(_) => ReplicaProgress::Pending,
+        None if report.online.contains(&peer) => ReplicaProgress::InSync,
+        None => ReplicaProgress::Unknown,
     }
 }
 
@@ -183,12 +183,12 @@ impl AssetReport {
         names: bool,
         now: Stamp,
     ) -> Self {
-        let holders = &inventory.holders;
+        let hosts = &inventory.hosts;
         let members = || group.peers.iter().filter(|peer| peer.member);
-        let complete = members().all(|peer| holders.contains_key(&peer.id))
-            && group.size.is_some_and(|size| holders.len() as u64 >= size)
-            && holders.iter().all(|(peer, holder)| online.contains(peer) || !holder.outdated);
-        let oldest = holders.values().map(|holder| holder.listed_ns).min().unwrap_or(inventory.taken_ns);
+        let complete = members().all(|peer| hosts.contains_key(&peer.id))
+            && group.size.is_some_and(|size| hosts.len() as u64 >= size)
+            && hosts.iter().all(|(peer, host)| online.contains(peer) || !host.outdated);
+        let oldest = hosts.values().map(|host| host.listed_ns).min().unwrap_or(inventory.taken_ns);
         let impact = AssetImpact {
             complete,
             voters_unchecked: inventory.voters_unchecked,
@@ -208,32 +208,33 @@ impl AssetReport {
     /// Returns the impact with its numbers and its worst assets.
     fn counted(&self) -> AssetImpact {
         let (mut impact, mut worst) = (self.impact.clone(), Vec::new());
-        for (placement, harm) in self.affected() {
+        for (placement, availability) in self.affected() {
             let (streams, consumers) = placement.totals();
-            impact.streams.add(harm, streams);
-            impact.consumers.add(harm, consumers);
+            impact.streams.add(availability, streams);
+            impact.consumers.add(availability, consumers);
             let size = std::cmp::Reverse(placement.members.len());
             let first = placement.keys().take(if self.names { WORST_MAX } else { 0 });
-            worst.extend(first.map(|key| ((harm, key.consumer.is_some(), size, key), placement)));
+            worst.extend(first.map(|key| ((availability, key.consumer.is_some(), size, key), placement)));
         }
         worst.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let worst = worst.iter().take(WORST_MAX);
-        impact.worst =
-            worst.map(|((harm, .., key), placement)| self.describe(key, placement, *harm)).collect();
+        impact.worst = worst
+            .map(|((availability, .., key), placement)| self.describe(key, placement, *availability))
+            .collect();
         impact
     }
 
-    fn affected(&self) -> impl Iterator<Item = (&Placement, Harm)> {
+    fn affected(&self) -> impl Iterator<Item = (&Placement, Availability)> {
         let placements = self.inventory.placements.iter();
-        placements.filter_map(|it| Some((it, it.condition.harm(&it.members, &self.online)?)))
+        placements.filter_map(|it| Some((it, it.condition.availability(&it.members, &self.online)?)))
     }
 
-    fn describe(&self, key: &AssetKey, placement: &Placement, harm: Harm) -> AffectedAsset {
+    fn describe(&self, key: &AssetKey, placement: &Placement, availability: Availability) -> AffectedAsset {
         let Placement { members, condition, .. } = placement;
         let replicas = members.len().saturating_add(condition.unassigned);
         let label = |peer| self.labels.get(&peer).cloned().unwrap_or_default();
         AffectedAsset {
-            state: Some(harm),
+            state: Some(availability),
             reason: condition_in_words(condition, members.len(), label),
             ..AffectedAsset::new(
                 key,
@@ -245,10 +246,10 @@ impl AssetReport {
     }
 
     /// Returns all assets that are affected in this way, ordered by name.
-    pub(crate) fn list(&self, wanted: Harm) -> Vec<AffectedAsset> {
+    pub(crate) fn list(&self, wanted: Availability) -> Vec<AffectedAsset> {
         let mut assets = Vec::new();
-        for (placement, harm) in self.affected().filter(|(_, harm)| *harm == wanted) {
-            assets.extend(placement.keys().map(|key| self.describe(&key, placement, harm)));
+        for (placement, availability) in self.affected().filter(|(_, availability)| *availability == wanted) {
+            assets.extend(placement.keys().map(|key| self.describe(&key, placement, availability)));
         }
         assets.sort_unstable();
         assets
@@ -265,7 +266,7 @@ impl AssetReport {
     }
 
     /// Whether any selected asset is known, affected or not.
-    pub(crate) fn holds(&self, selection: &Selection) -> bool {
+    pub(crate) fn holds(&self, selection: &AssetFilter) -> bool {
         let Inventory { placements, accounts, .. } = &self.inventory;
         let mut keys = placements.iter().flat_map(Placement::keys);
         keys.any(|key| {
@@ -278,7 +279,7 @@ impl AssetReport {
 
     /// Returns what a removal of this peer would cost.
     pub(crate) fn losses(&self, peer: PeerId) -> String {
-        let known = self.inventory.holders.get(&peer).is_some_and(|holder| !holder.outdated);
+        let known = self.inventory.hosts.get(&peer).is_some_and(|host| !host.outdated);
         let stranded = |placement: &&Placement| {
             let Placement { members, condition, .. } = placement;
             let is_whole = |member| self.online.contains(member) && !condition.flaws.contains_key(member);
@@ -303,11 +304,11 @@ impl AssetReport {
     }
 }
 
-impl Counts {
-    fn add(&mut self, harm: Harm, count: u64) {
-        match harm {
-            Harm::Unavailable => self.unavailable += count,
-            Harm::Degraded => self.no_margin += count,
+impl ImpactCounts {
+    fn add(&mut self, availability: Availability, count: u64) {
+        match availability {
+            Availability::Unavailable => self.unavailable += count,
+            Availability::Degraded => self.no_margin += count,
         }
     }
 }

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use crate::base::name::{printable, thousands};
 use crate::base::stamp::between;
-use crate::observe::census::AssetKey;
-use crate::observe::inventory::{Inventory, LOSS_SHOWN, Loss, LostStream};
+use crate::observe::asset_snapshot::AssetKey;
+use crate::observe::inventory::{Inventory, LOSS_SHOWN, LostStream, MessageLoss};
 
 /// A stream that has lost messages or is gone, or a consumer that is ahead of its stream.
 #[derive(Clone, Debug, Serialize)]
@@ -26,7 +26,7 @@ pub(crate) struct LostData {
 }
 
 /// Returns the losses that are still told, the oldest first.
-pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &Loss> {
+pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item = &MessageLoss> {
     inventory.losses.iter().filter(move |loss| between(loss.found_ns, now_ns) < LOSS_SHOWN)
 }
 

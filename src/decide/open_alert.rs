@@ -26,13 +26,13 @@ pub(crate) struct OpenAlert {
     pub(crate) severity: Severity,
     pub(crate) since: String,
     #[serde(flatten)]
-    pub(crate) explanation: Explanation,
+    pub(crate) explanation: AlertExplanation,
 }
 
 /// What the last epoch shows of an alert. Watchers up to 0.2.0 send none of it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Explanation {
+pub(crate) struct AlertExplanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) summary: Option<String>,
     /// For a whole group: the summary without its reasons. Watchers up to 0.3.0 do not send it.
@@ -114,7 +114,7 @@ mod tests {
 
     use super::*;
     use crate::base::rules::Rules;
-    use crate::observe::census::fixture::World;
+    use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::observe::view::{self, History};
 
     /// Reads `CHECK/peer`, or `CHECK` and the peers to which it is due, as in `META_103+s2`.
@@ -134,7 +134,7 @@ mod tests {
 
     /// Returns which of five servers may stop. `s5` is dead.
     fn allowed(alerts: &[OpenAlert]) -> String {
-        let (mut world, mut history) = (World::new(5, &[]), History::default());
+        let (mut world, mut history) = (FakeCluster::new(5, &[]), History::default());
         world.dead.insert(5);
         let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
         let view = view::merge(&gathered, &mut history, &Rules::default());

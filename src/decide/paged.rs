@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use super::alert::Identity;
 use super::check::{
-    self, CauseKind, Finding, Grounds, Judgement, Judgements, Situation, Subject, Verdict, offline,
+    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, ProbableCause, Subject, Verdict, offline,
 };
-use super::open_alert::{Explanation, OpenAlert};
+use super::open_alert::{AlertExplanation, OpenAlert};
 use crate::base::code;
 use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
@@ -17,9 +17,9 @@ use crate::observe::view::{Answer, ClusterView, GroupView};
 
 /// The explanations that have taken the place of a command's own.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Paged(BTreeMap<Identity, Explanation>);
+pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 
-impl Paged {
+impl WatcherExplanations {
     pub(crate) const NONE: &Self = &Self(BTreeMap::new());
 
     /// Gives each finding that a critical alert of the watcher is about the cause of that alert.
@@ -28,7 +28,7 @@ impl Paged {
         view: &ClusterView,
         rules: &Rules,
         findings: &mut [Finding],
-        judgements: &mut Judgements,
+        check_results: &mut CheckResults,
     ) -> Self {
         let mut paged = Self::default();
         for alert in alerts.iter().filter(|alert| alert.is_critical()) {
@@ -36,30 +36,31 @@ impl Paged {
             let Some(index) = check::position(findings, &group.key, |it| alert.is_about(it)) else {
                 continue;
             };
-            let own = judgements.of(&findings[index]).into_owned();
+            let own = check_results.of(&findings[index]).into_owned();
             if let Some(adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
                 paged.0.insert(Identity::of(&adopted), alert.explanation.clone());
                 findings[index] = adopted.finding.clone();
-                judgements.insert(adopted);
+                check_results.insert(adopted);
             }
         }
         paged
     }
 
     /// Returns how the watcher explains a finding, if the finding has taken that over.
-    pub(crate) fn of(&self, finding: &Finding) -> Option<&Explanation> {
+    pub(crate) fn of(&self, finding: &Finding) -> Option<&AlertExplanation> {
         self.0.get(&Identity::of(finding))
     }
 }
 
-/// Returns a judgement with the cause of an alert; `None` if the command knows better, or the watcher gave no cause.
+/// Returns a check result with the cause of an alert; `None` if the command knows better, or the watcher gave no
+/// cause.
 fn explained_by(
     alert: &OpenAlert,
-    mut own: Judgement,
+    mut own: CheckResult,
     group: &GroupView,
     rules: &Rules,
     now: Stamp,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let cause = alert.explanation.cause.clone()?;
     let peer = own.peer.and_then(|id| group.peer(id));
     let is_still_so = match own.verdict {
@@ -75,11 +76,11 @@ fn explained_by(
     };
     // The watcher may lack the permission or the address to hear what a server says about itself.
     let has_own_word = matches!(
-        own.situation,
+        own.probable_cause,
         Some(
-            Situation::CannotWrite
-                | Situation::WithoutRoutes
-                | Situation::Plain(CauseKind::JetstreamDisabled)
+            ProbableCause::CannotWrite
+                | ProbableCause::WithoutRoutes
+                | ProbableCause::Plain(CauseKind::JetstreamDisabled)
         )
     );
     let is_same_kind = own.cause() == Some(cause.kind);
@@ -87,9 +88,10 @@ fn explained_by(
     if own.about() != Subject::Membership || !is_still_so || knows_better {
         return None;
     }
-    let situation = own.situation.filter(|_| is_same_kind).unwrap_or(Situation::Plain(cause.kind));
+    let probable_cause =
+        own.probable_cause.filter(|_| is_same_kind).unwrap_or(ProbableCause::Plain(cause.kind));
     let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
-    own.explain(situation, cause.because);
+    own.explain(probable_cause, cause.because);
     (own.finding.verdict, own.finding.severity, own.occurrence) = (Verdict::Fault, alert.severity, None);
     own.problem.change(|problem| {
         problem.grounds = problem.grounds.or(Some(Grounds::Observed));

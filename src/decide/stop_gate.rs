@@ -6,28 +6,28 @@
 //! 3. They all answered at most 2 s before the OK, in every meta group.
 //! 4. No running watcher objects.
 //!
-//! [`Gathering`] says what to ask, and the shell or a simulation asks it. Its [`Evidence`] gives a [`Ruling`],
-//! which names each kind of evidence with its age, or with the reason why it could not be seen.
+//! [`EvidenceCollector`] says what to ask, and the shell or a simulation asks it. Its [`GateEvidence`] gives a
+//! [`GateDecision`], which names each kind of evidence with its age, or with the reason why it could not be seen.
 
 mod any;
 mod assets;
+mod collector;
+mod decision;
 mod evidence;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
-mod gathering;
 mod lists;
 mod members;
 mod routes;
-mod ruling;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use evidence::{Evidence, Watcher};
-pub(crate) use gathering::{APART, Gathering, Polls, Request};
-pub(crate) use ruling::{AssetQuorum, Quorum, Ruling, Safety, Topic};
+pub(crate) use collector::{APART, EvidenceCollector, GateRequest, Polls};
+pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, RemainingQuorum, Safety};
+pub(crate) use evidence::{GateEvidence, WatcherAnswer};
 
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::observe::view::{ClusterView, GroupView, Part, PeerView};
@@ -38,7 +38,7 @@ const REPLICATED: usize = 3;
 /// What is asked. As JSON, it is a request on `<prefix>.ok-to-stop`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Stop {
+pub(crate) struct StopRequest {
     /// The names of the servers that would stop together.
     pub(crate) servers: Vec<String>,
     /// Instead of `servers`: one server would stop, and it may be any member.
@@ -53,7 +53,7 @@ pub(crate) struct Stop {
     pub(crate) ignore: Vec<String>,
 }
 
-impl Stop {
+impl StopRequest {
     fn peers(&self) -> BTreeSet<PeerId> {
         self.servers.iter().map(|name| PeerId::of_server(name)).collect()
     }

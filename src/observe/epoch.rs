@@ -15,12 +15,12 @@ mod servers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
-use announced::Announced;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
+use announced::LastAnnouncements;
 use last_replies::Read;
-use servers::{MemberCoverage, Replies, Servers};
+use servers::{MemberCoverage, PolledServers, ReceivedReplies};
 
 pub use conflict::{Conflict, ConflictKind};
 pub use gathered::{Counts, Ended, EpochData, Late, Respondent};
@@ -105,8 +105,8 @@ pub struct Epoch {
     opened: Stamp,
     connected_to: Option<PeerId>,
     last_reply: Stamp,
-    servers: Servers,
-    replies: Replies,
+    servers: PolledServers,
+    replies: ReceivedReplies,
     member_coverage: MemberCoverage,
     statsz: BTreeMap<(ServerKey, Name), Statsz>,
     /// The runs of servers that gave two different answers.
@@ -116,7 +116,7 @@ pub struct Epoch {
     gateways: BTreeSet<Name>,
     advisories: BTreeSet<(Stamp, Advisory)>,
     elections: BTreeSet<(Stamp, Advisory)>,
-    announced: Announced,
+    announced: LastAnnouncements,
     rejects: Vec<Reject>,
     late: Vec<Late>,
     counts: Counts,
@@ -141,7 +141,7 @@ impl Epoch {
     /// Opens an epoch that reuses the replies of earlier epochs. This saves work and changes nothing else.
     pub fn open_after(mut plan: Plan, now: Stamp, mut last_replies: LastReplies) -> Self {
         last_replies.begin(plan.number);
-        let servers = Servers::expected(std::mem::take(&mut plan.expected));
+        let servers = PolledServers::expected(std::mem::take(&mut plan.expected));
         let expects_the_same = last_replies.expects(servers.keys()) && !plan.learning;
         Self {
             plan,
@@ -149,7 +149,7 @@ impl Epoch {
             connected_to: None,
             last_reply: now,
             servers,
-            replies: Replies::default(),
+            replies: ReceivedReplies::default(),
             member_coverage: MemberCoverage::default(),
             statsz: BTreeMap::new(),
             contradicted: BTreeSet::new(),
@@ -157,7 +157,7 @@ impl Epoch {
             gateways: BTreeSet::new(),
             advisories: BTreeSet::new(),
             elections: BTreeSet::new(),
-            announced: Announced::default(),
+            announced: LastAnnouncements::default(),
             rejects: Vec::new(),
             late: Vec::new(),
             counts: Counts::default(),

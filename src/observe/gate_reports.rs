@@ -47,7 +47,7 @@ impl GateReport {
 
 /// The last report about a meta group for one set of flags.
 #[derive(Clone, Debug)]
-pub(crate) struct Gate {
+pub(crate) struct LastGateReport {
     pub(crate) report: GateReport,
     /// Since when all reports have agreed on whether it is open.
     pub(crate) since: Stamp,
@@ -56,9 +56,9 @@ pub(crate) struct Gate {
 
 /// The gates by group key and hash of the flags.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gates(BTreeMap<(Name, Name), Gate>);
+pub(crate) struct LastGateReports(BTreeMap<(Name, Name), LastGateReport>);
 
-impl Gates {
+impl LastGateReports {
     pub(crate) fn take(&mut self, report: GateReport, now: Stamp) {
         let report = report.bounded();
         self.0.retain(|_, gate| now.since(gate.reported) < REPORT_LASTS);
@@ -68,13 +68,13 @@ impl Gates {
             if known.is_some() || self.0.len() < GATES_MAX {
                 let since =
                     known.filter(|gate| gate.report.open == report.open).map_or(now, |gate| gate.since);
-                self.0.insert(key, Gate { report: report.clone(), since, reported: now });
+                self.0.insert(key, LastGateReport { report: report.clone(), since, reported: now });
             }
         }
     }
 
     /// Returns a gate of a group that somebody still asks: the one that has been closed the longest, if any is.
-    pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&Gate> {
+    pub(crate) fn of(&self, group: &Name, now: Stamp) -> Option<&LastGateReport> {
         let own = self.0.iter().filter(|((key, _), _)| key == group).map(|(_, gate)| gate);
         let asked = own.filter(|gate| now.since(gate.reported) < REPORT_LASTS);
         asked.min_by_key(|gate| (gate.report.open, gate.since))

@@ -1,12 +1,12 @@
 //! The inventory: which streams and consumers live on which peers, and in what condition.
 //!
-//! It is remembered from census to census, because an asset whose members are all dead is in no reply. It is
+//! It is remembered from snapshot to snapshot, because an asset whose members are all dead is in no reply. It is
 //! also what watchers save and share, so its times are nanoseconds since 1970.
 
 mod backlog;
 mod losses;
 mod own_health;
-mod survey;
+mod refresh;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use backlog::Backlog;
-pub(crate) use losses::{ConsumersAhead, Loss, LostStream};
-use losses::{Continuity, Sequences};
-pub(crate) use own_health::{OwnHealth, Task};
-pub(crate) use survey::{Survey, Surveyed};
+pub(crate) use backlog::CatchUpBacklog;
+pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss};
+use losses::{ProcessContinuity, StreamSequences};
+pub(crate) use own_health::{RecurringTask, TaskHealth};
+pub(crate) use refresh::{InventoryRefresh, RefreshResult};
 
-use super::census::{AccountNames, AssetKey};
-use super::replication::Condition;
-use crate::name::{Name, PeerId};
-use crate::stamp::between;
-use crate::view::{ClusterView, PeerView};
+use super::asset_snapshot::{AccountNames, AssetKey};
+use super::replication::AssetCondition;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::between;
+use crate::observe::view::{ClusterView, PeerView};
 
 /// Larger systems get no inventory: the request to each server passes all of them.
 pub(crate) const PEERS_MAX: usize = 256;
@@ -46,7 +46,8 @@ pub(crate) type Inventories = BTreeMap<Name, Inventory>;
 pub(crate) struct Inventory {
     pub(crate) taken_ns: i64,
     /// The peers whose assets are known.
-    pub(crate) holders: BTreeMap<PeerId, Holder>,
+    #[serde(rename = "holders")]
+    pub(crate) hosts: BTreeMap<PeerId, ReplicaHost>,
     pub(crate) placements: Arc<[Placement]>,
     pub(crate) accounts: Arc<AccountNames>,
     /// Whether Raft groups may have voters that no list shows, because `RAFTZ` could not be had.
@@ -56,40 +57,38 @@ pub(crate) struct Inventory {
     #[serde(skip)]
     pub(crate) health_unchecked: BTreeMap<PeerId, String>,
     #[serde(default)]
-    sequences: Arc<Sequences>,
+    sequences: Arc<StreamSequences>,
     /// The recent losses of messages, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) losses: Vec<Loss>,
+    pub(crate) losses: Vec<MessageLoss>,
     #[serde(default)]
     pub(crate) consumers_ahead: Arc<ConsumersAhead>,
     #[serde(default)]
-    pub(crate) continuity: Continuity,
+    pub(crate) continuity: ProcessContinuity,
     /// The age of the youngest stream that has never had a message, so that its loss could not be seen.
     #[serde(skip)]
     pub(crate) youngest_empty: Option<Duration>,
     /// The peers of the streams that are below their remembered sequence, but may still get it back.
     #[serde(skip)]
     pub(crate) in_doubt: BTreeSet<PeerId>,
-    /// Whether the next survey decides about a loss.
+    /// Whether the next refresh decides about a loss.
     #[serde(skip)]
     pub(crate) suspects_loss: bool,
 }
 
 impl Inventory {
     /// Returns what a peer has listed, unless it has been offline or restarted since.
-    pub(crate) fn measured(&self, peer: &PeerView) -> Option<&Holder> {
-        self.holders.get(&peer.id).filter(|holder| holder.run.as_ref() == Some(&peer.server_id))
+    pub(crate) fn measured(&self, peer: &PeerView) -> Option<&ReplicaHost> {
+        self.hosts.get(&peer.id).filter(|host| host.run.as_ref() == Some(&peer.server_id))
     }
 
-    /// Whether this run of a peer has listed its assets in the last survey.
+    /// Whether this run of a peer has listed its assets in the last refresh.
     pub(crate) fn has_listed(&self, peer: PeerId, run: &Name) -> bool {
-        self.holders
-            .get(&peer)
-            .is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
+        self.hosts.get(&peer).is_some_and(|it| it.listed_ns == self.taken_ns && it.run.as_ref() == Some(run))
     }
 
-    /// Returns for how long surveys have shown these assets to be unhealthy; `None` if they are healthy. The
-    /// time since the last survey is no evidence.
+    /// Returns for how long refreshes have shown these assets to be unhealthy; `None` if they are healthy. The
+    /// time since the last refresh is no evidence.
     pub(crate) fn unhealthy_for(&self, placement: &Placement) -> Option<Duration> {
         Some(between(placement.since_ns?, self.taken_ns))
     }
@@ -99,7 +98,7 @@ impl Inventory {
         self.placements.iter().any(|it| it.may_pass() && self.unhealthy_for(it) < Some(BROKEN_AFTER))
     }
 
-    /// Counts assets as healthy that only the last survey has found broken, unless that cannot pass by itself.
+    /// Counts assets as healthy that only the last refresh has found broken, unless that cannot pass by itself.
     pub(crate) fn forget_new_faults(&mut self) {
         let is_new = |it: &&mut Placement| it.may_pass() && it.since_ns == Some(self.taken_ns);
         for placement in Arc::make_mut(&mut self.placements).iter_mut().filter(is_new) {
@@ -110,7 +109,7 @@ impl Inventory {
 
 /// A peer that has listed its assets.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Holder {
+pub(crate) struct ReplicaHost {
     pub(crate) listed_ns: i64,
     /// The run that listed them; `None` once the peer has been offline since.
     pub(crate) run: Option<Name>,
@@ -118,28 +117,28 @@ pub(crate) struct Holder {
     pub(crate) totals: (u64, u64),
     /// Whether it may have held other assets since.
     pub(crate) outdated: bool,
-    pub(crate) backlog: Option<Arc<Backlog>>,
+    pub(crate) backlog: Option<Arc<CatchUpBacklog>>,
     /// Whether one of those assets was broken. While the peer is offline, no list shows whether it still is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_broken: bool,
 }
 
 /// The names of assets, by what they belong to.
-type Names = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+type AssetNames = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
 /// All assets that have the same members and the same condition. They fail together, so an epoch need not look at each one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Placement {
     pub(crate) members: BTreeSet<PeerId>,
-    #[serde(default, skip_serializing_if = "Condition::is_healthy")]
-    pub(crate) condition: Condition,
+    #[serde(default, skip_serializing_if = "AssetCondition::is_healthy")]
+    pub(crate) condition: AssetCondition,
     /// Since when they have been unhealthy, or broken, without a server starting or stopping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since_ns: Option<i64>,
     /// By account.
-    streams: Names,
+    streams: AssetNames,
     /// By account and stream.
-    consumers: BTreeMap<Arc<str>, Names>,
+    consumers: BTreeMap<Arc<str>, AssetNames>,
 }
 
 impl Placement {
@@ -157,7 +156,7 @@ impl Placement {
 
     /// Returns the numbers of streams and consumers.
     pub(crate) fn totals(&self) -> (u64, u64) {
-        let count = |names: &Names| names.values().map(|names| names.len() as u64).sum::<u64>();
+        let count = |names: &AssetNames| names.values().map(|names| names.len() as u64).sum::<u64>();
         (count(&self.streams), self.consumers.values().map(count).sum())
     }
 
@@ -175,6 +174,6 @@ impl Placement {
     }
 }
 
-fn pairs(names: &Names) -> impl Iterator<Item = (Arc<str>, Arc<str>)> + '_ {
+fn pairs(names: &AssetNames) -> impl Iterator<Item = (Arc<str>, Arc<str>)> + '_ {
     names.iter().flat_map(|(owner, names)| names.iter().map(|name| (owner.clone(), name.clone())))
 }

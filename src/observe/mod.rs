@@ -1,6 +1,6 @@
 //! From the replies of the servers to one merged view.
 
-pub(crate) mod census;
+pub(crate) mod asset_snapshot;
 pub mod epoch;
 pub(crate) mod gate_reports;
 pub(crate) mod inventory;

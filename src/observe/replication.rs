@@ -1,10 +1,10 @@
 //! The one judgement of each replica and each asset. Impact, catch-up, the checks and the gate only read it.
 //!
-//! The servers are asked one after the other, so a census shows no single moment. A replica is therefore compared
-//! with what the others held in an *earlier* census. Only [`holes`] needs more.
+//! The servers are asked one after the other, so a snapshot shows no single moment. A replica is therefore compared
+//! with what the others held in an *earlier* snapshot. Only [`holes`] needs more.
 //!
 //! **Invariant:** a replica is in sync only on its own word and its leader's, so nothing that is missing from a
-//! census can make it look so.
+//! snapshot can make it look so.
 
 mod condition;
 mod holes;
@@ -17,12 +17,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use condition::{Condition, Harm};
-pub(crate) use holes::{Excuse, sample_wanted};
+pub(crate) use condition::{AssetCondition, Availability};
+pub(crate) use holes::{Explanation, sample_wanted};
 use holes::{Holes, Lists};
 
-use super::census::{Asset, AssetKey, Census, Config, Detail, Fault, Raftz, Replica};
-use crate::name::PeerId;
+use super::asset_snapshot::{
+    Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, StreamSettings,
+};
+use crate::base::name::PeerId;
 
 /// A leader hears each follower once a second.
 const CONTACT_MAX: Duration = Duration::from_secs(3);
@@ -82,7 +84,7 @@ pub(crate) struct JudgedReplica {
 /// Why an asset cannot be judged yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Only the later census has it.
+    /// Only the later snapshot has it.
     Created,
     /// It is being scaled or moved.
     Members,
@@ -101,17 +103,17 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) configured: usize,
     /// The size of its Raft group, which can be larger than the number of its replicas.
     pub(crate) voters: usize,
-    /// Why `voters` may be too low; [`Raftz::Optional`] if it is not.
-    pub(crate) uncounted: Raftz,
+    /// Why `voters` may be too low; [`RaftzSupport::Optional`] if it is not.
+    pub(crate) uncounted: RaftzSupport,
     pub(crate) has_leader: bool,
-    /// Whether it had no leader in either census, although enough replicas run to elect one.
+    /// Whether it had no leader in either snapshot, although enough replicas run to elect one.
     pub(crate) is_stuck: bool,
     pub(crate) change: Option<Change>,
     /// The highest sequence of its replicas, and the one that each must have reached.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
     /// Why its replicas differ in their numbers of messages, where that is not taken for a hole.
-    pub(crate) excuse: Option<Excuse>,
+    pub(crate) explanation: Option<Explanation>,
     /// Whether another list could show a hole, or that there is none.
     is_unsettled: bool,
     pub(crate) is_mirror: bool,
@@ -125,15 +127,20 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) listed_ns: i64,
 }
 
-/// Returns what a second census must list to settle the doubts of the first; `None` if there are none.
-pub(crate) fn doubts(census: &Census) -> Option<Detail> {
-    let doubtful = judge(census, census).filter(JudgedAsset::is_doubtful);
-    doubtful.map(|asset| if asset.key.consumer.is_some() { Detail::Consumers } else { Detail::Streams }).max()
+/// Returns what a second snapshot must list to settle the doubts of the first; `None` if there are none.
+pub(crate) fn doubts(snapshot: &AssetSnapshot) -> Option<ListDetail> {
+    let doubtful = judge(snapshot, snapshot).filter(JudgedAsset::is_doubtful);
+    doubtful
+        .map(|asset| if asset.key.consumer.is_some() { ListDetail::Consumers } else { ListDetail::Streams })
+        .max()
 }
 
 /// Judges all assets. `earlier` has the configurations and the voters. `later` lists at least what [`doubts`]
 /// asks for; without doubts it can be `earlier` again.
-pub(crate) fn judge<'a>(earlier: &'a Census, later: &'a Census) -> impl Iterator<Item = JudgedAsset<'a>> {
+pub(crate) fn judge<'a>(
+    earlier: &'a AssetSnapshot,
+    later: &'a AssetSnapshot,
+) -> impl Iterator<Item = JudgedAsset<'a>> {
     let known = earlier.assets.iter().filter_map(move |(key, before)| {
         let once = || Evidence { key, before, asset: before, earlier, latest: earlier }.judge();
         // A consumer that was sound is not looked at again: its client may be deleting it by now.
@@ -195,14 +202,14 @@ impl JudgedAsset<'_> {
     }
 }
 
-/// What two censuses say about one asset.
+/// What two snapshots say about one asset.
 struct Evidence<'a> {
     key: &'a AssetKey,
     before: &'a Asset,
     asset: &'a Asset,
-    earlier: &'a Census,
-    /// The census from which `asset` is.
-    latest: &'a Census,
+    earlier: &'a AssetSnapshot,
+    /// The snapshot from which `asset` is.
+    latest: &'a AssetSnapshot,
 }
 
 impl<'a> Evidence<'a> {
@@ -214,11 +221,12 @@ impl<'a> Evidence<'a> {
         let target = highest(before, config).min(sequence);
         let is_replicated = members.len().max(config.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
-        let (mut replicas, mut excuse, mut is_unsettled) = (BTreeMap::new(), None, false);
+        let (mut replicas, mut explanation, mut is_unsettled) = (BTreeMap::new(), None, false);
         for peer in members.iter().copied() {
             let holes = Lists::new(before, asset, earlier, latest).holes(peer);
             replicas.insert(peer, self.replica(peer, leader, target, holes, is_replicated));
-            (excuse, is_unsettled) = (excuse.max(holes.excuse), is_unsettled || holes.is_unsettled);
+            (explanation, is_unsettled) =
+                (explanation.max(holes.explanation), is_unsettled || holes.is_unsettled);
         }
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
@@ -227,8 +235,8 @@ impl<'a> Evidence<'a> {
         let can_elect = replicas.values().filter(|replica| replica.state.votes()).count() >= quorum(voters);
         let holds_messages = before.replicas.iter().chain(&asset.replicas).any(|own| own.messages > 0);
         let error_of = |peer: &PeerId| match self.fault(*peer)? {
-            Fault::WriteError(error) => Some((*peer, error)),
-            Fault::Stopped => None,
+            ReplicaFault::WriteError(error) => Some((*peer, error)),
+            ReplicaFault::Stopped => None,
         };
         JudgedAsset {
             key,
@@ -236,7 +244,7 @@ impl<'a> Evidence<'a> {
             errors: members.iter().filter_map(error_of).collect(),
             configured: config.replicas,
             voters,
-            uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(Raftz::Optional),
+            uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(RaftzSupport::Optional),
             has_leader: leader.is_some(),
             is_stuck: can_elect
                 && ((lacks_leader(before, earlier, is_replicated)
@@ -245,7 +253,7 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
-            excuse,
+            explanation,
             is_unsettled,
             is_mirror: config.is_mirror,
             is_origin: earlier.is_origin(key),
@@ -271,7 +279,7 @@ impl<'a> Evidence<'a> {
         };
         let fault = self.fault(peer);
         let (state, lacks) = match leader {
-            _ if fault == Some(Fault::Stopped) => (ReplicaState::Stopped, 0),
+            _ if fault == Some(ReplicaFault::Stopped) => (ReplicaState::Stopped, 0),
             _ if fault.is_some() => (ReplicaState::WriteFailed, 0),
             _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
             _ if own.sequence < target => {
@@ -310,13 +318,14 @@ impl<'a> Evidence<'a> {
         self.fault(leader.server).is_some() && hears_a_follower(leader)
     }
 
-    fn fault(&self, peer: PeerId) -> Option<Fault> {
-        let of = |census: &Census| census.faults.of(peer, self.key, self.before.raft_group.as_deref());
+    fn fault(&self, peer: PeerId) -> Option<ReplicaFault> {
+        let of =
+            |snapshot: &AssetSnapshot| snapshot.faults.of(peer, self.key, self.before.raft_group.as_deref());
         self.asset.replica(peer).and_then(|_| of(self.latest).or_else(|| of(self.earlier)))
     }
 
     /// A healthy follower's lag is the rate times the round trip, so what the leader has written between the
-    /// censuses does not count.
+    /// snapshots does not count.
     fn follows(&self, own: &Replica, leader: &Replica) -> bool {
         let written =
             self.before.replica(leader.server).map_or(0, |then| leader.work.saturating_sub(then.work));
@@ -341,7 +350,7 @@ impl<'a> Evidence<'a> {
 }
 
 /// Returns the highest sequence of the replicas. An empty mirror takes its origin's on the leader only.
-fn highest(asset: &Asset, config: Config) -> u64 {
+fn highest(asset: &Asset, config: StreamSettings) -> u64 {
     let is_empty_mirror = config.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
     let sequences = asset.replicas.iter().map(|replica| replica.sequence);
     sequences.max().filter(|_| !is_empty_mirror).unwrap_or(0)
@@ -362,7 +371,7 @@ fn hears_a_follower(leader: &Replica) -> bool {
 }
 
 /// Whether an asset has no leader, other than in the seconds in which its replicas still wait for a dead one.
-fn lacks_leader(asset: &Asset, census: &Census, is_replicated: bool) -> bool {
-    let waits = |own: &Replica| own.leader.is_some_and(|leader| !census.servers.contains_key(&leader));
+fn lacks_leader(asset: &Asset, snapshot: &AssetSnapshot, is_replicated: bool) -> bool {
+    let waits = |own: &Replica| own.leader.is_some_and(|leader| !snapshot.servers.contains_key(&leader));
     leader_of(asset, is_replicated).is_none() && !asset.replicas.iter().all(waits)
 }

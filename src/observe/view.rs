@@ -6,7 +6,6 @@
 //! set of replies does not depend on their order.
 
 mod ages;
-mod blackouts;
 mod changes;
 mod contact;
 mod group;
@@ -29,6 +28,7 @@ mod settled;
 mod sighting;
 mod stores;
 mod streak;
+mod total_outages;
 mod trackers;
 mod types;
 mod unheard;
@@ -39,7 +39,6 @@ use crate::observe::epoch::EpochData;
 use inconsistencies::Inconsistencies;
 
 pub use ages::HistoryTimes;
-pub(crate) use blackouts::{Blackout, Stage};
 pub use contact::TermLength;
 pub use healthy::healthy_group;
 pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
@@ -47,10 +46,11 @@ pub(crate) use history::{SavedRuns, is_possible_size};
 pub use load::{Growth, Load, Restart, Run};
 pub(crate) use mesh::MESH_MAX;
 pub(crate) use meta_health::{HealthReport, HealthRequest, MetaHealth};
-pub(crate) use remarks::{RemarkKind, Remarks, Scope};
-pub(crate) use restarts::{LOOP_WINDOW, Loop, Restarts};
-pub(crate) use stores::{Loss, Stored, Stores};
+pub(crate) use remarks::{RemarkKind, RemarkScope, Remarks};
+pub(crate) use restarts::{CrashLoop, LOOP_WINDOW, Restarts};
+pub(crate) use stores::{LostStores, StoreUsage, Stores};
 pub use streak::Streak;
+pub(crate) use total_outages::{OutageStage, TotalOutage};
 pub(crate) use trackers::ROUTE_TIMEOUT_MIN;
 pub(crate) use types::label;
 pub use types::{
@@ -84,7 +84,7 @@ pub(crate) fn merge_with_remarks(
     inconsistencies::flaws(gathered, &mut remarks);
     notes::of_epoch(gathered, &groups, rules, &mut remarks);
     for (key, text) in history.notes_on_domains() {
-        remarks.add(RemarkKind::Caveat, Scope::Group(key.clone()), text);
+        remarks.add(RemarkKind::Caveat, RemarkScope::Group(key.clone()), text);
     }
     let (servers, smallest_run) = servers(gathered);
     let mut view = ClusterView {
@@ -100,7 +100,7 @@ pub(crate) fn merge_with_remarks(
     };
     remarks.list_in(&mut view);
     history.stores.update(&view);
-    history.blackouts.update(&view);
+    history.total_outages.update(&view);
     (view, remarks)
 }
 

@@ -31,7 +31,7 @@ pub(crate) use version::{answers_in_lame_duck_mode, has_raftz, hides_write_error
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
 use fields::Flaws;
 use shapes::Object;
 
@@ -422,7 +422,7 @@ fn malformed(detail: &str, server: Option<Server>) -> Reject {
 
 /// Makes a text of a server or a parser printable and short enough for a log line.
 fn bounded(text: &str) -> String {
-    crate::name::printable(text).chars().take(200).collect()
+    crate::base::name::printable(text).chars().take(200).collect()
 }
 
 #[cfg(test)]

@@ -10,32 +10,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::assets::Assets;
-use crate::alert::{Alert, AlertTable, Identity, State};
-use crate::check::{self, Finding, Impact, Judgements, Severity, Subject, Verdict};
-use crate::decide::paged::Paged;
-use crate::event;
-use crate::event::heartbeat::worst_first;
-use crate::name::Name;
+use super::assets::AssetOverview;
+use crate::base::name::Name;
+use crate::decide::alert::{Alert, AlertTable, Identity, State};
+use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
+use crate::decide::paged::WatcherExplanations;
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView, Remarks};
-use crate::pipeline::{Outcome, Step};
+use crate::pipeline::{EpochResult, Step};
+use crate::publish::event;
+use crate::publish::event::heartbeat::worst_first;
 pub use status::Status;
 
 /// The assessment of a system.
 #[derive(Clone)]
 pub(crate) struct Assessment<'a> {
     pub(super) step: &'a Step,
-    pub(super) judgements: &'a Judgements,
+    pub(super) check_results: &'a CheckResults,
     pub(super) alerts: &'a AlertTable,
     /// What is known of streams and consumers. No verdict depends on it.
-    pub(super) assets: &'a Assets,
-    pub(super) paged: &'a Paged,
+    pub(super) assets: &'a AssetOverview,
+    pub(super) paged: &'a WatcherExplanations,
     system_name: Option<&'a str>,
     /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
     /// information is unknown, whatever is remembered.
     pub(crate) status: Status,
     /// The groups, ordered by key.
-    pub(super) groups: Vec<Group<'a>>,
+    pub(super) groups: Vec<GroupAssessment<'a>>,
     /// The open alerts, the worst first.
     pub(super) incidents: Vec<&'a Alert>,
     /// Why it is unknown for some peers or groups whether they are well.
@@ -44,7 +44,7 @@ pub(crate) struct Assessment<'a> {
 
 /// The assessment of a meta group.
 #[derive(Clone)]
-pub(super) struct Group<'a> {
+pub(super) struct GroupAssessment<'a> {
     pub(super) view: &'a GroupView,
     pub(super) epoch: &'a EpochFacts,
     pub(super) found: &'a [Finding],
@@ -56,7 +56,7 @@ pub(super) struct Group<'a> {
 
 /// A finding with its open alert applied.
 #[derive(Clone, Copy)]
-pub(super) struct Judged<'a> {
+pub(super) struct AssessedFinding<'a> {
     pub(super) finding: &'a Finding,
     pub(super) alert: Option<&'a Alert>,
     /// The state of the alert, if that is worse than what this epoch shows.
@@ -90,17 +90,17 @@ pub struct Counts {
 }
 
 impl<'a> Assessment<'a> {
-    pub(crate) fn new(outcome: &'a Outcome, alerts: &'a AlertTable) -> Self {
+    pub(crate) fn new(outcome: &'a EpochResult, alerts: &'a AlertTable) -> Self {
         Self {
             paged: &outcome.paged,
             system_name: outcome.system_name.as_deref(),
-            ..Self::of_parts(&outcome.step, &outcome.judgements, &outcome.remarks, alerts)
+            ..Self::of_parts(&outcome.step, &outcome.check_results, &outcome.remarks, alerts)
         }
     }
 
     pub(crate) fn of_parts(
         step: &'a Step,
-        judgements: &'a Judgements,
+        check_results: &'a CheckResults,
         remarks: &Remarks,
         alerts: &'a AlertTable,
     ) -> Self {
@@ -117,16 +117,19 @@ impl<'a> Assessment<'a> {
             let is_listed = group.authority.as_ref().is_some_and(|authority| authority.complete);
             let is_known = view.epoch.informative && is_listed && !found.is_empty();
             let status = least(warned.contains(&group.key), is_known);
-            let group = Group {
+            let group = GroupAssessment {
                 view: group,
                 epoch: &view.epoch,
                 found,
                 status,
                 alerts: alerted.contains(&group.key).then_some(alerts),
             };
-            Group { status: group.judged().map(|judged| judged.status).fold(status, Ord::max), ..group }
+            GroupAssessment {
+                status: group.judged().map(|judged| judged.status).fold(status, Ord::max),
+                ..group
+            }
         });
-        let mut groups: Vec<Group<'a>> = groups.collect();
+        let mut groups: Vec<GroupAssessment<'a>> = groups.collect();
         let status = least(!view.warnings.is_empty(), view.epoch.ended_normally() && !groups.is_empty());
         let mut status = groups.iter().map(|group| group.status).fold(status, Ord::max);
         // An alert counts even if this epoch does not show its subject.
@@ -139,10 +142,10 @@ impl<'a> Assessment<'a> {
         }
         let status = if view.epoch.informative { status } else { Status::Unknown };
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
-        let (assets, paged) = (Assets::NONE, Paged::NONE);
+        let (assets, paged) = (AssetOverview::NONE, WatcherExplanations::NONE);
         Self {
             step,
-            judgements,
+            check_results,
             alerts,
             assets,
             paged,
@@ -154,7 +157,7 @@ impl<'a> Assessment<'a> {
         }
     }
 
-    pub(crate) fn with_assets(self, assets: &'a Assets) -> Self {
+    pub(crate) fn with_assets(self, assets: &'a AssetOverview) -> Self {
         Self { assets, ..self }
     }
 
@@ -163,12 +166,12 @@ impl<'a> Assessment<'a> {
         self.groups.iter().filter(|group| group.status != Status::Ok).map(|group| &group.view.key)
     }
 
-    pub(super) fn group(&self, key: &Name) -> Option<&Group<'a>> {
+    pub(super) fn group(&self, key: &Name) -> Option<&GroupAssessment<'a>> {
         self.groups.get(self.groups.binary_search_by_key(&key, |group| &group.view.key).ok()?)
     }
 
     /// Returns what this epoch shows of the subject of an alert.
-    pub(super) fn of_alert(&self, alert: &Alert) -> Option<(&Group<'a>, Judged<'a>)> {
+    pub(super) fn of_alert(&self, alert: &Alert) -> Option<(&GroupAssessment<'a>, AssessedFinding<'a>)> {
         let Identity { check, group, peer } = &alert.identity;
         let group = self.group(group)?;
         let finding = group.found.iter().find(|finding| finding.peer == *peer && finding.check == *check)?;
@@ -177,34 +180,43 @@ impl<'a> Assessment<'a> {
 
     /// Returns the summary that an alert would be paged with now; `None` unless this epoch shows its fault.
     pub(super) fn page_summary(&self, alert: &Alert) -> Option<String> {
-        let (group, Judged { finding, .. }) = self.of_alert(alert)?;
+        let (group, AssessedFinding { finding, .. }) = self.of_alert(alert)?;
         if alert.state != State::Firing || finding.verdict != Verdict::Fault {
             return None;
         }
         let assets = self.assets.of_group(group.view.key.as_str()).map(|report| &report.impact);
-        let (judgement, now) = (self.judgements.of(finding), self.step.view.epoch.closed);
+        let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
         let paged = self.paged.of(finding).and_then(|paged| paged.page.clone());
         paged.or_else(|| {
-            event::page_summary(alert, &judgement, group.view, group.impact(), assets, self.system_name, now)
+            event::page_summary(
+                alert,
+                &check_result,
+                group.view,
+                group.impact(),
+                assets,
+                self.system_name,
+                now,
+            )
         })
     }
 
     /// Returns what is wrong with a whole group, without the reasons.
-    pub(super) fn group_headline(&self, group: &Group<'_>, judged: Judged<'_>) -> String {
-        let Judged { finding, alert, .. } = judged;
+    pub(super) fn group_headline(&self, group: &GroupAssessment<'_>, judged: AssessedFinding<'_>) -> String {
+        let AssessedFinding { finding, alert, .. } = judged;
         let diagnosis = alert.map_or(&[][..], |alert| &alert.diagnosis);
         let paged = self.paged.of(finding).and_then(|paged| paged.headline.clone());
         paged.unwrap_or_else(|| {
-            event::group_headline(finding.check, group.view, Some(&self.judgements.of(finding)), diagnosis)
+            event::group_headline(finding.check, group.view, Some(&self.check_results.of(finding)), diagnosis)
         })
     }
 
     /// Returns the groups, the worst first. Among equals, one that fails as a whole comes first, and then the
     /// one with the fewest failures left.
-    pub(super) fn ranked(&self) -> Vec<&Group<'a>> {
-        let mut ranked: Vec<&Group<'a>> = self.groups.iter().collect();
+    pub(super) fn ranked(&self) -> Vec<&GroupAssessment<'a>> {
+        let mut ranked: Vec<&GroupAssessment<'a>> = self.groups.iter().collect();
         ranked.sort_by_cached_key(|group| {
-            let fails = |judged: Judged<'_>| judged.status == group.status && judged.is_about_the_group();
+            let fails =
+                |judged: AssessedFinding<'_>| judged.status == group.status && judged.is_about_the_group();
             let margin = || (!group.judged().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
             (Reverse(group.status), (group.status != Status::Ok).then(margin))
         });
@@ -212,7 +224,7 @@ impl<'a> Assessment<'a> {
     }
 
     pub(super) fn counts(&self) -> Counts {
-        let sum = |of: fn(&Group<'_>) -> u64| self.groups.iter().map(of).sum();
+        let sum = |of: fn(&GroupAssessment<'_>) -> u64| self.groups.iter().map(of).sum();
         let servers = &self.step.view.servers;
         Counts {
             groups: self.groups.len() as u64,
@@ -236,8 +248,8 @@ fn least(is_warned: bool, is_known: bool) -> Status {
     }
 }
 
-impl<'a> Group<'a> {
-    pub(super) fn judge(&self, finding: &'a Finding) -> Judged<'a> {
+impl<'a> GroupAssessment<'a> {
+    pub(super) fn judge(&self, finding: &'a Finding) -> AssessedFinding<'a> {
         let alert =
             self.alerts.and_then(|alerts| alerts.get(&Identity::of(finding))).filter(|alert| alert.is_open());
         let firing = alert.filter(|alert| alert.state == State::Firing);
@@ -245,7 +257,7 @@ impl<'a> Group<'a> {
         let held = alert.filter(|_| known > finding.verdict).map(|alert| alert.state);
         let verdict = if held.is_some() && !finding.verdict.is_well() { known } else { finding.verdict };
         let severity = held.and(alert).or(firing).map_or(finding.severity, Alert::severity);
-        Judged {
+        AssessedFinding {
             finding,
             alert,
             held,
@@ -255,12 +267,12 @@ impl<'a> Group<'a> {
         }
     }
 
-    pub(super) fn judged(&self) -> impl Iterator<Item = Judged<'a>> {
+    pub(super) fn judged(&self) -> impl Iterator<Item = AssessedFinding<'a>> {
         self.found.iter().map(|finding| self.judge(finding))
     }
 
     /// Returns the peers, the worst first, then the leader, then by name. Those that META_001 judges come with it.
-    pub(super) fn peers(&self) -> Vec<(&'a PeerView, Option<Judged<'a>>)> {
+    pub(super) fn peers(&self) -> Vec<(&'a PeerView, Option<AssessedFinding<'a>>)> {
         let judged: BTreeMap<_, _> =
             check::peers_of(self.found).map(|finding| (finding.peer, self.judge(finding))).collect();
         let mut peers: Vec<_> =
@@ -283,7 +295,7 @@ impl<'a> Group<'a> {
     }
 }
 
-impl Judged<'_> {
+impl AssessedFinding<'_> {
     /// Whether it tells if the group as a whole can work.
     pub(super) fn is_about_the_group(&self) -> bool {
         self.finding.peer.is_none() && self.finding.about() == Subject::Membership

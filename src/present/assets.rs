@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use serde::Serialize;
 
 use crate::base::name::Name;
-use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, CatchUp, Harm};
+use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
 use crate::observe::view::ClusterView;
 
 /// How many lines a report gets.
@@ -13,7 +13,7 @@ const LINES_MAX: usize = 20;
 
 /// The streams and consumers of the groups about which something is known, the most affected first.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Assets {
+pub(crate) struct AssetOverview {
     assets: Vec<GroupAssets>,
     #[serde(skip)]
     of_several_groups: bool,
@@ -37,7 +37,7 @@ struct Progress {
     summary: String,
 }
 
-impl Assets {
+impl AssetOverview {
     /// Nothing is known about any group.
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
 
@@ -67,13 +67,13 @@ impl Assets {
     fn sentences(&self, except: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
         let sentences = self.assets.iter().flat_map(move |one| {
             let group = if self.of_several_groups { format!("{}: ", one.group) } else { String::new() };
-            let named = |harm| {
-                let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(harm));
+            let named = |availability| {
+                let assets = one.impact.worst.iter().filter(|asset| asset.state == Some(availability));
                 assets.map(ToString::to_string).reduce(|all, name| all + ", " + &name)
             };
             // What is only degraded is named if nothing is down.
-            let degraded = || named(Harm::Degraded).map(|names| ("at risk", Some(names)));
-            let worst = named(Harm::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
+            let degraded = || named(Availability::Degraded).map(|names| ("at risk", Some(names)));
+            let worst = named(Availability::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);

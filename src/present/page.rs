@@ -4,8 +4,8 @@
 //! terminal and reloads itself.
 
 use crate::present::report::words::{VERDICTS, WITNESSES};
-use crate::screen::{Size, Viewer};
-use crate::status::SystemStatus;
+use crate::present::screen::{Size, Viewer};
+use crate::present::status::SystemStatus;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! The peers of a group as a table, for `view` with and without `--watch`.
 
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::present::report::style::{Tone, width};
 use crate::present::report::words::{VERDICTS, WITNESSES, for_people};
+use crate::present::status::PeerStatus;
 use crate::present::text::line::{Line, Span, filled};
-use crate::report::style::{Tone, width};
-use crate::status::PeerStatus;
 
 /// The space between two columns.
 const GAP: usize = 2;
@@ -18,12 +18,12 @@ struct Column {
     head: &'static str,
     /// Its turn to be dropped if there is no room, the highest first; 0 is never dropped.
     goes: u8,
-    kind: Kind,
+    kind: ColumnKind,
     cell: fn(&PeerStatus) -> String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ColumnKind {
     Plain,
     /// It has the colour of the verdict.
     Coloured,
@@ -32,13 +32,13 @@ enum Kind {
 }
 
 const COLUMNS: [Column; 7] = [
-    Column { head: "PEER", goes: 0, kind: Kind::Coloured, cell: PeerStatus::label },
-    Column { head: "ID", goes: 0, kind: Kind::Printed, cell: |peer| peer.id.clone() },
-    Column { head: "CLUSTER", goes: 3, kind: Kind::Plain, cell: |peer| or_dash(peer.cluster.as_ref()) },
-    Column { head: "STATE", goes: 1, kind: Kind::Plain, cell: |peer| peer.state.clone() },
-    Column { head: "CONTACT", goes: 2, kind: Kind::Plain, cell: |peer| peer.contact.clone() },
-    Column { head: "LAG", goes: 4, kind: Kind::Plain, cell: |peer| or_dash(peer.lag) },
-    Column { head: "VERDICT", goes: 0, kind: Kind::Coloured, cell: verdict },
+    Column { head: "PEER", goes: 0, kind: ColumnKind::Coloured, cell: PeerStatus::label },
+    Column { head: "ID", goes: 0, kind: ColumnKind::Printed, cell: |peer| peer.id.clone() },
+    Column { head: "CLUSTER", goes: 3, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.cluster.as_ref()) },
+    Column { head: "STATE", goes: 1, kind: ColumnKind::Plain, cell: |peer| peer.state.clone() },
+    Column { head: "CONTACT", goes: 2, kind: ColumnKind::Plain, cell: |peer| peer.contact.clone() },
+    Column { head: "LAG", goes: 4, kind: ColumnKind::Plain, cell: |peer| or_dash(peer.lag) },
+    Column { head: "VERDICT", goes: 0, kind: ColumnKind::Coloured, cell: verdict },
 ];
 
 fn or_dash(value: Option<impl ToString>) -> String {
@@ -68,7 +68,7 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>, with_evidence:
         cells.max().unwrap_or(0).max(column.head.len())
     };
     let mut shown: Vec<(&Column, usize)> = COLUMNS.iter().map(|column| (column, widest(column))).collect();
-    shown.retain(|(column, _)| screen.is_none() || column.kind != Kind::Printed);
+    shown.retain(|(column, _)| screen.is_none() || column.kind != ColumnKind::Printed);
     let total = |shown: &[(&Column, usize)]| shown.iter().map(|(_, wide)| wide + GAP).sum::<usize>();
     while total(&shown) > columns {
         let first = shown.iter().enumerate().filter(|(_, (column, _))| column.goes > 0);
@@ -86,7 +86,7 @@ pub(super) fn table(peers: &[&PeerStatus], screen: Option<usize>, with_evidence:
         for (column, wide) in &shown {
             let text = cell(column, peer);
             line.push(None, "  ");
-            line.push((column.kind == Kind::Coloured).then_some(tone), &text);
+            line.push((column.kind == ColumnKind::Coloured).then_some(tone), &text);
             line.push(None, &" ".repeat(wide - width(&text)));
         }
         lines.push(trimmed(line.cut(columns)));

@@ -21,7 +21,7 @@ use serde::Serialize;
 
 pub use super::assessment::Status;
 use super::assessment::{Assessment, reasons};
-use super::assets::Assets;
+use super::assets::AssetOverview;
 pub use super::table;
 pub use super::text::style;
 use crate::publish::event::EventEpoch;
@@ -37,7 +37,7 @@ pub(crate) struct Report<'a> {
     #[serde(flatten)]
     pub(crate) check: &'a CheckReport,
     #[serde(flatten)]
-    pub(crate) assets: &'a Assets,
+    pub(crate) assets: &'a AssetOverview,
 }
 
 /// A verdict with its findings, in words and numbers.

@@ -13,22 +13,22 @@ const UNBROKEN: &str = "\u{a0}";
 
 /// What the runbook says about one alert or task.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct RunbookEntry {
     pub(crate) code: &'static str,
     pub(crate) title: &'static str,
     body: &'static str,
 }
 
 /// Returns the entries in the order of the page.
-pub(crate) fn entries() -> impl Iterator<Item = Entry> {
+pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
     PAGE.split("\n## ").skip(1).filter_map(|section| {
         let (heading, body) = section.split_once('\n')?;
         let (code, title) = heading.trim_end().split_once(": ")?;
-        Some(Entry { code, title, body })
+        Some(RunbookEntry { code, title, body })
     })
 }
 
-impl Entry {
+impl RunbookEntry {
     /// Returns the heading and the text of each part about causes.
     fn parts(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.body.split("\n### ").skip(1).filter_map(|part| part.split_once('\n'))

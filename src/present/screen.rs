@@ -11,11 +11,11 @@ mod layout;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::name::printable;
-use crate::report::Status;
-use crate::report::style::{Tone, ago};
-use crate::stamp::parse_wall_ns;
-use crate::status::SystemStatus;
+use crate::base::name::printable;
+use crate::base::stamp::parse_wall_ns;
+use crate::present::report::Status;
+use crate::present::report::style::{Tone, ago};
+use crate::present::status::SystemStatus;
 
 pub use super::text::line::{Line, Span};
 use super::text::line::{filled, whole_parts};

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::assets::Assets;
+use super::assets::AssetOverview;
 use super::page;
 use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
-use crate::alert::AlertTable;
-use crate::check::{self, Severity};
-use crate::event::Extended;
-use crate::publish::history::Excerpt;
+use crate::decide::alert::AlertTable;
+use crate::decide::check::{self, Severity};
+use crate::publish::event::Extended;
+use crate::publish::history::HistoryReply;
 
 /// What is served.
 #[derive(Debug, Default)]
-pub(crate) struct Served {
+pub(crate) struct StatusDocument {
     pub(crate) status: Option<SystemStatus>,
-    pub(crate) more: More,
+    pub(crate) more: ExtraStatusFields,
     /// What the active watcher shows. It stands in for a missing status, but never for metrics.
-    pub(crate) relayed: Option<Arc<Relayed>>,
+    pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
     /// The groups and ids of the peers whose META_001 is critical.
     pub(crate) critical: BTreeSet<(String, String)>,
@@ -32,16 +32,16 @@ pub(crate) struct Served {
 
 /// The fields that the document has beyond those of [`SystemStatus`].
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct More {
+pub(crate) struct ExtraStatusFields {
     #[serde(flatten)]
-    pub(crate) assets: Assets,
-    pub(crate) history: Option<Excerpt>,
-    pub(crate) watchers: Vec<Watcher>,
+    pub(crate) assets: AssetOverview,
+    pub(crate) history: Option<HistoryReply>,
+    pub(crate) watchers: Vec<ListedWatcher>,
 }
 
 /// One of the watchers of a system, by its last message.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Watcher {
+pub(crate) struct ListedWatcher {
     pub(crate) instance: String,
     pub(crate) name: String,
     /// `null` if it does not tell.
@@ -55,12 +55,12 @@ pub(crate) struct Watcher {
 
 /// The page of the active watcher, as it is sent to a reserve.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Relayed {
+pub(crate) struct RelayedStatus {
     document: Map<String, Value>,
     text: String,
 }
 
-/// Returns the value of [`Served::critical`]. It follows the alerts alone, so that a standby never calls a
+/// Returns the value of [`StatusDocument::critical`]. It follows the alerts alone, so that a standby never calls a
 /// planned stop critical before the active watcher has decided.
 pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> {
     let critical =
@@ -72,7 +72,7 @@ pub(crate) fn critical_peers(alerts: &AlertTable) -> BTreeSet<(String, String)> 
         .collect()
 }
 
-impl Served {
+impl StatusDocument {
     /// Returns the document for `/status.json` and `/events`: one line, which is `null` if there is no status.
     pub(crate) fn document(&self) -> String {
         let Some((relayed, own)) = self.relayed.as_ref().zip(self.numbers.clone()) else {
@@ -109,9 +109,9 @@ impl Served {
     }
 
     /// Returns the own page for reserves; `None` without a status.
-    pub(crate) fn to_relay(&self, now_ns: i64) -> Option<Relayed> {
+    pub(crate) fn to_relay(&self, now_ns: i64) -> Option<RelayedStatus> {
         let Ok(Value::Object(document)) = serde_json::to_value(self.own()) else { return None };
-        Some(Relayed { document, text: self.text(now_ns) })
+        Some(RelayedStatus { document, text: self.text(now_ns) })
     }
 
     /// Returns the metrics that do not depend on the time of the scrape.

@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::advice::Advice;
-use crate::check::{Cause, CauseKind, Grounds, Verdict};
-use crate::diagnosis::Diagnosis;
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{Evidence, Monitor};
-use crate::report::Status;
+use crate::decide::advice::Advice;
+use crate::decide::check::{Cause, CauseKind, Grounds, Verdict};
+use crate::decide::diagnosis::Diagnosis;
+use crate::present::report::Status;
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{Evidence, Monitor};
 
 pub use super::assessment::Counts;
 pub use super::page;

@@ -2,18 +2,18 @@
 
 use serde::Serialize;
 
-use super::assessment::{Assessment, Group, Status, reasons};
+use super::assessment::{Assessment, GroupAssessment, Status, reasons};
 use super::peers;
 use super::report::words::no_answer;
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
 use super::text::style::{Cell, Style, Tone, ago, columns};
-use crate::check::Finding;
+use crate::base::name::{join_some, printable, thousands};
 pub use crate::compat::present::table_report as report;
-use crate::event::snapshot::part;
-use crate::event::{self, Snapshot};
-use crate::name::{join_some, printable, thousands};
-use crate::view::{ClusterView, GroupView, Part};
+use crate::decide::check::Finding;
+use crate::observe::view::{ClusterView, GroupView, Part};
+use crate::publish::event::snapshot::part;
+use crate::publish::event::{self, Snapshot};
 
 /// The largest number of servers, opinions or problems in a list.
 const LISTED_MAX: usize = 200;
@@ -29,7 +29,7 @@ pub enum Shown {
 
 impl Shown {
     /// The report may have a watcher's alerts about a group that looks well at the moment.
-    fn includes(self, group: &Group<'_>, report: &CheckReport) -> bool {
+    fn includes(self, group: &GroupAssessment<'_>, report: &CheckReport) -> bool {
         self == Self::All
             || group.status != Status::Ok
             || report.bad().any(|finding| finding.held.is_some() && finding.group == group.view.key.as_str())
@@ -38,7 +38,7 @@ impl Shown {
 
 /// The view as JSON, with the verdict and the problems as `check` gives them.
 #[derive(Serialize)]
-pub(crate) struct Document {
+pub(crate) struct ViewDocument {
     #[serde(flatten)]
     snapshot: Snapshot,
     status: Status,
@@ -53,7 +53,7 @@ pub(crate) fn problems(assessment: &Assessment<'_>) -> CheckReport {
     CheckReport::from_status(Status::Warning, assessment, 0)
 }
 
-pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: Shown) -> Document {
+pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: Shown) -> ViewDocument {
     let Assessment { step, alerts, .. } = *assessment;
     let groups =
         assessment.groups.iter().filter(|group| shown.includes(group, &report)).map(|group| group.view);
@@ -63,7 +63,7 @@ pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: 
     let snapshot =
         Snapshot::of_groups(groups, &step.view, &step.findings, alerts, &step.heartbeat.monitor, verdict);
     let CheckReport { status, summary, findings, warnings, notes, .. } = report;
-    Document { snapshot, status, summary, findings, warnings, notes }
+    ViewDocument { snapshot, status, summary, findings, warnings, notes }
 }
 
 /// Returns the table. If there are more than a few groups, each gets one line.
@@ -88,7 +88,7 @@ pub(crate) fn render(
     format!("{status}  {summary}\n{assets}\n{body}{}{}", outsiders(view, style), trouble(view, style))
 }
 
-fn group_table(group: &Group<'_>, report: &CheckReport, shown: Shown, style: Style) -> String {
+fn group_table(group: &GroupAssessment<'_>, report: &CheckReport, shown: Shown, style: Style) -> String {
     let mut text = format!("{}\n  {}\n", style.paint(Tone::Strong, &heading(group.view)), numbers(group));
     let all = group_status(group, usize::MAX, 0).peers;
     let listed: Vec<&PeerStatus> =
@@ -109,7 +109,7 @@ fn group_table(group: &Group<'_>, report: &CheckReport, shown: Shown, style: Sty
 }
 
 /// Returns one line for each group, with a hint how to see one of them.
-fn overview(groups: &[&Group<'_>], assessment: &Assessment<'_>, style: Style) -> String {
+fn overview(groups: &[&GroupAssessment<'_>], assessment: &Assessment<'_>, style: Style) -> String {
     let well = assessment.groups.iter().filter(|group| group.status == Status::Ok).count();
     let head = style.paint(Tone::Strong, &format!("{} of the groups are healthy", thousands(well as u64)));
     let heads = ["GROUP", "LEADER", "PEERS", "ONLINE", "LEFT", "ANSWER", "VERDICT"];
@@ -158,7 +158,7 @@ fn heading(group: &GroupView) -> String {
     format!("meta group {}{domain}{clusters}{leader}", group.key)
 }
 
-fn numbers(group: &Group<'_>) -> String {
+fn numbers(group: &GroupAssessment<'_>) -> String {
     let asked = if group.view.peers.iter().any(|peer| reasons::was_not_asked(group.epoch, peer)) {
         "asked"
     } else {

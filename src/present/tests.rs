@@ -5,26 +5,26 @@ mod paged;
 use std::time::Duration;
 
 use super::assessment::Assessment;
-use super::assets::Assets;
+use super::assets::AssetOverview;
 use super::report::selection::ChosenGroups;
 use super::report::style::Style;
 use super::report::{CheckReport, Report, nagios, prometheus, text};
 use super::status::{Limits, StatusContext, SystemStatus};
 use super::table::{self, Shown};
 use crate::base::name::Name;
-use crate::observe::census::fixture::World;
-use crate::observe::view::{RemarkKind, Scope};
-use crate::pipeline::{Outcome, Pipeline, Settings};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::view::{RemarkKind, RemarkScope};
+use crate::pipeline::{EpochResult, Pipeline, Settings};
 use crate::publish::event::Monitor;
 
 const HURT: &str = "1 stream unavailable";
 
 /// Returns the state after `s3` has been dead for this long. It held the only replica of a stream.
-fn outage(lasts: Duration) -> (Pipeline, Outcome) {
+fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "m".into() };
-    let (mut world, mut pipeline) = (World::new(3, &[("R1", &[3])]), Pipeline::new(settings));
+    let (mut world, mut pipeline) = (FakeCluster::new(3, &[("R1", &[3])]), Pipeline::new(settings));
     let end = world.now.plus(lasts);
     loop {
         let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
@@ -32,9 +32,9 @@ fn outage(lasts: Duration) -> (Pipeline, Outcome) {
         if now.has_reached(end) {
             return (pipeline, outcome);
         }
-        if let Some(survey) = pipeline.keeper().due(&outcome.step.view, now) {
-            let census = world.census(survey.begin(now), &survey.targets);
-            pipeline.keeper().surveyed(survey.finish(&census, &census), now);
+        if let Some(refresh) = pipeline.keeper().due(&outcome.step.view, now) {
+            let snapshot = world.snapshot(refresh.begin(now), &refresh.targets);
+            pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
         }
         world.dead.insert(3);
     }
@@ -51,7 +51,7 @@ fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroup
 #[test]
 fn every_output_has_the_impact_right_after_its_verdict() {
     let (pipeline, outcome) = outage(Duration::from_secs(10));
-    let (assets, plain) = (&Assets::new(&outcome.assets, &outcome.step.view), Style::new(false));
+    let (assets, plain) = (&AssetOverview::new(&outcome.assets, &outcome.step.view), Style::new(false));
     let assessment = Assessment::new(&outcome, pipeline.alert_table()).with_assets(assets);
     let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
     for page in [
@@ -75,7 +75,7 @@ fn every_output_has_the_impact_right_after_its_verdict() {
 fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
     let (pipeline, mut outcome) = outage(Duration::ZERO);
     for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
-        outcome.remarks.add(RemarkKind::Note, Scope::Group(Name::new(group)), says.to_owned());
+        outcome.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
     }
     outcome.remark(RemarkKind::Caveat, "about everything".to_owned());
     let chosen = ChosenGroups::new(&["default".to_owned()]);

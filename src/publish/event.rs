@@ -19,19 +19,19 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::advice::{Advice, shell_quoted};
-use crate::alert::{Reason, State};
-use crate::check::{Cause, Grounds, Measure, Severity};
-use crate::diagnosis::Diagnosis;
-use crate::name::{printable, subject_token};
+use crate::base::name::{printable, subject_token};
+use crate::decide::advice::{Advice, shell_quoted};
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::{Cause, Grounds, Measure, Severity};
+use crate::decide::diagnosis::Diagnosis;
 
-pub use crate::compat::pipeline::judgement::{alert_event, explain};
+pub use crate::compat::pipeline::check_result::{alert_event, explain};
 pub(crate) use build::build;
 pub use build::{EventContext, event_group};
 pub(crate) use build::{event_epoch, evidence, opinion, page_summary};
 pub(crate) use details::{Details, Extended};
 pub use explain::Explained;
-pub(crate) use explain::explain_judgement;
+pub(crate) use explain::explain_check_result;
 pub use heartbeat::Heartbeat;
 pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;

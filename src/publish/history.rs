@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alert::AlertTable;
-use crate::check::Severity;
-use crate::event::Outgoing;
-use crate::stamp::{Stamp, parse_wall_ns};
-pub(crate) use record::{Description, Record};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::alert::AlertTable;
+use crate::decide::check::Severity;
+use crate::publish::event::Outgoing;
+pub(crate) use record::{Description, IncidentRecord};
 
 /// How many incidents are kept ...
 const RECORDS_MAX: usize = 1_000;
@@ -31,29 +31,29 @@ const ENVELOPE_BYTES: usize = 256;
 /// The open and closed incidents, by their ids.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct IncidentLog {
-    incidents: BTreeMap<String, Record>,
+    incidents: BTreeMap<String, IncidentRecord>,
 }
 
 /// A request for the history.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Query {
+pub(crate) struct HistoryQuery {
     /// Leave out what ended before this: an RFC 3339 time, or a duration such as `24h`.
     pub(crate) since: Option<String>,
     /// List only incidents whose events are kept, with these.
     pub(crate) events: bool,
 }
 
-/// The reply to a [`Query`].
+/// The reply to a [`HistoryQuery`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Excerpt {
+pub(crate) struct HistoryReply {
     v: u32,
     /// The clock of the watcher.
     pub(crate) timestamp: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) system: Option<String>,
     /// The oldest first.
-    pub(crate) incidents: Vec<Record>,
+    pub(crate) incidents: Vec<IncidentRecord>,
     /// How many of the least severe incidents did not fit into the message.
     pub(crate) left_out: usize,
 }
@@ -61,12 +61,12 @@ pub(crate) struct Excerpt {
 /// The text names no moment.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("write a duration like 24h, or a time like 2026-01-31T22:00:00Z")]
-pub(crate) struct NoMoment;
+pub(crate) struct InvalidTime;
 
-/// Returns the moment that [`Query::since`] names, in nanoseconds since 1970.
-pub(crate) fn since_ns(text: &str, now: Stamp) -> Result<i64, NoMoment> {
+/// Returns the moment that [`HistoryQuery::since`] names, in nanoseconds since 1970.
+pub(crate) fn since_ns(text: &str, now: Stamp) -> Result<i64, InvalidTime> {
     let ago = || humantime::parse_duration(text).ok().map(|duration| ago_ns(duration, now));
-    parse_wall_ns(text).or_else(ago).ok_or(NoMoment)
+    parse_wall_ns(text).or_else(ago).ok_or(InvalidTime)
 }
 
 /// Returns the moment this long before `now`, in nanoseconds since 1970.
@@ -80,7 +80,7 @@ impl IncidentLog {
         let known = self.incidents.get(&outgoing.event.incident);
         let is_news = known.is_none_or(|known| known.seq < outgoing.event.seq);
         if is_news {
-            self.add(Record::of(outgoing));
+            self.add(IncidentRecord::of(outgoing));
         }
         is_news
     }
@@ -90,7 +90,7 @@ impl IncidentLog {
         other.incidents.into_values().for_each(|record| self.add(record));
     }
 
-    fn add(&mut self, record: Record) {
+    fn add(&mut self, record: IncidentRecord) {
         let record = match self.incidents.remove(&record.incident) {
             Some(known) => known.joined(record),
             None => record,
@@ -108,7 +108,7 @@ impl IncidentLog {
                 known.ended.is_some() && known.seq < alert.open_sequence()
             });
             if is_lacking {
-                self.add(Record::of_alert(alert, alerts.announced_cause(&alert.identity), now));
+                self.add(IncidentRecord::of_alert(alert, alerts.announced_cause(&alert.identity), now));
                 changed = true;
             }
         }
@@ -137,7 +137,7 @@ impl IncidentLog {
             }
         }
         self.incidents.retain(|id, record| !parts.contains(id) && record.lasted_until(ago_ns(KEPT_FOR, now)));
-        let mut records: Vec<Record> = std::mem::take(&mut self.incidents).into_values().collect();
+        let mut records: Vec<IncidentRecord> = std::mem::take(&mut self.incidents).into_values().collect();
         records.sort_by_cached_key(|record| Reverse(worth(record)));
         records.truncate(RECORDS_MAX);
         let (mut open, mut closed) = (0, 0);
@@ -153,8 +153,8 @@ impl IncidentLog {
         }
     }
 
-    fn worst_first(&self) -> Vec<&Record> {
-        let mut records: Vec<&Record> = self.incidents.values().collect();
+    fn worst_first(&self) -> Vec<&IncidentRecord> {
+        let mut records: Vec<&IncidentRecord> = self.incidents.values().collect();
         records.sort_by_cached_key(|record| Reverse(worth(record)));
         records
     }
@@ -162,11 +162,11 @@ impl IncidentLog {
     /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
     pub(crate) fn excerpt(
         &self,
-        query: &Query,
+        query: &HistoryQuery,
         limit: usize,
         system: Option<&str>,
         now: Stamp,
-    ) -> Result<Excerpt, NoMoment> {
+    ) -> Result<HistoryReply, InvalidTime> {
         let since = query.since.as_deref().map_or(Ok(i64::MIN), |since| since_ns(since, now))?;
         let mut wanted = self.worst_first();
         wanted.retain(|record| record.lasted_until(since) && !(query.events && record.events.is_empty()));
@@ -182,7 +182,7 @@ impl IncidentLog {
         }
         incidents.sort_by(|one, other| one.since.cmp(&other.since));
         let left_out = wanted.len() - incidents.len();
-        Ok(Excerpt {
+        Ok(HistoryReply {
             v: 1,
             timestamp: now.to_string(),
             system: system.map(str::to_owned),
@@ -193,7 +193,7 @@ impl IncidentLog {
 }
 
 /// How much is lost with an incident.
-fn worth(record: &Record) -> (Severity, bool, bool, Option<i64>) {
+fn worth(record: &IncidentRecord) -> (Severity, bool, bool, Option<i64>) {
     (record.worst.severity, record.is_open(), record.worst.fired, parse_wall_ns(&record.updated))
 }
 

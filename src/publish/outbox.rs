@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alert::State;
-use crate::check::Severity;
-use crate::event::Outgoing;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::Outgoing;
 
 mod stages;
 
@@ -46,13 +46,13 @@ pub struct Dispatched {
 
 /// How much is lost with an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Worth {
+struct DropPriority {
     severity: Severity,
     is_newest: bool,
     is_open: bool,
 }
 
-impl Worth {
+impl DropPriority {
     fn of(Outgoing { event, .. }: &Outgoing, is_newest: bool) -> Self {
         Self { severity: event.severity, is_newest, is_open: is_newest && event.state != State::Resolved }
     }
@@ -87,7 +87,7 @@ pub struct Outbox {
     /// The places of events with a newer event of the same incident.
     superseded: BTreeSet<u64>,
     /// The places of all events, in the order in which they are given up.
-    by_worth: BTreeSet<(Worth, u64)>,
+    by_worth: BTreeSet<(DropPriority, u64)>,
     stages: Stages,
     /// Queued events without an earlier event of the same incident.
     ready: BTreeSet<u64>,
@@ -370,7 +370,7 @@ impl Outbox {
         }
         // Dropping the previous event may have removed the incident, so look it up again.
         self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
-        self.by_worth.insert((Worth::of(&outgoing, true), place));
+        self.by_worth.insert((DropPriority::of(&outgoing, true), place));
         self.by_id.insert(outgoing.event.id.clone(), place);
         let entry = Entry { outgoing, stage, repeat_at, failures: 0, refused: false };
         self.entries.insert(place, entry);
@@ -397,8 +397,8 @@ impl Outbox {
             Stage::Parked { .. } if entry.refused => self.drop_one(place, Loss::Superseded),
             Stage::Held | Stage::Queued | Stage::InFlight { .. } | Stage::Parked { .. } => {
                 self.superseded.insert(place);
-                self.by_worth.remove(&(Worth::of(&entry.outgoing, true), place));
-                self.by_worth.insert((Worth::of(&entry.outgoing, false), place));
+                self.by_worth.remove(&(DropPriority::of(&entry.outgoing, true), place));
+                self.by_worth.insert((DropPriority::of(&entry.outgoing, false), place));
             }
         }
     }
@@ -438,7 +438,7 @@ impl Outbox {
         self.stages.remove(place, entry.stage);
         self.ready.remove(&place);
         let is_newest = !self.superseded.remove(&place);
-        self.by_worth.remove(&(Worth::of(&entry.outgoing, is_newest), place));
+        self.by_worth.remove(&(DropPriority::of(&entry.outgoing, is_newest), place));
         self.by_id.remove(&entry.outgoing.event.id);
         let incident = &entry.outgoing.event.incident;
         if let Some(places) = self.incidents.get_mut(incident) {

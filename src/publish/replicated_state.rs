@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alert::{Alert, AlertTable, SavedAlert};
-use crate::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
-use crate::name::subject_token;
-use crate::stamp::{Stamp, parse_wall_ns};
-use crate::view::{SavedHistory, read_leniently};
+use crate::base::name::subject_token;
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::alert::{Alert, AlertTable, SavedAlert};
+use crate::observe::view::{SavedHistory, read_leniently};
+use crate::publish::event::{AlertEvent, Details, Extended, Outgoing, SEQ_MAX};
 
 /// The largest number of events in a state. The newest ones are kept.
 const WAITING_MAX: usize = 10_000;

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::name::base62;
-use crate::stamp::Stamp;
-use crate::view::ClusterView;
+use crate::base::name::base62;
+use crate::base::stamp::Stamp;
+use crate::observe::view::ClusterView;
 
 /// The longest id, in bytes.
 pub const SYSTEM_MAX: usize = 64;

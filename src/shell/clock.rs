@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// How many milliseconds the host must sleep for it to be noticed.
 const SLEEP_MIN_MS: u64 = 100;

@@ -15,10 +15,10 @@ pub(crate) mod forward;
 mod health;
 mod history;
 mod impact;
+mod invocation;
 mod listen;
-mod look;
+mod observe;
 mod ok_to_stop;
-mod place;
 mod planned;
 mod record;
 pub(crate) mod replay;
@@ -41,7 +41,7 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectFlags, Env};
 use crate::shell::service_manager::StatusLine;
 use crate::shell::terminal::report::{self, Out};
-use place::Place;
+use invocation::Invocation;
 
 #[derive(Debug, Parser)]
 #[command(name = "metawatch", version = VERSION, about, after_long_help = help::TOP_LONG)]
@@ -146,26 +146,26 @@ impl Action {
         if matches!(self, Self::Check(_) | Self::OkToStop(_)) { cli::UNKNOWN } else { 1 }
     }
 
-    fn run(self, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+    fn run(self, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
         match self {
             #[cfg(unix)]
             Self::Demo { keep } => demo::run(keep, out).map(|()| 0),
-            Self::Run(args) => run::run(&args, place).map(|()| 0),
-            Self::Doctor(args) => doctor::examine(&args, place, out),
-            Self::Check(args) => check::run(&args, place, out),
-            Self::View(args) => view::run(&args, place, out).map(|()| 0),
-            Self::Replay(args) => replay::run(&args, place, out).map(|()| 0),
-            Self::Listen(flags) => listen::run(&place.config()?, &flags, place.quiet, out),
-            Self::Forward(args) => forward::run(*args, place, out),
-            Self::Impact(args) => impact::run(&args, place, out),
-            Self::OkToStop(args) => ok_to_stop::run(args, place, out),
-            Self::History(args) => history::run(args, place, out),
+            Self::Run(args) => run::run(&args, invocation).map(|()| 0),
+            Self::Doctor(args) => doctor::examine(&args, invocation, out),
+            Self::Check(args) => check::run(&args, invocation, out),
+            Self::View(args) => view::run(&args, invocation, out).map(|()| 0),
+            Self::Replay(args) => replay::run(&args, invocation, out).map(|()| 0),
+            Self::Listen(flags) => listen::run(&invocation.config()?, &flags, invocation.quiet, out),
+            Self::Forward(args) => forward::run(*args, invocation, out),
+            Self::Impact(args) => impact::run(&args, invocation, out),
+            Self::OkToStop(args) => ok_to_stop::run(args, invocation, out),
+            Self::History(args) => history::run(args, invocation, out),
             Self::Example(args) => example::run(args, out),
             Self::Explain(args) => explain::run(args, out),
             Self::Schema => out.write(&json::document(&AlertEvent::schema(), true)?).map(|()| 0),
             Self::Completions { shell } => out.write(&docs::completions(shell)).map(|()| 0),
             Self::Man => out.write(&docs::manual()?).map(|()| 0),
-            Self::InstallDocs { prefix } => docs::install(prefix, place.env, out).map(|()| 0),
+            Self::InstallDocs { prefix } => docs::install(prefix, invocation.env, out).map(|()| 0),
         }
     }
 }
@@ -187,12 +187,12 @@ pub fn main(words: &[OsString], env: &Env) -> u8 {
 
 /// Runs the command that was given, and returns the exit code.
 pub(crate) fn execute(CommandLine { action, connect, output }: CommandLine, env: &Env) -> u8 {
-    let place = Place { connect: &connect, env, quiet: output.quiet };
+    let invocation = Invocation { connect: &connect, env, quiet: output.quiet };
     let mut out = Out::stdout(output.color, env);
     let failure_code = action.as_ref().map_or(1, Action::failure_code);
     let is_service = matches!(action, Some(Action::Run(_) | Action::Forward(_)));
     let done = match action {
-        Some(action) => action.run(&place, &mut out),
+        Some(action) => action.run(&invocation, &mut out),
         None => out.write(&with_brief_help(command_line()).render_help().to_string()).map(|()| 0),
     };
     done.and_then(|code| out.flush().map(|()| code)).unwrap_or_else(|failure| {

@@ -1,7 +1,7 @@
 //! Carries out the effects that the daemon ([`crate::daemon`]) asks for. Each effect runs in its own task or
 //! thread and reports back with a wake. The loop itself waits only for the next wake.
 
-mod annex_files;
+mod aux_state_files;
 mod epochs;
 mod page;
 
@@ -15,37 +15,37 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 use tracing::Span;
 
-use crate::alert::{Reason, State};
-use crate::check::Severity;
 pub use crate::compat::shell::daemon::run;
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::Severity;
 use crate::decide::impact::InventoryOptions;
-use crate::epoch::Plan;
-use crate::event::AlertEvent;
+use crate::observe::epoch::Plan;
 use crate::pipeline::Settings;
-use crate::replicated_state::ReplicatedState;
+use crate::publish::event::AlertEvent;
+use crate::publish::replicated_state::ReplicatedState;
+use crate::publish::system::SystemId;
 use crate::shell::clock::Clock;
-use crate::shell::collect::CollectorOptions;
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Operation, Retry, connect_reporting};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::follow_up::FollowUpTask;
+use crate::shell::files::record::{Recorder, Rotation};
+use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
 use crate::shell::http::HttpOptions;
+use crate::shell::nats::collect::CollectorOptions;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Link, LinkEvent, Operation, Retry, connect_reporting};
+use crate::shell::nats::follow_up::FollowUpTask;
 use crate::shell::nats::gate_reports::GateReports;
 use crate::shell::nats::inventory::InventoryTasks;
+use crate::shell::nats::peer_channel::PeerChannel;
 use crate::shell::nats::poller::Poller;
-use crate::shell::peer_channel::PeerChannel;
-use crate::shell::publish::{AlertConnection, Mode, Publisher, PublisherReport};
-use crate::shell::record::{Recorder, Rotation};
-use crate::shell::service::{Request, Requests, Rounds, Service};
+use crate::shell::nats::publish::{AlertConnection, Mode, Publisher, PublisherReport};
+use crate::shell::nats::service::{Request, Requests, Rounds, Service};
 use crate::shell::service_manager::{NotifyOptions, ServiceManager};
-use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
-use crate::system::SystemId;
 use crate::watcher::daemon::{
     Config, Daemon, Effect, Input, Level, Line, LinkNews, LossKind, Options, Output, Wake,
 };
-use annex_files::AnnexFiles;
-use epochs::{EpochReport, Epochs};
-use page::{Page, TURN_MAX};
+use aux_state_files::AuxStateFiles;
+use epochs::{EpochReport, EpochTask};
+use page::{StatusPage, TURN_MAX};
 
 /// How long it may take to close the recording and the connection at the end, and to offer the micro service
 /// on one connection.
@@ -108,7 +108,7 @@ pub(crate) async fn watch(
     let clock = Clock::new();
     let RunOptions { settings, system, state, alerts, mode, record, page, notify } = run.options;
     let mut service_manager = ServiceManager::open(notify.as_ref());
-    let mut page = Page::start(page)?;
+    let mut page = StatusPage::start(page)?;
     let interval = settings.rules.interval;
     let mut recorder = record.map(|path| Recorder::rotating(&path, interval, run.rotation)).transpose()?;
     let answers = recorder.as_mut().map(|recorder| recorder.answer_log(clock));
@@ -123,11 +123,11 @@ pub(crate) async fn watch(
         return Ok(());
     };
     let options = CollectorOptions { events: true, raw: recorder.is_some(), again: true };
-    page.advise_through(config, link.roamer());
-    let inventory = InventoryTasks::start(config, link.roamer(), clock, &settings.prefix);
-    let rounds = Rounds::start(config, link.roamer(), clock, &settings.prefix, run.inventory);
+    page.advise_through(config, link.failover_handle());
+    let inventory = InventoryTasks::start(config, link.failover_handle(), clock, &settings.prefix);
+    let rounds = Rounds::start(config, link.failover_handle(), clock, &settings.prefix, run.inventory);
     link.spawn(crate::shell::nats::failover::return_home);
-    let follow_ups = FollowUpTask::on(link.roamer()).recorded_in(answers);
+    let follow_ups = FollowUpTask::on(link.failover_handle()).recorded_in(answers);
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -136,18 +136,18 @@ pub(crate) async fn watch(
     let (peer_limit, timeout) = (client.server_info().max_payload, config.timeout);
     let options = Options { settings, system, mode, shared, timeout, persistent, peer_limit };
     let watcher = Config { options, planned_grace: run.planned_grace, inventory: run.inventory };
-    let (annex_files, annexes) = AnnexFiles::open(state_path.as_deref());
-    let daemon = Daemon::start(watcher, held.flatten(), annexes, clock.now());
+    let (aux_state_files, aux_states) = AuxStateFiles::open(state_path.as_deref());
+    let daemon = Daemon::start(watcher, held.flatten(), aux_states, clock.now());
     let connection = connection_of(alerts, &client, interval, &poller);
     let (published, publications) = mpsc::channel(REPORTS_MAX);
     let inbox_prefix = config.inbox_prefix.clone();
-    let (task, plans, epochs) = Epochs { poller, recorder, clock, inbox_prefix }.start();
+    let (task, plans, epochs) = EpochTask { poller, recorder, clock, inbox_prefix }.start();
     let mut driver = Driver {
         publisher: Publisher::start(connection, clock, &prefix, published),
         peers: PeerChannel::start(client.clone(), clock, &prefix, &instance).await,
         follow_ups,
         gate_reports: GateReports::subscribe(&client, &prefix).await,
-        annex_files,
+        aux_state_files,
         inventory,
         requests: Requests::new(clock).with_rounds(&rounds),
         rounds,
@@ -175,7 +175,7 @@ pub(crate) async fn watch(
 }
 
 /// Ends the epochs, and waits for what is still being written.
-async fn stop(driver: Driver, task: tokio::task::JoinHandle<Epochs>) {
+async fn stop(driver: Driver, task: tokio::task::JoinHandle<EpochTask>) {
     let Driver { daemon, plans, .. } = driver;
     drop(plans);
     close(task).await;
@@ -212,9 +212,9 @@ fn connection_of(
 }
 
 /// Closes the recording and the connection. Gives up after [`CLOSE_MAX`].
-async fn close(task: tokio::task::JoinHandle<Epochs>) {
+async fn close(task: tokio::task::JoinHandle<EpochTask>) {
     let closing = async {
-        let Ok(Epochs { poller, recorder, .. }) = task.await else { return };
+        let Ok(EpochTask { poller, recorder, .. }) = task.await else { return };
         let recording = async {
             if let Some(recorder) = recorder {
                 recorder.finish(CLOSE_MAX).await;
@@ -263,7 +263,7 @@ struct Driver {
     peers: PeerChannel,
     writer: Option<StateWriter<ReplicatedState>>,
     saves: mpsc::Receiver<Result<(), String>>,
-    annex_files: AnnexFiles,
+    aux_state_files: AuxStateFiles,
     follow_ups: FollowUpTask,
     inventory: InventoryTasks,
     gate_reports: GateReports,
@@ -274,7 +274,7 @@ struct Driver {
     /// The service on each of `clients`, by index. Empty while this watcher does not answer requests.
     services: Vec<Service>,
     prefix: String,
-    page: Page,
+    page: StatusPage,
     /// The flags with which the `nats` CLI reaches the same servers.
     instance: String,
     /// The inputs that the daemon takes next, in this order.
@@ -283,7 +283,7 @@ struct Driver {
 }
 
 /// What the loop received.
-enum Next {
+enum LoopEvent {
     Wake(Wake),
     Input(Input),
     Epoch(EpochReport),
@@ -314,33 +314,33 @@ impl Driver {
                 biased;
                 () = &mut shutdown, if !leaving => {
                     leaving = true;
-                    Next::Wake(Wake::Shutdown)
+                    LoopEvent::Wake(Wake::Shutdown)
                 }
-                () = sleep_until(until) => Next::Wake(Wake::Time),
+                () = sleep_until(until) => LoopEvent::Wake(Wake::Time),
                 () = std::future::ready(()), if !self.undone.is_empty() => continue,
-                report = self.epochs.recv() => Next::Epoch(report.ok_or_else(|| ended("asks the servers"))?),
+                report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| ended("asks the servers"))?),
                 report = self.publications.recv() => {
-                    Next::Publication(report.ok_or_else(|| ended("publishes alerts"))?)
+                    LoopEvent::Publication(report.ok_or_else(|| ended("publishes alerts"))?)
                 }
-                Some(saved) = self.saves.recv() => Next::Wake(Wake::Saved(saved)),
-                wake = self.peers.next() => Next::Wake(wake),
-                answered = self.follow_ups.answered() => Next::Wake(Wake::Answered(Box::new(answered))),
-                input = self.inventory.next() => Next::Input(input.ok_or_else(|| ended("takes the inventory"))?),
-                Some(saved) = self.annex_files.saved() => Next::Input(saved),
-                request = self.requests.next() => Next::Request(request),
-                Some(()) = self.rounds.epoch_wanted() => Next::Wake(Wake::CheckWanted),
-                Some(report) = self.gate_reports.next() => Next::Input(Input::GateReported(report)),
+                Some(saved) = self.saves.recv() => LoopEvent::Wake(Wake::Saved(saved)),
+                wake = self.peers.next() => LoopEvent::Wake(wake),
+                answered = self.follow_ups.answered() => LoopEvent::Wake(Wake::Answered(Box::new(answered))),
+                input = self.inventory.next() => LoopEvent::Input(input.ok_or_else(|| ended("takes the inventory"))?),
+                Some(saved) = self.aux_state_files.saved() => LoopEvent::Input(saved),
+                request = self.requests.next() => LoopEvent::Request(request),
+                Some(()) = self.rounds.epoch_wanted() => LoopEvent::Wake(Wake::CheckWanted),
+                Some(report) = self.gate_reports.next() => LoopEvent::Input(Input::GateReported(report)),
             };
             self.offer();
             input = match next {
-                Next::Wake(wake) => Some(Input::Wake(wake)),
-                Next::Input(input) => Some(input),
-                Next::Epoch(report) => {
+                LoopEvent::Wake(wake) => Some(Input::Wake(wake)),
+                LoopEvent::Input(input) => Some(input),
+                LoopEvent::Epoch(report) => {
                     self.take_epoch(report);
                     None
                 }
-                Next::Publication(report) => self.take_publication(report).map(Input::Wake),
-                Next::Request(request) => {
+                LoopEvent::Publication(report) => self.take_publication(report).map(Input::Wake),
+                LoopEvent::Request(request) => {
                     let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
                     let last = self.daemon.current_outcome(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
@@ -379,11 +379,11 @@ impl Driver {
         for output in outputs {
             match output {
                 Output::Effect(effect) => over |= self.carry_out(effect),
-                Output::RefreshAssets(survey) => self.inventory.refresh(survey),
+                Output::RefreshAssets(refresh) => self.inventory.refresh(refresh),
                 Output::CheckHealth(round) => self.inventory.check_health(round),
                 Output::ServeInventories(inventories) => self.inventory.serve(inventories),
-                Output::SaveAnnex(annex, content) => {
-                    self.undone.extend(self.annex_files.save(annex, content))
+                Output::SaveAuxState(aux_state, content) => {
+                    self.undone.extend(self.aux_state_files.save(aux_state, content))
                 }
             }
         }

@@ -16,22 +16,22 @@ use futures_util::StreamExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::alert::State;
-use crate::event::heartbeat::Status;
-use crate::event::{AlertEvent, Heartbeat};
-use crate::name::printable;
-use crate::report;
-use crate::report::style::{Style, Tone, folded, width, wrapped};
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::present::report;
+use crate::present::report::style::{Style, Tone, folded, width, wrapped};
+use crate::publish::event::heartbeat::Status;
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::report::Out;
-use crate::stamp::Stamp;
+use crate::shell::terminal::report::Out;
 use cluster::{Cluster, USER};
 
 /// The limit of every wait. It is long enough for a slow and busy machine.
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// How often to check that everything still runs.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The width of the text, in columns.
 const WIDTH: usize = 80;
 
@@ -135,7 +135,7 @@ impl<'a> Demo<'a> {
         self.say(0, &format!("\nMay {name} stop? `metawatch ok-to-stop {name} --wait 1m` says:\n"))?;
         self.quote(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
         // The watcher learns of new streams with its next inventory.
-        tokio::time::sleep(2 * LOOK).await;
+        tokio::time::sleep(2 * POLL_INTERVAL).await;
         self.say(0, &format!("\n{}", style.paint(Tone::Strong, &title)))?;
         let begun = self.clock.now();
         self.cluster.signal(name, "TERM").map_err(failed)?;
@@ -218,7 +218,7 @@ impl<'a> Demo<'a> {
     async fn next(&mut self) -> Result<Message, Failure> {
         let begun = self.clock.now();
         while self.clock.now().since(begun) < WAIT_MAX {
-            if let Ok(Some(message)) = timeout(LOOK, self.messages.next()).await {
+            if let Ok(Some(message)) = timeout(POLL_INTERVAL, self.messages.next()).await {
                 let is_alert = message.subject.starts_with("metawatch.alert.");
                 let alert = is_alert.then(|| serde_json::from_slice(&message.payload).ok()).flatten();
                 let heartbeat = (&*message.subject == "metawatch.heartbeat")
@@ -317,7 +317,7 @@ async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscri
         if let Some((name, last)) = cluster.broken() {
             return Err(ended(&name, &last));
         }
-        tokio::time::sleep(LOOK / 4).await;
+        tokio::time::sleep(POLL_INTERVAL / 4).await;
     }
     Err(silent(cluster))
 }

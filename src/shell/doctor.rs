@@ -11,26 +11,26 @@ use std::time::Duration;
 
 use async_nats::ServerAddr;
 
+use crate::base::stamp::Stamp;
 pub use crate::compat::shell::doctor::examine;
-use crate::diagnosis::{HEALTH_ENABLED, Question};
-use crate::doctor::judge::{self, AccountFacts, ClockReading, Reach};
-use crate::doctor::rights::{self, Right, Trial, Tried};
-use crate::doctor::user_info::{USER_INFO, UserInfo};
-use crate::doctor::{Connection, Grant, Item, Operation, Outcome};
-use crate::epoch::{Ended, Epoch, EpochInput};
+use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
+use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::pipeline::{Pipeline, Step};
 use crate::shell::clock::Clock;
-use crate::shell::collect::PING_JSZ;
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, Retry, connect};
 use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
-use crate::shell::publish::Mode;
-use crate::stamp::Stamp;
+use crate::shell::nats::collect::PING_JSZ;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Link, Retry, connect};
+use crate::shell::nats::publish::Mode;
 use crate::tools::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
+use crate::tools::doctor::judge::{self, AccountFacts, ClockReading, Reach};
 use crate::tools::doctor::layout;
-use others::Others;
-use probe::{Answers, Probe, Wanted};
+use crate::tools::doctor::rights::{self, Right, Trial, Tried};
+use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
+use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
+use others::WatcherSubscriptions;
+use probe::{Answers, ExpectedReplies, Probe};
 
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
@@ -43,7 +43,7 @@ pub(crate) type UserInfos = BTreeMap<Connection, UserInfo>;
 
 /// What an examination has learned beside its findings.
 #[derive(Default)]
-pub(crate) struct Examined {
+pub(crate) struct ExaminationResult {
     pub(crate) users: UserInfos,
     /// The id of the system, if a watcher's heartbeat has named it.
     pub(crate) system: Option<String>,
@@ -54,13 +54,13 @@ pub(crate) async fn examine_users(
     config: &ConnectConfig,
     options: &RunOptions,
     tell: &mut dyn FnMut(Item),
-) -> Result<Examined, Failure> {
+) -> Result<ExaminationResult, Failure> {
     let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
     let mut examination = Examination { options, config, tell };
     examination.connected(Connection::Watching, config, &link).await;
     let clock = Clock::new();
     let prefix = &options.settings.prefix;
-    let mut others = Others::listen(&link.client, prefix).await;
+    let mut others = WatcherSubscriptions::listen(&link.client, prefix).await;
     let mut watching = Probe::new(link, clock).await;
     let info = user_info(&mut watching).await;
     let seen = examination.watching(&mut watching, info.as_ref(), clock).await;
@@ -91,12 +91,12 @@ pub(crate) async fn examine_users(
     }
     (examination.tell)(state::item(&options.state).await);
     if seen == Visibility::WrongAccount {
-        return Ok(Examined { users, system: None });
+        return Ok(ExaminationResult { users, system: None });
     }
-    let patience = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
-    others.hear_until(clock.instant(Stamp::new(0, 0).plus(patience))).await;
+    let timeout = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
+    others.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
     (examination.tell)(others.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")));
-    Ok(Examined { users, system: others.system })
+    Ok(ExaminationResult { users, system: others.system })
 }
 
 /// How long a heartbeat may take to arrive.
@@ -117,7 +117,7 @@ async fn user_info(probe: &mut Probe) -> Option<UserInfo> {
     let server_id = probe.client().server_info().server_id;
     // Only the first reply arrives, and up to 2.10 it may come from any server.
     for _ in 0..USER_INFO_TRIES {
-        let answers = probe.ask(USER_INFO, "", Wanted::One).await;
+        let answers = probe.ask(USER_INFO, "", ExpectedReplies::One).await;
         let (payload, _) = answers.came.first()?;
         if let Some(info) = UserInfo::decode(payload, &server_id) {
             return Some(info);
@@ -133,7 +133,7 @@ async fn forwarders(probe: &mut Probe, info: Option<&UserInfo>, prefix: &str) ->
         return Some(forwarders::unknown("listing subscriptions needs a permission that this user lacks"));
     }
     let mut subscribers = async |subject: &str| {
-        let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), Wanted::All).await;
+        let answers = probe.ask(PING_SUBSZ, &forwarders::request(subject), ExpectedReplies::All).await;
         Subscribers::of(subject, answers.came.iter().map(|(payload, _)| payload.as_slice()))
     };
     forwarders::judge(&subscribers(&forwarders::marker(prefix)).await, &subscribers(PING_SUBSZ).await)
@@ -155,7 +155,7 @@ impl Examination<'_> {
             config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
         (self.tell)(item);
-        if let Some(item) = link.roamer().failover().await {
+        if let Some(item) = link.failover_handle().failover().await {
             (self.tell)(item);
         }
     }
@@ -172,7 +172,8 @@ impl Examination<'_> {
                 Some("HEALTHZ") => HEALTH_ENABLED,
                 _ => "",
             };
-            let wanted = if right.tried.contains(".PING.") { Wanted::All } else { Wanted::One };
+            let wanted =
+                if right.tried.contains(".PING.") { ExpectedReplies::All } else { ExpectedReplies::One };
             asked.insert(&right.tried, probe.ask(&right.tried, payload, wanted).await);
         }
         let none = Answers::default();
@@ -230,7 +231,7 @@ impl Examination<'_> {
             let tried = match right.trial {
                 Trial::Subscribe if refused.contains(&right.tried) => Tried::Refused,
                 Trial::Subscribe => Tried::Granted,
-                Trial::Request => probe.ask(&right.tried, "", Wanted::One).await.tried(),
+                Trial::Request => probe.ask(&right.tried, "", ExpectedReplies::One).await.tried(),
                 Trial::Undelivered => {
                     let (tried, reached) = probe.publish_undelivered(&right.tried, prefix, info).await;
                     if right.tried == sample {
@@ -281,7 +282,7 @@ fn readings(answers: &Answers) -> Vec<ClockReading> {
 /// Checks the stream that would acknowledge alerts.
 async fn stream(connection: Connection, probe: &mut Probe, prefix: &str, reach: &Reach) -> Item {
     let request = serde_json::json!({ "subject": rights::sample_alert(prefix) }).to_string();
-    let answers = probe.ask(STREAM_NAMES, &request, Wanted::One).await;
+    let answers = probe.ask(STREAM_NAMES, &request, ExpectedReplies::One).await;
     let payload = answers.came.first().map(|(payload, _)| payload.as_slice());
     let grant = Grant { connection, operation: Operation::Publish, subject: STREAM_NAMES.to_owned() };
     judge::stream(payload, answers.refused, reach, grant, prefix)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::report::selection::UnknownGroup;
+use crate::present::report::selection::UnknownGroup;
 
 /// Why a command failed.
 ///

@@ -23,14 +23,14 @@ use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
 use crate::shell::files::state_file::StateLocation;
 use crate::shell::nats::config::{ConnectConfig, Env, Secret};
-use crate::shell::nats::connect::{Retry, Roamer, connect_subscriber};
+use crate::shell::nats::connect::{FailoverHandle, Retry, connect_subscriber};
 use crate::shell::nats::listen::overdue;
 use crate::shell::service_manager::StatusLine;
 use crate::tools::doctor::forwarders;
 use crate::tools::forward::answer::{Answer, Meaning};
-use crate::tools::forward::{Forward, ForwardRules, Link, ReceiverKind};
-use feed::Feed;
-use receiver::{Outcome, Receiver};
+use crate::tools::forward::{Forward, ForwardRules, LinkState, ReceiverKind};
+use feed::Subscriptions;
+use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
 use setup::receivers;
 
@@ -111,7 +111,7 @@ pub(crate) async fn run(
         forward.restore(held, clock.now()).iter().for_each(log);
         forward.await_history(clock.now());
     }
-    forward.set_link(Link::NotAdmitted, clock.now());
+    forward.set_link(LinkState::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new() };
     let show = |failure: &Failure| status.show_failure(failure);
@@ -128,7 +128,7 @@ pub(crate) async fn run(
     let (alerts_on, _) = feed::subjects(&options.prefix);
     let server = link.client.server_info().server_name;
     link.spawn(warn_outside_system_account);
-    let mut feed = Feed::open(link, &options.prefix).await?;
+    let mut feed = Subscriptions::open(link, &options.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
     }
@@ -149,7 +149,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-async fn warn_outside_system_account(link: Roamer) {
+async fn warn_outside_system_account(link: FailoverHandle) {
     let hint = forwarders::REMEDY;
     match link.is_in_system_account().await {
         Some(true) => {}
@@ -173,7 +173,7 @@ pub(crate) async fn test(
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
-        let outcome = receiver.post(&post, forward.manner(post.receiver), now).await;
+        let outcome = receiver.post(&post, forward.send_mode(post.receiver), now).await;
         let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
             Answer::None("its template writes nothing for a test".to_owned())
         } else {
@@ -189,11 +189,11 @@ pub(crate) async fn test(
     Ok(answers)
 }
 
-fn names(receivers: &[Receiver]) -> Vec<(ReceiverKind, String)> {
+fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
     receivers.iter().map(|receiver| (receiver.format.kind(), receiver.name.clone())).collect()
 }
 
-fn forwarder(receivers: &[Receiver], config: &ForwardConfig, now: Stamp) -> Forward {
+fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> Forward {
     let mut forward = Forward::new(names(receivers), config.options.rules.clone(), now);
     if config.only_critical {
         forward.set_only_critical();
@@ -208,10 +208,10 @@ fn forwarder(receivers: &[Receiver], config: &ForwardConfig, now: Stamp) -> Forw
 /// The state machine, and the tasks that send its posts.
 struct Driver {
     forward: Forward,
-    receivers: Vec<Arc<Receiver>>,
+    receivers: Vec<Arc<HttpReceiver>>,
     clock: Clock,
     saver: Saver,
-    posts: JoinSet<(usize, Outcome)>,
+    posts: JoinSet<(usize, PostResult)>,
 }
 
 /// A type without values, for a function that never returns.
@@ -219,12 +219,14 @@ enum Never {}
 
 impl Driver {
     /// Returns the line for the service manager.
-    fn status(&self, link: Link) -> String {
+    fn status(&self, link: LinkState) -> String {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
-            Link::Up => format!("forwarding to {}", join_some(names)),
-            Link::Lost => "the connection is lost; looking for a server".to_owned(),
-            Link::NotAdmitted => "the servers refuse the login: correct or renew it, and restart".to_owned(),
+            LinkState::Up => format!("forwarding to {}", join_some(names)),
+            LinkState::Lost => "the connection is lost; looking for a server".to_owned(),
+            LinkState::NotAdmitted => {
+                "the servers refuse the login: correct or renew it, and restart".to_owned()
+            }
         }
     }
 
@@ -241,8 +243,8 @@ impl Driver {
         let now = self.clock.now();
         while let Some(post) = self.forward.next(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
-            let manner = self.forward.manner(post.receiver);
-            self.posts.spawn(async move { (post.receiver, receiver.post(&post, manner, now).await) });
+            let send_mode = self.forward.send_mode(post.receiver);
+            self.posts.spawn(async move { (post.receiver, receiver.post(&post, send_mode, now).await) });
         }
         self.saver.save(&self.forward, &self.clock);
         let wakes = [self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];
@@ -251,7 +253,7 @@ impl Driver {
         tokio::select! {
             biased;
             Some(done) = self.posts.join_next() => {
-                if let Ok((receiver, Outcome { answer, clock_ns, .. })) = done {
+                if let Ok((receiver, PostResult { answer, clock_ns, .. })) = done {
                     let now = self.clock.now();
                     self.forward.done(receiver, &answer, now).iter().for_each(log);
                     if let Some(clock_ns) = clock_ns {

@@ -23,17 +23,17 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::present::served::Served;
+use crate::base::stamp::Stamp;
+use crate::present::served::StatusDocument;
+use crate::present::status::SystemStatus;
+use crate::present::status::numbers::Numbers;
+use crate::present::status::vitals::Vitals;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::stamp::Stamp;
-use crate::status::SystemStatus;
-use crate::status::numbers::Numbers;
-use crate::status::vitals::Vitals;
 use answer::Site;
-use body::{Content, Snapshot};
+use body::{ResponseBody, StatusSnapshot};
 use connections::{Connections, IsLive};
-use stream::Deadlined;
+use stream::WriteTimeoutStream;
 
 /// How long a client may take to send a request, or the next one on the same connection.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ pub struct HttpOptions {
 #[derive(Debug)]
 pub struct HttpServer {
     address: SocketAddr,
-    snapshots: Option<watch::Sender<Arc<Snapshot>>>,
+    snapshots: Option<watch::Sender<Arc<StatusSnapshot>>>,
     vitals: watch::Sender<Option<(Stamp, Vitals)>>,
     clock: Clock,
     thread: Option<JoinHandle<()>>,
@@ -77,7 +77,7 @@ impl HttpServer {
         let listener = TcpListener::bind(listen).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let (snapshots, receiver) = watch::channel(Arc::new(Snapshot::default()));
+        let (snapshots, receiver) = watch::channel(Arc::new(StatusSnapshot::default()));
         let (vitals, latest) = watch::channel(None);
         let clock = Clock::new();
         let site = Arc::new(Site::new(receiver, latest, hosts, clock));
@@ -104,12 +104,12 @@ impl HttpServer {
 
     /// Publishes a snapshot, which is shown from now on.
     pub fn publish(&self, status: Option<SystemStatus>, numbers: Option<Numbers>) {
-        self.serve(Served { status, numbers, ..Served::default() });
+        self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
 
-    pub(crate) fn serve(&self, served: Served) {
+    pub(crate) fn serve(&self, served: StatusDocument) {
         if let Some(snapshots) = &self.snapshots {
-            snapshots.send_replace(Arc::new(Snapshot::new(served)));
+            snapshots.send_replace(Arc::new(StatusSnapshot::new(served)));
         }
     }
 
@@ -172,10 +172,10 @@ async fn serve(listener: TcpListener, site: Arc<Site>) {
 
 /// Serves one connection until it ends.
 async fn connection(stream: TcpStream, site: Arc<Site>, live: IsLive) {
-    let io = TokioIo::new(Deadlined::new(stream, WRITE_TIME));
+    let io = TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIME));
     let service = service_fn(|request| {
         let answer = site.answer(&request);
-        live.fetch_or(matches!(answer.body(), Content::Events(_)), Ordering::Relaxed);
+        live.fetch_or(matches!(answer.body(), ResponseBody::Events(_)), Ordering::Relaxed);
         async move { Ok::<_, std::convert::Infallible>(answer) }
     });
     let served = http1::Builder::new()

@@ -6,10 +6,10 @@ pub mod clock;
 pub mod failure;
 mod text_file;
 
-mod nats;
+pub(crate) mod nats;
 pub use nats::{collect, config, connect, follow_up, listen, peer_channel, publish, service};
 
-mod files;
+pub(crate) mod files;
 #[cfg(feature = "cli")]
 pub use files::{offline, replay};
 pub use files::{record, state_file};
@@ -24,7 +24,7 @@ pub mod forward;
 pub mod one_shot;
 
 #[cfg(feature = "cli")]
-mod terminal;
+pub(crate) mod terminal;
 #[cfg(feature = "cli")]
 pub use terminal::{report, watch};
 

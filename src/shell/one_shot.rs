@@ -11,15 +11,15 @@ pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::alert::AlertTable;
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{Outcome, Pipeline, Settings, Step};
+use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
 use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{Retry, Roamer, connect};
+use crate::shell::nats::connect::{FailoverHandle, Retry, connect};
 use crate::shell::nats::follow_up::FollowUpTask;
-use crate::shell::nats::poller::{Polled, Poller};
+use crate::shell::nats::poller::{PollResult, Poller};
 
 /// The time between two epochs.
 const STEP: Duration = Duration::from_millis(250);
@@ -53,20 +53,20 @@ pub struct Observation {
 
 /// What was seen, with the whole result of the last epoch that saw anything.
 #[derive(Debug)]
-pub(crate) struct Observed {
-    pub(crate) outcome: Outcome,
+pub(crate) struct FullObservation {
+    pub(crate) outcome: EpochResult,
     pub(crate) alerts: AlertTable,
     pub(crate) epochs: u32,
 }
 
-/// The result of a look, with what a command needs to go on from it.
-pub(crate) struct Looked {
-    pub(crate) seen: Observed,
+/// The result of an observation, with what a command needs to go on from it.
+pub(crate) struct ObservationResult {
+    pub(crate) seen: FullObservation,
     pub(crate) pipeline: Pipeline,
-    /// For further questions, through the server that the look ended at.
+    /// For further questions, through the server that the observation ended at.
     pub(crate) connection: ConnectConfig,
-    /// The connection of the look, which is still open.
-    pub(crate) link: Option<Roamer>,
+    /// The connection of the observation, which is still open.
+    pub(crate) link: Option<FailoverHandle>,
 }
 
 /// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
@@ -76,39 +76,39 @@ pub(crate) async fn observe_within(
     settings: Settings,
     how: ObserveUntil<'_>,
     deadline: Option<Duration>,
-) -> Result<Looked, Failure> {
-    let mut look = Look::new(config, settings, how, deadline);
-    let done = tokio::time::timeout(look.deadline, look.take(|_, _| false)).await;
-    let seen = look.end(done.ok())?;
-    Ok(Looked {
+) -> Result<ObservationResult, Failure> {
+    let mut observer = OneShotObserver::new(config, settings, how, deadline);
+    let done = tokio::time::timeout(observer.deadline, observer.take(|_, _| false)).await;
+    let seen = observer.end(done.ok())?;
+    Ok(ObservationResult {
         seen,
-        pipeline: look.pipeline,
-        link: look.link,
+        pipeline: observer.pipeline,
+        link: observer.link,
         connection: ConnectConfig {
-            preferred: look.server,
-            is_admin: look.config.is_admin,
+            preferred: observer.server,
+            is_admin: observer.config.is_admin,
             ..config.clone()
         },
     })
 }
 
-/// A look in progress. It can be ended at any moment.
-pub(crate) struct Look<'a> {
+/// An observation in progress. It can be ended at any moment.
+pub(crate) struct OneShotObserver<'a> {
     config: ConnectConfig,
     how: ObserveUntil<'a>,
     deadline: Duration,
-    /// It starts with the look.
+    /// It starts with the observation.
     clock: Clock,
     pipeline: Pipeline,
     /// The result of the last epoch that saw anything.
-    last: Option<Outcome>,
+    last: Option<EpochResult>,
     /// The address that it used.
     server: Option<ServerAddr>,
-    link: Option<Roamer>,
+    link: Option<FailoverHandle>,
     epochs: u32,
 }
 
-impl<'a> Look<'a> {
+impl<'a> OneShotObserver<'a> {
     pub(crate) fn new(
         config: &ConnectConfig,
         settings: Settings,
@@ -134,13 +134,13 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Connects and looks. `is_enough` may end the look before the first epoch is judged.
+    /// Connects and looks. `is_enough` may end the observation before the first epoch is judged.
     pub(crate) async fn take(
         &mut self,
         is_enough: impl FnMut(&EpochData, &Settings) -> bool,
     ) -> Result<(), Failure> {
         let link = connect(&self.config, Retry::Once).await?;
-        self.link = Some(link.roamer());
+        self.link = Some(link.failover_handle());
         let mut poller = Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await;
         self.settle(&mut poller, is_enough).await?;
         if matches!(self.how, ObserveUntil::UntilSettled { .. }) && self.ask(poller.collector.client()).await
@@ -159,7 +159,7 @@ impl<'a> Look<'a> {
         Ok(())
     }
 
-    async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> Polled {
+    async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> PollResult {
         let polled = poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         if polled.trouble.is_none() {
             self.server = poller.address();
@@ -173,7 +173,7 @@ impl<'a> Look<'a> {
     }
 
     /// Returns what was seen. `done` is `None` if the deadline ended the look.
-    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<Observed, Failure> {
+    pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
         let mut outcome = self.last.take().ok_or_else(|| {
@@ -184,13 +184,13 @@ impl<'a> Look<'a> {
             let text = format!("the deadline of {deadline} ended the check: the verdict may not be final");
             outcome.remark(RemarkKind::Caveat, text);
         }
-        Ok(Observed { outcome, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+        Ok(FullObservation { outcome, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
     /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.
     /// Returns whether the answers may change the result of another epoch.
     async fn ask(&mut self, client: &Client) -> bool {
-        let Some(Outcome { step, .. }) = &self.last else { return false };
+        let Some(EpochResult { step, .. }) = &self.last else { return false };
         let mut follow_ups = FollowUpTask::new(client.clone());
         let mut learned = false;
         // Each question is asked once. Those that do not fit into one round are asked in the next.
@@ -217,7 +217,7 @@ impl<'a> Look<'a> {
             if poller.has_moved(&polled).await {
                 continue;
             }
-            let Polled { gathered, trouble } = polled;
+            let PollResult { gathered, trouble } = polled;
             match trouble {
                 // What was seen before still counts; it is only not final.
                 Some(_) if self.last.is_some() => break,
@@ -231,7 +231,7 @@ impl<'a> Look<'a> {
                 None => self.judge(&gathered),
             }
             let mut has_health_news = false;
-            let (Some(Outcome { step, .. }), ObserveUntil::UntilSettled { progress }) =
+            let (Some(EpochResult { step, .. }), ObserveUntil::UntilSettled { progress }) =
                 (&self.last, &mut self.how)
             else {
                 break;
@@ -243,9 +243,9 @@ impl<'a> Look<'a> {
                 self.pipeline.answer(&follow_up, &replies, step, self.clock.now());
                 has_health_news = self.pipeline.has_learned();
             }
-            let surveys = self.epochs == 1 && self.pipeline.survey_next();
+            let checks_routes = self.epochs == 1 && self.pipeline.check_routes_next();
             match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
-                More::No if surveys || has_health_news => continue,
+                More::No if checks_routes || has_health_news => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
                     reported = true;

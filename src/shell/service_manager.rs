@@ -9,12 +9,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::daemon::{Progress, Supervision};
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
 use crate::shell::clock::Clock;
-use crate::shell::config::Env;
 use crate::shell::failure::Failure;
-use crate::stamp::Stamp;
+use crate::shell::nats::config::Env;
+use crate::watcher::daemon::{Progress, Supervision};
 
 /// How many characters of a failure are shown before its hint. It may name every server.
 const FAILURE_SHOWN_MAX: usize = 300;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::base::name::Name;
+use crate::base::stamp::human_duration;
 use crate::decide::asset_words::unchecked_in_words;
-use crate::decide::impact::{AffectedAsset, AssetImpact, AssetReports, CatchUp, Harm, Selection};
+use crate::decide::impact::{AffectedAsset, AssetFilter, AssetImpact, AssetReports, Availability, CatchUp};
 use crate::decide::lost_data::LostData;
-use crate::name::Name;
-use crate::stamp::human_duration;
-use crate::view::{ClusterView, PeerView};
+use crate::observe::view::{ClusterView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
 The voters of the streams could not be checked: that needs RAFTZ (nats-server
@@ -29,9 +29,9 @@ pub(crate) struct ImpactList {
     #[serde(flatten)]
     sums: AssetImpact,
     offline: Vec<String>,
-    unavailable: Vec<Listed>,
-    no_margin: Vec<Listed>,
-    lost: Vec<Listed<LostData>>,
+    unavailable: Vec<ImpactRow>,
+    no_margin: Vec<ImpactRow>,
+    lost: Vec<ImpactRow<LostData>>,
     catch_up: Vec<CatchUp>,
     /// What is usually checked and could not be this time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -41,7 +41,7 @@ pub(crate) struct ImpactList {
 }
 
 #[derive(Debug, Serialize)]
-struct Listed<T = AffectedAsset> {
+struct ImpactRow<T = AffectedAsset> {
     #[serde(flatten)]
     asset: T,
     group: Name,
@@ -60,12 +60,13 @@ impl ImpactList {
             sums.complete &= own.complete;
             sums.voters_unchecked |= own.voters_unchecked;
             sums.age_ms = sums.age_ms.max(own.age_ms);
-            let listed =
-                |harm| report.list(harm).into_iter().map(|asset| Listed { asset, group: key.clone() });
-            list.unavailable.extend(listed(Harm::Unavailable));
+            let listed = |availability| {
+                report.list(availability).into_iter().map(|asset| ImpactRow { asset, group: key.clone() })
+            };
+            list.unavailable.extend(listed(Availability::Unavailable));
             list.lost
-                .extend(report.lost_data().into_iter().map(|asset| Listed { asset, group: key.clone() }));
-            list.no_margin.extend(listed(Harm::Degraded));
+                .extend(report.lost_data().into_iter().map(|asset| ImpactRow { asset, group: key.clone() }));
+            list.no_margin.extend(listed(Availability::Degraded));
             list.catch_up.extend(report.catch_up.values().cloned());
             let label = |(peer, why)| Some((view.group(key)?.label_of(peer), why));
             list.unchecked.extend(unchecked_in_words(report.health_unchecked().filter_map(label)));
@@ -77,15 +78,15 @@ impl ImpactList {
     }
 
     /// Keeps the selected assets, and counts only them.
-    pub(crate) fn only(mut self, selection: &Selection) -> Self {
-        let count = |list: &mut Vec<Listed>| {
-            list.retain(|Listed { asset, .. }| {
+    pub(crate) fn only(mut self, selection: &AssetFilter) -> Self {
+        let count = |list: &mut Vec<ImpactRow>| {
+            list.retain(|ImpactRow { asset, .. }| {
                 selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
             });
             let consumers = list.iter().filter(|listed| listed.asset.consumer.is_some()).count();
             ((list.len() - consumers) as u64, consumers as u64)
         };
-        self.lost.retain(|Listed { asset, .. }| {
+        self.lost.retain(|ImpactRow { asset, .. }| {
             selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
         });
         let AssetImpact { streams, consumers, .. } = &mut self.sums;
@@ -114,7 +115,7 @@ impl ImpactList {
         lines.extend(self.catch_up.iter().map(CatchUp::words));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
-            lines.extend(assets.iter().map(|Listed { asset, group }| {
+            lines.extend(assets.iter().map(|ImpactRow { asset, group }| {
                 let name = labelled(asset, self.several_groups.then_some(group));
                 let reason = asset.reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
                 format!("  {name}: {} of {} online{reason}", asset.online, asset.replicas)
@@ -126,7 +127,7 @@ impl ImpactList {
                 "data was lost: see the list at the end, and `metawatch explain META_109`".to_owned(),
             );
             lines.push("\nLost data:".to_owned());
-            lines.extend(self.lost.iter().map(|Listed { asset, group }| {
+            lines.extend(self.lost.iter().map(|ImpactRow { asset, group }| {
                 let group = if self.several_groups { format!(" in {group}") } else { String::new() };
                 format!("  {asset}{group}: {}", asset.reason)
             }));

@@ -8,9 +8,9 @@
 //! ([`SavedForward`]).
 
 pub mod alertmanager;
+mod alerts;
 pub mod answer;
 mod audience;
-mod book;
 mod catch_up;
 mod connection;
 mod held;
@@ -27,32 +27,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alert::State;
-use crate::check::Severity;
-use crate::daemon::Line;
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::incidents::{Incidents, Missed, Novelty, Quiet};
-use crate::event::{AlertEvent, Details, Heartbeat};
-use crate::name::printable;
-use crate::stamp::{Stamp, parse_wall_ns};
+use crate::base::name::printable;
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::incidents::{Incidents, Missed, Novelty, Quiet};
+use crate::publish::event::{AlertEvent, Details, Heartbeat};
+use crate::watcher::daemon::Line;
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
-pub(crate) use audience::Audience;
-use audience::Told;
-use catch_up::CatchUp;
-use connection::Connection;
-pub(crate) use connection::Link;
-use held::{Arrival, Held};
-use keys::Sequences;
+use audience::NotifiedIncidents;
+pub(crate) use audience::ReceiverAudience;
+use catch_up::HistoryCursor;
+use connection::ConnectionHistory;
+pub(crate) use connection::LinkState;
+use held::{Arrival, HeldNotices};
+use keys::EventSequences;
 use message::QUIET;
-use notice::{Notice, Origin, QUORUM_INCIDENT, Silence};
-pub(crate) use reach::Manner;
-use receiver::{Backlog, Receiver};
+use notice::{HeartbeatGap, Notice, NoticeSource, QUORUM_INCIDENT};
+pub(crate) use reach::SendMode;
+use receiver::{Receiver, ReceiverBacklog};
 pub use saved::SavedForward;
 use webhook::Delivery;
 
 /// The largest number of open alerts that are tracked.
-const STANDING_MAX: usize = 1_000;
+const ALERTS_MAX: usize = 1_000;
 /// If one system is heard and another has been silent for this long, the silent one is renamed or gone.
 const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// An alert that outlasts a lost quorum gets its own page. If its event has not come after this long, heartbeats count.
@@ -91,7 +91,7 @@ pub struct Post {
 
 /// An alert in its current state.
 #[derive(Clone, Debug)]
-struct Standing {
+struct AlertmanagerAlert {
     labels: Labels,
     annotations: Annotations,
     since: Stamp,
@@ -104,7 +104,7 @@ struct Standing {
 
 /// An open incident, with the labels of its alert.
 #[derive(Clone, Debug)]
-struct Followed {
+struct OpenIncident {
     labels: Labels,
     system: Option<String>,
     /// When it was last shown to be part of a lost quorum, if its labels say so.
@@ -119,8 +119,8 @@ pub struct Forward {
     rules: ForwardRules,
     started: Stamp,
     incidents: Incidents,
-    followed: BTreeMap<String, Followed>,
-    book: BTreeMap<Labels, Standing>,
+    followed: BTreeMap<String, OpenIncident>,
+    alerts: BTreeMap<Labels, AlertmanagerAlert>,
     receivers: Vec<Receiver>,
     /// The systems that nobody is watching, with the time of their last heartbeat.
     quiet: BTreeMap<Option<String>, Stamp>,
@@ -132,17 +132,17 @@ pub struct Forward {
     last_beats: BTreeMap<Option<String>, i64>,
     /// What people call these systems.
     names: BTreeMap<Option<String>, String>,
-    catch_up: CatchUp,
-    connection: Connection,
+    catch_up: HistoryCursor,
+    connection: ConnectionHistory,
     /// How many watchers the last heartbeat counted.
     watchers: u64,
-    held: BTreeMap<String, Held>,
-    sequences: Sequences,
+    held: BTreeMap<String, HeldNotices>,
+    sequences: EventSequences,
     /// What pagers and chats were told of.
-    paged: Told,
-    shown: Told,
+    paged: NotifiedIncidents,
+    shown: NotifiedIncidents,
     /// What webhooks and chats were told of, if they get only critical alerts.
-    only_critical: Option<Told>,
+    only_critical: Option<NotifiedIncidents>,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -159,20 +159,20 @@ impl Forward {
             started: now,
             incidents: Incidents::default(),
             followed: BTreeMap::new(),
-            book: BTreeMap::new(),
+            alerts: BTreeMap::new(),
             receivers: receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect(),
             quiet: BTreeMap::new(),
             quiet_before: BTreeSet::new(),
             unheard: BTreeSet::new(),
             last_beats: BTreeMap::new(),
             names: BTreeMap::new(),
-            catch_up: CatchUp::default(),
-            connection: Connection::default(),
+            catch_up: HistoryCursor::default(),
+            connection: ConnectionHistory::default(),
             watchers: 0,
             held: BTreeMap::new(),
-            sequences: Sequences::default(),
-            paged: Told::default(),
-            shown: Told::default(),
+            sequences: EventSequences::default(),
+            paged: NotifiedIncidents::default(),
+            shown: NotifiedIncidents::default(),
             only_critical: None,
             changes: 0,
             revision: 0,
@@ -180,15 +180,15 @@ impl Forward {
         }
     }
 
-    /// Sets who is behind a receiver. Whoever calls this must send each post in its [`Self::manner`].
-    pub(crate) fn set_audience(&mut self, receiver: usize, audience: Audience) {
+    /// Sets who is behind a receiver. Whoever calls this must send each post in its [`Self::send_mode`].
+    pub(crate) fn set_audience(&mut self, receiver: usize, audience: ReceiverAudience) {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
-            (receiver.audience, receiver.knows_manners) = (audience, true);
+            (receiver.audience, receiver.knows_send_modes) = (audience, true);
         }
     }
 
     /// Records the state of the connection on which alerts and heartbeats arrive.
-    pub(crate) fn set_link(&mut self, link: Link, now: Stamp) {
+    pub(crate) fn set_link(&mut self, link: LinkState, now: Stamp) {
         self.connection.set(link, now);
         self.allow_for_takeover();
     }
@@ -257,7 +257,7 @@ impl Forward {
                 lines.extend(self.take(notice, Some(State::Firing), now));
             }
         }
-        if self.last_beats.len() >= STANDING_MAX
+        if self.last_beats.len() >= ALERTS_MAX
             && let Some((system, _)) = self.last_beats.pop_first()
         {
             self.names.remove(&system);
@@ -280,7 +280,7 @@ impl Forward {
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer"));
         }
         if let Some(other_sender) = &learned.other_sender {
-            lines.push(Line::warn(crate::report::lines::other_sender(other_sender)));
+            lines.push(Line::warn(crate::present::report::lines::other_sender(other_sender)));
         }
         for Missed { incident, before } in learned.missed {
             let mut notice = Notice::of_incident(&incident, heartbeat, now);
@@ -293,7 +293,7 @@ impl Forward {
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
             lines.extend(self.release_confirmed(heartbeat, now));
-            lines.extend(self.stand_again(heartbeat, now));
+            lines.extend(self.reopen_listed(heartbeat, now));
             lines.extend(self.unfold(heartbeat, now));
         }
         lines
@@ -320,7 +320,7 @@ impl Forward {
 
     /// Opens alerts again that were given up while nobody was watching, and that are still listed as open.
     /// Their next event may be far away.
-    fn stand_again(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
+    fn reopen_listed(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Vec<Line> {
         let is_missing = |incident: &&ActiveIncident| {
             let id = &incident.incident;
             let is_known = self.followed.contains_key(id) || self.held.contains_key(id);
@@ -329,7 +329,7 @@ impl Forward {
         };
         let missing: Vec<&ActiveIncident> = heartbeat.active.iter().filter(is_missing).collect();
         let notices = missing.into_iter().map(|incident| Notice::of_incident(incident, heartbeat, now));
-        notices.flat_map(|notice| self.stand(notice, now)).collect()
+        notices.flat_map(|notice| self.upsert_alert(notice, now)).collect()
     }
 
     /// Handles the passing of time. Everything that has arrived by now must have been handled before.
@@ -343,9 +343,9 @@ impl Forward {
         lines
     }
 
-    fn silence(&self, system: Option<String>, now: Stamp) -> Silence {
+    fn silence(&self, system: Option<String>, now: Stamp) -> HeartbeatGap {
         let id = || printable(system.as_deref().unwrap_or_default()).into_owned();
-        Silence {
+        HeartbeatGap {
             name: self.names.get(&system).cloned().unwrap_or_else(id),
             after_ms: self.last_beats.get(&system).copied().unwrap_or(now.wall_ns() / 1_000_000),
             system,
@@ -362,7 +362,7 @@ impl Forward {
     /// lost quorum says more, and would be a further one. Beyond three watchers, only a reserve may be left.
     fn allow_for_takeover(&mut self) {
         self.incidents.extra_wait = Duration::from_secs(match self.watchers {
-            _ if self.connection.link != Link::Up => 0,
+            _ if self.connection.link != LinkState::Up => 0,
             0 | 1 => 0,
             2 | 3 => 5,
             4.. => 10,
@@ -397,16 +397,19 @@ impl Forward {
                 continue;
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
-            lines.push(if link == Link::Up {
-                let text =
-                    crate::report::lines::quiet(system.as_deref(), since.map(|_| last), now.since(last));
+            lines.push(if link == LinkState::Up {
+                let text = crate::present::report::lines::quiet(
+                    system.as_deref(),
+                    since.map(|_| last),
+                    now.since(last),
+                );
                 Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
             } else {
                 Line::error(link.headline()).hint("check the servers, and the network and login of forward")
             });
             self.connection.told = link;
             // So many can only be invented.
-            if self.quiet.len() < STANDING_MAX {
+            if self.quiet.len() < ALERTS_MAX {
                 self.quiet.insert(system.clone(), last);
             }
             lines.extend(self.take(Notice::of_quiet(self.silence(system, now), link, last, now), None, now));
@@ -448,7 +451,7 @@ impl Forward {
             given_up.extend(std::mem::take(&mut self.unheard));
         }
         for system in given_up {
-            let of_it = |followed: &Followed| followed.system == system && !is_quiet(&followed.labels);
+            let of_it = |followed: &OpenIncident| followed.system == system && !is_quiet(&followed.labels);
             let over: Vec<String> = self
                 .followed
                 .iter()
@@ -472,13 +475,13 @@ impl Forward {
         }
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
-            it.next(&self.book, now).map(|(key, body)| Post { receiver, key, body })
+            it.next(&self.alerts, now).map(|(key, body)| Post { receiver, key, body })
         })
     }
 
     /// Returns how to send the current post of a receiver.
-    pub(crate) fn manner(&self, receiver: usize) -> Manner {
-        self.receivers.get(receiver).map(|receiver| receiver.manner).unwrap_or_default()
+    pub(crate) fn send_mode(&self, receiver: usize) -> SendMode {
+        self.receivers.get(receiver).map(|receiver| receiver.send_mode).unwrap_or_default()
     }
 
     /// Handles the answer to the current post of this receiver.
@@ -489,7 +492,7 @@ impl Forward {
         receiver.on_the_way = false;
         self.revision += 1;
         let lines = receiver.done(answer, now);
-        if receiver.next_at(&self.book, now).is_none_or(|at| !now.has_reached(at)) {
+        if receiver.next_at(&self.alerts, now).is_none_or(|at| !now.has_reached(at)) {
             receiver.reach.clear();
         }
         self.forget(now);
@@ -498,7 +501,9 @@ impl Forward {
 
     /// Records what time it is for a receiver, in nanoseconds since 1970.
     pub(crate) fn set_clock(&mut self, receiver: usize, clock_ns: i64, now: Stamp) {
-        if let Some(Receiver { backlog: Backlog::States(posted), .. }) = self.receivers.get_mut(receiver) {
+        if let Some(Receiver { backlog: ReceiverBacklog::States(posted), .. }) =
+            self.receivers.get_mut(receiver)
+        {
             posted.set_skew(clock_ns.saturating_sub(now.wall_ns()));
         }
     }
@@ -515,7 +520,7 @@ impl Forward {
             self.quiet.values().map(|last| last.plus(self.rules.keep)).filter(|at| !now.has_reached(*at));
         let unheard = (!self.unheard.is_empty()).then(|| self.started.plus(self.rules.keep));
         let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
-            let next = receiver.next_at(&self.book, now)?;
+            let next = receiver.next_at(&self.alerts, now)?;
             receiver.pauses().chain(self.catch_up.holds_until).chain([next]).max_by_key(|at| at.steady_ns())
         });
         quiet.chain(kept).chain(unheard).chain(self.held_until()).chain(posts).min_by_key(|at| at.steady_ns())
@@ -526,10 +531,10 @@ impl Forward {
         self.receivers.iter().all(|receiver| {
             !receiver.on_the_way
                 && match &receiver.backlog {
-                    Backlog::States(posted) => {
-                        posted.next_at(&self.book, now).is_none_or(|at| !now.has_reached(at))
+                    ReceiverBacklog::States(posted) => {
+                        posted.next_at(&self.alerts, now).is_none_or(|at| !now.has_reached(at))
                     }
-                    Backlog::Events(queue) => queue.len() == 0,
+                    ReceiverBacklog::Events(queue) => queue.len() == 0,
                 }
         })
     }
@@ -537,8 +542,8 @@ impl Forward {
     /// How many events wait for webhooks.
     pub fn waiting(&self) -> usize {
         let lengths = self.receivers.iter().map(|receiver| match &receiver.backlog {
-            Backlog::States(_) => 0,
-            Backlog::Events(queue) => queue.len(),
+            ReceiverBacklog::States(_) => 0,
+            ReceiverBacklog::Events(queue) => queue.len(),
         });
         lengths.sum()
     }
@@ -555,9 +560,9 @@ impl Forward {
         let unwanted =
             self.rules.only_firing && (notice.state == State::Suspected || (is_end && !has_fired()));
         let has_gap = match notice.origin {
-            Origin::Event(seq) => self.sequences.has_gap_after(&notice.incident, Some(seq)),
-            Origin::Heartbeats => self.sequences.has_gap_after(&notice.incident, None),
-            Origin::Forward => false,
+            NoticeSource::Event(seq) => self.sequences.has_gap_after(&notice.incident, Some(seq)),
+            NoticeSource::Heartbeats => self.sequences.has_gap_after(&notice.incident, None),
+            NoticeSource::Forward => false,
         };
         let delivery = Delivery {
             id: notice.id.clone(),
@@ -578,14 +583,14 @@ impl Forward {
             if is_end || !delivery.is_warning {
                 receiver.reach.expect(&notice);
             }
-            if let Backlog::Events(queue) = &mut receiver.backlog {
+            if let ReceiverBacklog::Events(queue) = &mut receiver.backlog {
                 queue.push(delivery.clone(), now);
             }
         }
         if is_end {
             self.leave(&notice.incident, now);
         }
-        if is_end || unwanted { Vec::new() } else { self.stand(notice, now) }
+        if is_end || unwanted { Vec::new() } else { self.upsert_alert(notice, now) }
     }
 }
 

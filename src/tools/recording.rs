@@ -40,9 +40,9 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
-use crate::name::printable;
-use crate::stamp::{Stamp, parse_wall_ns};
+use crate::base::name::printable;
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 pub use items::{BadLine, Item, Items, items};
 pub use player::{BadLines, Player, RecordedEpochs, SAMPLED_EPOCHS, interval, median_spacing};
 

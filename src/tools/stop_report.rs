@@ -8,7 +8,9 @@ use super::asset_reports::labelled;
 use crate::base::name::{join_some, printable, thousands};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_words::assets_in_words;
-use crate::decide::stop_gate::{AssetQuorum, Quorum, Ruling, Safety, Stop, Topic};
+use crate::decide::stop_gate::{
+    AssetQuorum, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
+};
 
 /// How many assets of each list are named in text.
 const NAMED_MAX: usize = 20;
@@ -23,62 +25,65 @@ pub(crate) struct StopReport<'a> {
     servers: &'a [String],
     watcher_heard: bool,
     #[serde(flatten)]
-    ruling: &'a Ruling,
+    decision: &'a GateDecision,
 }
 
 impl<'a> StopReport<'a> {
-    pub(crate) fn new(stop: &'a Stop, ruling: &'a Ruling) -> Self {
-        let verdict = ruling.safety();
+    pub(crate) fn new(stop: &'a StopRequest, decision: &'a GateDecision) -> Self {
+        let verdict = decision.safety();
         let servers = match (stop.any, verdict) {
             (false, _) => printable(&stop.servers.join(", ")).into_owned(),
-            (true, Safety::Unsafe) if !ruling.may_not_stop.is_empty() => {
-                format!("any of {}", join_some(ruling.may_not_stop.clone()))
+            (true, Safety::Unsafe) if !decision.may_not_stop.is_empty() => {
+                format!("any of {}", join_some(decision.may_not_stop.clone()))
             }
             (true, _) => "any one server".to_owned(),
         };
         let (code, summary) = match verdict {
             Safety::Safe => {
-                let losing =
-                    count(ruling.interrupted.iter().chain(&ruling.ignored).filter(|it| it.loses_messages));
+                let losing = count(
+                    decision.interrupted.iter().chain(&decision.ignored).filter(|it| it.loses_messages),
+                );
                 let will = if stop.any { "can" } else { "will" };
                 let loss = losing.map(|streams| format!(", but {streams} in memory {will} lose messages"));
                 (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
             }
             Safety::Unsafe => {
-                let meta = (!ruling.meta.iter().all(Quorum::holds)).then(|| "the meta group".to_owned());
+                let meta =
+                    (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
                 let blocking =
-                    |loses| count(ruling.blocking.iter().filter(move |it| it.loses_messages == loses));
+                    |loses| count(decision.blocking.iter().filter(move |it| it.loses_messages == loses));
                 let lacking =
                     meta.into_iter().chain(blocking(false)).reduce(|meta, assets| meta + ", " + &assets);
                 let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
                 let loss = blocking(true).map(|streams| streams + " would lose messages");
-                let alert = ruling
+                let alert = decision
                     .alerts
                     .first()
                     .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
-                let cut = ruling.cut.first().map(|cut| cut.words());
+                let cut = decision.cut.first().map(|cut| cut.words());
                 let reasons: Vec<String> = [cut, quorum, loss, alert].into_iter().flatten().collect();
                 (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
             }
             Safety::Unknown => {
                 let changing =
-                    || count(&ruling.changing).map(|assets| format!("{assets} cannot be judged yet"));
-                let why = ruling.unknown.first().cloned().or_else(changing).unwrap_or_default();
+                    || count(&decision.changing).map(|assets| format!("{assets} cannot be judged yet"));
+                let why = decision.unknown.first().cloned().or_else(changing).unwrap_or_default();
                 (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
             }
         };
-        let watcher_heard = ruling.has_checked(Topic::Watcher);
-        Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, ruling }
+        let watcher_heard = decision.has_checked(EvidenceKind::Watcher);
+        Self { v: 1, verdict, code, summary, servers: &stop.servers, watcher_heard, decision }
     }
 
     /// Returns one line about what is being waited for.
     pub(crate) fn progress(&self) -> String {
-        let first = self.ruling.blocking.first().filter(|_| self.verdict == Safety::Unsafe);
+        let first = self.decision.blocking.first().filter(|_| self.verdict == Safety::Unsafe);
         first.map_or_else(|| self.summary.clone(), |first| format!("{}; {}", self.summary, self.line(first)))
     }
 
     pub(crate) fn text(&self) -> String {
-        let Ruling { meta, cut, alerts, blocking, interrupted, changing, unknown, ignored, .. } = self.ruling;
+        let GateDecision { meta, cut, alerts, blocking, interrupted, changing, unknown, ignored, .. } =
+            self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
@@ -125,12 +130,12 @@ impl<'a> StopReport<'a> {
 
     /// Returns what the answer rests on, what it lacks, and the notes.
     fn evidence(&self) -> [(&str, Vec<String>); 3] {
-        let Ruling { checked, not_checked, differing, notes, .. } = self.ruling;
+        let GateDecision { checked, not_checked, differing, notes, .. } = self.decision;
         let age = |ms| human_duration(Duration::from_millis(ms));
         let checked = checked.iter().map(|it| format!("{} ({} ago)", topic(it.what), age(it.age_ms)));
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
         let differences = differing.iter().take(NAMED_MAX).map(|it| {
-            let name = labelled(&it.asset, (self.ruling.meta.len() > 1).then_some(&it.group));
+            let name = labelled(&it.asset, (self.decision.meta.len() > 1).then_some(&it.group));
             format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
         });
         [
@@ -141,25 +146,25 @@ impl<'a> StopReport<'a> {
     }
 
     fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
-        let name = labelled(asset, (self.ruling.meta.len() > 1).then_some(&quorum.group));
+        let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
         let loss = if *loses_messages { "; it is in memory and LOSES ITS MESSAGES" } else { "" };
         format!("{name}: {}{loss}", left(quorum))
     }
 }
 
-fn topic(topic: Topic) -> &'static str {
+fn topic(topic: EvidenceKind) -> &'static str {
     match topic {
-        Topic::Servers => "which servers run",
-        Topic::Routes => "whether those that stay hear each other",
-        Topic::Replicas => "the replicas, and their room to store messages",
-        Topic::NewStreams => "new streams",
-        Topic::Voters => "the voters of the streams",
-        Topic::WriteErrors => "write errors",
-        Topic::Watcher => "the alerts of a watcher",
+        EvidenceKind::Servers => "which servers run",
+        EvidenceKind::Routes => "whether those that stay hear each other",
+        EvidenceKind::Replicas => "the replicas, and their room to store messages",
+        EvidenceKind::NewStreams => "new streams",
+        EvidenceKind::Voters => "the voters of the streams",
+        EvidenceKind::WriteErrors => "write errors",
+        EvidenceKind::Watcher => "the alerts of a watcher",
     }
 }
 
-fn left(Quorum { in_sync, needed, because, .. }: &Quorum) -> String {
+fn left(RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum) -> String {
     let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
     format!("{in_sync} left in sync, {needed} needed{because}")
 }

@@ -8,7 +8,7 @@
 //! outbox before the call returns. It is published only when the other watchers and the state file have it
 //! (or the line or the disk takes longer than a second).
 
-mod annex;
+mod aux_state;
 mod coordinator;
 mod dispatch;
 mod effect;
@@ -27,26 +27,26 @@ use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
 use crate::observe::wire::AnnouncementKind;
-use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
+use crate::pipeline::{EpochResult, FollowUp, Pipeline, Settings, Step};
 use crate::publish::event::heartbeat::{ListDetails, Status};
 use crate::publish::event::{Heartbeat, Monitor, Outgoing};
 use crate::publish::history::IncidentLog;
 use crate::publish::outbox::Outbox;
 use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 use crate::publish::system::SystemId;
-pub(crate) use crate::watcher::election::Annex;
+pub(crate) use crate::watcher::election::AuxState;
 use crate::watcher::election::{PeerMessage, Role, WatcherIdentity};
-pub(crate) use annex::AnnexContents;
-use annex::AnnexWrites;
+pub(crate) use aux_state::AuxStateContents;
+use aux_state::AuxStateWrites;
 use coordinator::Coordinator;
 pub use dispatch::{Dispatcher, Mode};
 pub use effect::{
     AlertLink, DeliveryReport, Effect, EpochEnd, Level, Line, LinkNews, Order, Published, Stored, Wake,
 };
 pub(crate) use effect::{Input, Output};
-use listing::Summaries;
+use listing::ListedSummaries;
+use losses::LossCounters;
 pub use losses::LossKind;
-use losses::Losses;
 use persistence::Persistence;
 use runs::KeptRuns;
 use status::StatusHistory;
@@ -114,19 +114,19 @@ pub struct Daemon {
     coordinator: Coordinator,
     dispatcher: Dispatcher,
     persistence: Persistence,
-    annex_writes: AnnexWrites,
+    aux_state_writes: AuxStateWrites,
     timeout: Duration,
     phase: Phase,
     /// When the last epoch opened.
     opened: Stamp,
     number: u64,
     /// The result of the last epoch, needed to judge the answers to follow-up questions.
-    last: Option<Box<Outcome>>,
+    last: Option<Box<EpochResult>>,
     asking: bool,
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
     status: Option<Status>,
-    losses: Losses,
+    losses: LossCounters,
     /// Whether the alerts or the outbox may have changed since the state was last kept.
     changed: bool,
     /// The largest message that the server of the observing connection accepts, in bytes.
@@ -140,7 +140,7 @@ pub struct Daemon {
     shown: StatusHistory,
     incident_log: IncidentLog,
     kept_runs: KeptRuns,
-    summaries: Summaries,
+    summaries: ListedSummaries,
     /// What the last heartbeat lists beyond the fields of its public type.
     list_details: ListDetails,
     lines: Vec<Line>,
@@ -151,7 +151,7 @@ impl Daemon {
     pub(crate) fn start(
         config: Config,
         restored: Option<ReplicatedState>,
-        annexes: AnnexContents,
+        aux_states: AuxStateContents,
         now: Stamp,
     ) -> Self {
         let Config { options, planned_grace, inventory } = config;
@@ -172,7 +172,7 @@ impl Daemon {
             coordinator,
             dispatcher,
             persistence: Persistence::new(persistent),
-            annex_writes: AnnexWrites::default(),
+            aux_state_writes: AuxStateWrites::default(),
             timeout,
             phase: Phase::Resting(now),
             opened: now,
@@ -181,7 +181,7 @@ impl Daemon {
             asking: false,
             was_active: false,
             status: None,
-            losses: Losses::default(),
+            losses: LossCounters::default(),
             changed: false,
             peer_limit,
             subscribes_to_all: false,
@@ -189,14 +189,14 @@ impl Daemon {
             shown: StatusHistory::new(now),
             incident_log: IncidentLog::default(),
             kept_runs: KeptRuns::default(),
-            summaries: Summaries::default(),
+            summaries: ListedSummaries::default(),
             list_details: ListDetails::default(),
             lines: Vec::new(),
         };
         if let Some(state) = restored {
             daemon.restore(state, now);
         }
-        daemon.restore_annexes(annexes);
+        daemon.restore_aux_states(aux_states);
         daemon
     }
 
@@ -261,7 +261,7 @@ impl Daemon {
         self.last_outcome().map(|outcome| &outcome.step)
     }
 
-    pub(crate) fn last_outcome(&self) -> Option<&Outcome> {
+    pub(crate) fn last_outcome(&self) -> Option<&EpochResult> {
         self.last.as_deref()
     }
 
@@ -284,12 +284,12 @@ impl Daemon {
             Input::HealthChecked(answers) => self.take_health(answers, now),
             Input::GateReported(report) => self.pipeline.gates.take(report, now),
             Input::MalformedRequests(total) => self.losses.malformed_requests = total,
-            Input::AnnexSaved(annex, result) => self.annex_saved(annex, result, now),
+            Input::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
         }
         self.advance(now, &mut effects);
         let mut outputs = Vec::new();
         self.advance_inventory(now, &mut outputs);
-        self.save_annexes(now, &mut outputs);
+        self.save_aux_states(now, &mut outputs);
         outputs.extend(effects.into_iter().chain(self.lines.drain(..).map(Effect::Log)).map(Output::Effect));
         outputs
     }
@@ -297,7 +297,7 @@ impl Daemon {
     /// When to call the daemon again if nothing else happens.
     pub fn next_wake(&self, now: Stamp) -> Stamp {
         let phase = match self.phase {
-            Phase::Gathering(opened, patience) => opened.plus(patience).plus(STUCK),
+            Phase::Gathering(opened, reply_timeout) => opened.plus(reply_timeout).plus(STUCK),
             Phase::Resting(due) => due,
             Phase::Leaving(until) => until,
         };
@@ -369,11 +369,11 @@ impl Daemon {
     /// Runs an epoch through the pipeline and puts the resulting events into the outbox.
     fn process_epoch(&mut self, end: EpochEnd, now: Stamp, effects: &mut Vec<Effect>) {
         let EpochEnd { mut gathered, generation, max_payload, news } = end;
-        let patience = match self.phase {
-            Phase::Gathering(_, patience) => patience,
+        let reply_timeout = match self.phase {
+            Phase::Gathering(_, reply_timeout) => reply_timeout,
             Phase::Resting(_) | Phase::Leaving(_) => self.timeout,
         };
-        if gathered.closed.since(gathered.opened) > patience + OVERSLEPT {
+        if gathered.closed.since(gathered.opened) > reply_timeout + OVERSLEPT {
             gathered.counts.dropped += 1;
             self.lines.push(Line::warn(
                 "this watcher could not run for a while: missing answers from that time do not count",
@@ -481,7 +481,7 @@ impl Daemon {
 
     /// Whether the current epoch should have ended long ago.
     fn is_stuck(&self, now: Stamp) -> bool {
-        matches!(self.phase, Phase::Gathering(opened, patience) if now.since(opened) > patience + STUCK)
+        matches!(self.phase, Phase::Gathering(opened, reply_timeout) if now.since(opened) > reply_timeout + STUCK)
     }
 
     /// Does everything that is due now, whatever woke the daemon.
@@ -564,7 +564,7 @@ impl Daemon {
             return;
         }
         let saved =
-            self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_annexes(now));
+            self.persistence.is_failing() || (self.persistence.is_safe() && self.has_saved_aux_states(now));
         let done = self.farewell && self.coordinator.is_quiet() && saved;
         if done || now.has_reached(until) {
             let waiting = self.dispatcher.outbox.waiting();

@@ -42,7 +42,7 @@
 //! `election::timing` has the times and the bounds for takeovers. All of this is a pure state machine: the
 //! time and random numbers are passed in as values.
 
-mod annex;
+mod aux_state;
 mod candidacy;
 mod chunk;
 mod claims;
@@ -61,18 +61,18 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::name::shortened;
-use crate::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
-use crate::stamp::Stamp;
-use crate::view::{HistoryTimes, SavedHistory};
-pub(crate) use annex::{ANNEX_BYTES_MAX, Annex, Annexes};
+use crate::base::name::shortened;
+use crate::base::stamp::Stamp;
+use crate::observe::view::{HistoryTimes, SavedHistory};
+use crate::publish::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
+pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
 pub use chunk::{Chunk, TooLarge};
 use claims::Claims;
-use members::Members;
+use members::OtherWatchers;
 pub use message::{Audience, MESSAGE_VERSION, PeerMessage, StateRequest};
 use replication::Replication;
 use rivals::Rivals;
-use timing::{Chance, ISOLATED_UNITS, Timing};
+use timing::{ISOLATED_UNITS, SeededRng, Timing};
 
 /// How many standbys an active watcher names.
 pub const STANDBYS: usize = 2;
@@ -151,7 +151,7 @@ pub struct Election {
     me: WatcherIdentity,
     interval: Duration,
     timing: Timing,
-    chance: Chance,
+    chance: SeededRng,
     role: Role,
     sees_servers: bool,
     /// Whether its disk stores the state, and no server has refused its alerts lately.
@@ -186,7 +186,7 @@ pub struct Election {
     claims: Claims,
     rivals: Rivals,
     candidates: BTreeMap<String, (PeerMessage, Stamp)>,
-    members: Members,
+    members: OtherWatchers,
     standbys: Vec<String>,
     replication: Replication,
     /// The states to merge now that this watcher is active.
@@ -203,7 +203,7 @@ impl Election {
         let replication = Replication::restored(restored, &me.instance);
         let term = replication.version().map_or(0, |version| version.term);
         Self {
-            chance: Chance::new(me.seed),
+            chance: SeededRng::new(me.seed),
             me,
             interval,
             timing: Timing::new(interval),
@@ -227,7 +227,7 @@ impl Election {
             claims: Claims::default(),
             rivals: Rivals::default(),
             candidates: BTreeMap::new(),
-            members: Members::default(),
+            members: OtherWatchers::default(),
             standbys: Vec::new(),
             replication,
             to_merge: Vec::new(),
@@ -354,15 +354,15 @@ impl Election {
         self.replication.keep(state, self.role == Role::Active, rest, now)
     }
 
-    /// Stores an annex, and has it sent to the others if this watcher is active.
-    pub(crate) fn keep_annex(&mut self, annex: Annex, content: Arc<RawValue>) {
-        if self.replication.annexes.keep(annex, content) && self.role == Role::Active {
+    /// Stores an auxiliary state, and has it sent to the others if this watcher is active.
+    pub(crate) fn keep_aux_state(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
+        if self.replication.aux_states.keep(aux_state, content) && self.role == Role::Active {
             self.replication.renew();
         }
     }
 
-    pub(crate) fn annexes(&mut self) -> &mut Annexes {
-        &mut self.replication.annexes
+    pub(crate) fn aux_states(&mut self) -> &mut AuxStates {
+        &mut self.replication.aux_states
     }
 
     /// Returns, once, the active watcher's memory of the servers, for use when this one starts collecting.

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::seeds;
-use crate::decide::stop_gate::Stop;
+use crate::decide::stop_gate::StopRequest;
 use crate::support::Random;
 use system::{ASKED, Cut, Domain, Failure, Server, Stream, System, Watcher, name};
-use truth::{Excuses, GRACE};
+use truth::{GRACE, StatedLimits};
 
 struct Dice(Random);
 
@@ -33,7 +33,7 @@ impl Dice {
         some
     }
 
-    /// Returns a time long before the question, just before it, or during the gathering.
+    /// Returns a time long before the question, just before it, or while the gate asks.
     fn time(&mut self) -> u64 {
         let (from, span) =
             self.pick(&[(ASKED - 60_000, 50_000), (ASKED - 3_000, 3_000), (ASKED, 5_000), (ASKED, 5_000)]);
@@ -112,14 +112,20 @@ fn add_fault(system: &mut System, dice: &mut Dice) {
 }
 
 /// Returns a question, and each set of servers that an OK would allow to stop.
-fn question(dice: &mut Dice, most: usize) -> (Stop, Vec<Vec<usize>>) {
+fn question(dice: &mut Dice, most: usize) -> (StopRequest, Vec<Vec<usize>>) {
     let group = (dice.below(4) == 0).then(|| "d0".to_owned());
     if dice.below(3) == 0 {
-        return (Stop { any: true, group, ..Stop::default() }, (0..5).map(|server| vec![server]).collect());
+        return (
+            StopRequest { any: true, group, ..StopRequest::default() },
+            (0..5).map(|server| vec![server]).collect(),
+        );
     }
     let count = dice.pick(&[1, 1, 1, 1, most]);
     let servers = dice.some_of(3, count);
-    (Stop { servers: servers.iter().copied().map(name).collect(), group, ..Stop::default() }, vec![servers])
+    (
+        StopRequest { servers: servers.iter().copied().map(name).collect(), group, ..StopRequest::default() },
+        vec![servers],
+    )
 }
 
 fn entry<'a>(answer: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
@@ -127,11 +133,11 @@ fn entry<'a>(answer: &'a Value, list: &str, topic: &str) -> Option<&'a Value> {
 }
 
 /// Holds an answer to what it says about its own evidence.
-fn excuses(answer: &Value, now: u64) -> Excuses {
+fn stated_limits(answer: &Value, now: u64) -> StatedLimits {
     let age = entry(answer, "checked", "routes").and_then(|entry| entry["age_ms"].as_u64()).unwrap_or(0);
     let is_unchecked = |topic| entry(answer, "not_checked", topic).is_some();
     let routes_until = if is_unchecked("routes") { 0 } else { now - age.max(GRACE) };
-    Excuses { routes_until, write_errors: is_unchecked("write_errors") }
+    StatedLimits { routes_until, write_errors: is_unchecked("write_errors") }
 }
 
 #[test]
@@ -145,11 +151,12 @@ fn the_truth_contradicts_no_ok() {
         (0..dice.pick(&[1, 1, 2, 3])).for_each(|_| add_fault(&mut system, dice));
         let (stop, allowed) = question(dice, 2);
         let answer = driver::ask(&mut system, &stop);
-        let (code, excuses) = (answer["code"].as_u64().unwrap(), excuses(&answer, system.now));
+        let (code, stated_limits) = (answer["code"].as_u64().unwrap(), stated_limits(&answer, system.now));
         let domains = if stop.group.is_some() { 1 } else { system.domains.len() };
         let stops = (0..domains).flat_map(|domain| allowed.iter().map(move |servers| (domain, servers)));
-        let dangers: BTreeSet<&str> =
-            stops.flat_map(|(domain, servers)| truth::dangers(&system, domain, servers, excuses)).collect();
+        let dangers: BTreeSet<&str> = stops
+            .flat_map(|(domain, servers)| truth::dangers(&system, domain, servers, stated_limits))
+            .collect();
         *codes.entry(code).or_default() += 1;
         for danger in &dangers {
             let [unsafe_stops, allowed] = kinds.entry(danger).or_default();

@@ -27,7 +27,7 @@ use metawatch::stamp::Stamp;
 use super::{number, seeds};
 use crate::decide::impact::InventoryOptions;
 use crate::support::Random;
-use crate::watcher::daemon::{Annex, Config, Input, Output};
+use crate::watcher::daemon::{AuxState, Config, Input, Output};
 
 const START: i64 = 1_795_380_222_000;
 const INTERVAL: i64 = 1_000;
@@ -41,10 +41,11 @@ fn stamp(millis: i64) -> Stamp {
     Stamp::new(millis * 1_000_000, (START + millis) * 1_000_000)
 }
 
-/// Starts a watcher whose annex files are empty. `sidecars` tests their contents, and the inventory.
+/// Starts a watcher whose auxiliary state files are empty. `sidecars` tests their contents, and the inventory.
 fn start(options: &Options, saved: Option<ReplicatedState>, now: i64) -> Daemon {
     let inventory = InventoryOptions { every: None, names: true };
-    let files = Annex::ALL.into_iter().filter(|_| options.persistent).map(|annex| (annex, None)).collect();
+    let files =
+        AuxState::ALL.into_iter().filter(|_| options.persistent).map(|aux_state| (aux_state, None)).collect();
     Daemon::start(
         Config { options: options.clone(), planned_grace: None, inventory },
         saved,
@@ -176,8 +177,11 @@ impl Schedule {
         for output in outputs {
             match output {
                 Output::Effect(effect) => self.carry_out(effect),
-                Output::SaveAnnex(annex, _) => {
-                    self.input_later((self.hangs_until - self.now).max(10), Input::AnnexSaved(annex, Ok(())));
+                Output::SaveAuxState(aux_state, _) => {
+                    self.input_later(
+                        (self.hangs_until - self.now).max(10),
+                        Input::AuxStateSaved(aux_state, Ok(())),
+                    );
                 }
                 Output::RefreshAssets(_) | Output::CheckHealth(_) | Output::ServeInventories(_) => {
                     panic!("the inventory is off")

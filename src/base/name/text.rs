@@ -9,14 +9,14 @@ const SHORT_MAX: usize = 22;
 
 /// A text that is cloned without an allocation, and ordered like a `str`.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Text {
+pub(super) enum SharedStr {
     /// The text, filled up with zeros, and then its length.
     Short([u8; SHORT_MAX + 1]),
     /// A text that is longer than [`SHORT_MAX`].
     Long(Arc<str>),
 }
 
-impl Text {
+impl SharedStr {
     #[inline]
     pub(super) fn new(text: &str) -> Self {
         if text.len() > SHORT_MAX {
@@ -45,13 +45,13 @@ impl Text {
     }
 }
 
-impl Default for Text {
+impl Default for SharedStr {
     fn default() -> Self {
         Self::Short([0; SHORT_MAX + 1])
     }
 }
 
-impl Ord for Text {
+impl Ord for SharedStr {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let (Self::Short(one), Self::Short(two)) = (self, other) else {
@@ -63,7 +63,7 @@ impl Ord for Text {
     }
 }
 
-impl PartialOrd for Text {
+impl PartialOrd for SharedStr {
     #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
@@ -78,7 +78,7 @@ mod tests {
         #[test]
         fn a_text_is_kept_and_ordered_like_a_str(both in "a{0,24}", one in "[\0aé]{0,3}", two in "[\0aé]{0,3}") {
             let (one, two) = (format!("{both}{one}"), format!("{both}{two}"));
-            let texts = (Text::new(&one), Text::new(&two));
+            let texts = (SharedStr::new(&one), SharedStr::new(&two));
             proptest::prop_assert_eq!(texts.0.as_str(), &one);
             proptest::prop_assert_eq!((texts.0.cmp(&texts.1), texts.0 == texts.1), (one.cmp(&two), one == two));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::name::{Name, PeerId, printable};
-use crate::observe::view::{ClusterView, GroupView, RemarkKind, Remarks, Scope};
+use crate::observe::view::{ClusterView, GroupView, RemarkKind, RemarkScope, Remarks};
 use crate::pipeline::Step;
 use crate::present::report::selection::{self, ChosenGroups, UnknownGroup};
 
@@ -43,7 +43,7 @@ pub(super) fn warnings_of(view: &ClusterView) -> Remarks {
     let mut remarks = Remarks::default();
     for text in &view.warnings {
         for key in groups_of(text, view) {
-            remarks.add(RemarkKind::Warning, Scope::Group(key.clone()), text.clone());
+            remarks.add(RemarkKind::Warning, RemarkScope::Group(key.clone()), text.clone());
         }
     }
     remarks

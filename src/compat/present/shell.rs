@@ -3,19 +3,26 @@
 use std::sync::Arc;
 
 use super::remarks::warnings_of;
-use crate::compat::pipeline::judgement::judgements_of;
+use crate::compat::pipeline::check_result::check_results_of;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::AssetReports;
-use crate::decide::paged::Paged;
-use crate::pipeline::{Outcome, Step};
-use crate::shell::one_shot::{Observation, Observed};
-use crate::shell::service::{Request, Requests};
+use crate::decide::paged::WatcherExplanations;
+use crate::pipeline::{EpochResult, Step};
+use crate::shell::nats::service::{Request, Requests};
+use crate::shell::one_shot::{FullObservation, Observation};
 
 /// Returns the outcome that a step most likely came from.
-fn outcome_of(step: &Step) -> Outcome {
-    let judgements = Arc::new(judgements_of(&step.findings, Some(&step.view)));
+fn outcome_of(step: &Step) -> EpochResult {
+    let check_results = Arc::new(check_results_of(&step.findings, Some(&step.view)));
     let (remarks, assets) = (warnings_of(&step.view), AssetReports::new());
-    Outcome { step: step.clone(), judgements, remarks, assets, paged: Paged::default(), system_name: None }
+    EpochResult {
+        step: step.clone(),
+        check_results,
+        remarks,
+        assets,
+        paged: WatcherExplanations::default(),
+        system_name: None,
+    }
 }
 
 impl Requests {
@@ -32,7 +39,7 @@ impl Requests {
     }
 }
 
-impl Observed {
+impl FullObservation {
     pub(crate) fn into_observation(self) -> Observation {
         Observation { step: self.outcome.step, alerts: self.alerts, epochs: self.epochs }
     }
@@ -45,5 +52,5 @@ pub fn observe_file(
     settings: crate::pipeline::Settings,
     complain: &mut dyn FnMut(&str),
 ) -> Result<Observation, crate::shell::failure::Failure> {
-    crate::shell::offline::read(path, settings, complain).map(Observed::into_observation)
+    crate::shell::files::offline::read(path, settings, complain).map(FullObservation::into_observation)
 }

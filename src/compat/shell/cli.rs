@@ -11,7 +11,7 @@ use crate::shell::cli::{
 };
 use crate::shell::commands::run::RunArgs;
 use crate::shell::commands::{self, Action, CommandLine, check, doctor, forward, replay, view};
-use crate::shell::config::{ConnectFlags, Env};
+use crate::shell::nats::config::{ConnectFlags, Env};
 
 /// Watches the JetStream meta group of a NATS system and reports, over NATS, which peer is offline.
 #[derive(Debug, Parser)]
@@ -153,7 +153,7 @@ fn command_line(Cli { command, connect, output }: Cli) -> CommandLine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::collect::fake::{FakeReply, jsz};
+    use crate::shell::nats::collect::fake::{FakeReply, jsz};
 
     fn words(line: &str) -> Vec<OsString> {
         std::iter::once("metawatch").chain(line.split_whitespace()).map(Into::into).collect()

@@ -1,8 +1,8 @@
 //! The released way to run a watcher.
 
-use crate::shell::config::ConnectConfig;
 use crate::shell::daemon::{RunConfig, RunOptions, watch};
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
 
 /// Watches until `shutdown` is ready. Fails when something that it needs cannot be used at the start (such as
 /// a file), or when a task that it needs ends early.

@@ -1,9 +1,9 @@
 //! The released way to call the doctor.
 
-use crate::shell::config::ConnectConfig;
 use crate::shell::daemon::RunOptions;
 use crate::shell::doctor::examine_users;
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
 use crate::tools::doctor::Item;
 
 /// Checks everything that `metawatch run` would use with these options. Reports each finding as soon as it is

@@ -1,8 +1,8 @@
 //! The released way to forward alerts: to Alertmanagers and plain webhooks.
 
-use crate::shell::config::{ConnectConfig, Env};
 use crate::shell::failure::Failure;
 use crate::shell::forward::{ForwardConfig, ForwardOptions, run, test};
+use crate::shell::nats::config::{ConnectConfig, Env};
 use crate::tools::forward::answer::Answer;
 
 /// Forwards until `shutdown` is ready. Waits for a connection without a time limit.

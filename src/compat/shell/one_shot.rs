@@ -4,9 +4,9 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use crate::observe::epoch::EpochData;
 use crate::pipeline::Settings;
-use crate::shell::config::ConnectConfig;
 use crate::shell::failure::Failure;
-use crate::shell::one_shot::{Look, Observation, ObserveUntil, observe_within};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::one_shot::{Observation, ObserveUntil, OneShotObserver, observe_within};
 
 /// Connects, looks at the cluster, and disconnects. Fails with the reason if nothing at all could be seen.
 pub async fn observe(
@@ -28,14 +28,14 @@ pub async fn observe_unless<T>(
     how: ObserveUntil<'_>,
     shortcut: Shortcut<T>,
 ) -> Result<ControlFlow<T, Observation>, Failure> {
-    let (mut look, mut result) = (Look::new(config, settings, how, None), None);
+    let (mut observer, mut result) = (OneShotObserver::new(config, settings, how, None), None);
     let is_enough = |gathered: &EpochData, settings: &Settings| {
         result = shortcut(gathered, settings);
         result.is_some()
     };
-    let done = look.take(is_enough).await;
+    let done = observer.take(is_enough).await;
     result.map_or_else(
-        || look.end(Some(done)).map(|seen| Continue(seen.into_observation())),
+        || observer.end(Some(done)).map(|seen| Continue(seen.into_observation())),
         |result| Ok(Break(result)),
     )
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::pipeline::Settings;
 use crate::shell::failure::Failure;
-use crate::shell::replay::{ReplayConfig, ReplaySink, Replayed};
+use crate::shell::files::replay::{ReplayConfig, ReplaySink, Replayed};
 
 /// Replays the recording or the bare replies in `path`. `interval` takes precedence over the recorded one.
 pub fn replay(

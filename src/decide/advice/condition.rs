@@ -1,8 +1,8 @@
 //! Advice on a member or a group that works, but not well.
 
 use super::{Advice, raft, restart, run, say};
-use crate::check::CauseKind;
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::decide::check::CauseKind;
 
 /// Returns the advice for such a condition; `None` for any other cause. `name` is the name of the affected
 /// server, if there is one and its name is known.

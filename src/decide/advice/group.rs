@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::condition::for_condition;
 use super::{Advice, list, raft, run, say};
-use crate::check::CauseKind;
-use crate::check::unreachable::{may_work_elsewhere, names, silent};
-use crate::diagnosis::{Diagnosis, DiagnosisKind};
-use crate::name::{Name, join_some, printable};
+use crate::base::name::{Name, join_some, printable};
+use crate::decide::check::CauseKind;
+use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
+use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
 
 /// The group that needs advice.

@@ -4,9 +4,9 @@ use std::ops::Deref;
 
 use super::condition::for_condition;
 use super::{Advice, list, raft, restart, run, say, shell_quoted, single_quoted};
-use crate::check::CauseKind;
-use crate::diagnosis::{Diagnosis, DiagnosisKind};
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::decide::check::CauseKind;
+use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 
 /// The peer that needs advice, and the facts that decide which advice is right.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +31,13 @@ pub struct PeerCase<'a> {
 }
 
 /// A [`PeerCase`] with what only the inventory knows.
-pub(super) struct Case<'a> {
+pub(super) struct PeerAdviceInput<'a> {
     pub(super) peer: &'a PeerCase<'a>,
     /// What a removal would cost.
     pub(super) losses: Option<&'a str>,
 }
 
-impl<'a> Deref for Case<'a> {
+impl<'a> Deref for PeerAdviceInput<'a> {
     type Target = PeerCase<'a>;
 
     fn deref(&self) -> &PeerCase<'a> {
@@ -45,7 +45,7 @@ impl<'a> Deref for Case<'a> {
     }
 }
 
-impl Case<'_> {
+impl PeerAdviceInput<'_> {
     fn shown(&self) -> String {
         self.name.map_or_else(|| format!("peer {}", printable(self.id)), |name| printable(name).into_owned())
     }
@@ -150,11 +150,11 @@ impl Case<'_> {
 
 /// Returns the advice for a peer that is or may be offline. If a server said why, only that reason counts.
 pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
-    advise(cause, &Case { peer: case, losses: None })
+    advise(cause, &PeerAdviceInput { peer: case, losses: None })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
-pub(super) fn advise(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
+pub(super) fn advise(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice> {
     let shown = case.shown();
     if let Some(advice) = by_diagnosis(case) {
         return advice;
@@ -201,7 +201,7 @@ pub(super) fn advise(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
     }
 }
 
-fn for_ghost(case: &Case<'_>) -> Vec<Advice> {
+fn for_ghost(case: &PeerAdviceInput<'_>) -> Vec<Advice> {
     let back = match case.name {
         Some(_) => say(format!("if {} should still exist, start its server with that name", case.shown())),
         None => case.start(),
@@ -211,7 +211,7 @@ fn for_ghost(case: &Case<'_>) -> Vec<Advice> {
 
 /// Returns the advice for a peer whose server may still be running.
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other cause says nothing about what to do")]
-fn while_it_may_run(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
+fn while_it_may_run(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice> {
     let shown = case.shown();
     match cause {
         CauseKind::JetstreamDisabled => for_disabled(case),
@@ -266,7 +266,7 @@ fn while_it_may_run(cause: CauseKind, case: &Case<'_>) -> Vec<Advice> {
 }
 
 /// Returns the advice that follows from a server's own answer.
-fn by_diagnosis(case: &Case<'_>) -> Option<Vec<Advice>> {
+fn by_diagnosis(case: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
     let shown = case.shown();
     let kind = case.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
@@ -293,7 +293,7 @@ fn by_diagnosis(case: &Case<'_>) -> Option<Vec<Advice>> {
 }
 
 /// Returns the advice for a server whose JetStream is off and that has not said why yet.
-fn for_disabled(case: &Case<'_>) -> Vec<Advice> {
+fn for_disabled(case: &PeerAdviceInput<'_>) -> Vec<Advice> {
     if case.removed {
         return vec![case.restart_after_removal()];
     }

@@ -1,10 +1,10 @@
 //! Advice on stores that are empty, broken or full.
 
 use super::{Advice, GroupCase, ask, raft, run, say};
-use crate::check::CauseKind;
-use crate::diagnosis::DiagnosisKind;
-use crate::name::join_some;
-use crate::view::{GroupView, Stored};
+use crate::base::name::join_some;
+use crate::decide::check::CauseKind;
+use crate::decide::diagnosis::DiagnosisKind;
+use crate::observe::view::{GroupView, StoreUsage};
 
 /// Returns the advice for servers that came back without their streams.
 pub(super) fn for_lost_streams() -> Vec<Advice> {
@@ -74,7 +74,7 @@ pub(super) fn for_stuck_election(
 ) -> Option<Vec<Advice>> {
     let has_had_a_leader = !case.diagnosis.is_empty() && !case.is_diagnosed(DiagnosisKind::NeverHadLeader);
     let has_worked = has_had_a_leader
-        || Stored::of_group(group).streams > 0
+        || StoreUsage::of_group(group).streams > 0
         || group.peers.iter().any(|peer| peer.known_to_leader);
     if cause != CauseKind::NoLeaderElected || !has_worked || case.is_diagnosed(DiagnosisKind::Observer) {
         return None;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::check::CauseKind;
-use crate::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::decide::check::CauseKind;
+use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 
 fn case() -> PeerCase<'static> {
     let (name, id) = (Some("s3"), "3ahZoO2Q");

@@ -13,7 +13,7 @@ const AWAITED_MAX: Duration = Duration::from_secs(86_400);
 
 /// The state of the replicas on a peer that is back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Replicas {
+pub(crate) enum ReplicaProgress {
     /// There is no inventory of its group.
     Unknown,
     /// They are behind, missing, or not listed yet.
@@ -35,12 +35,12 @@ impl AlertTable {
     pub(crate) fn await_replicas(
         &mut self,
         transitions: &[Transition],
-        replicas: impl Fn(&Identity) -> Replicas,
+        replicas: impl Fn(&Identity) -> ReplicaProgress,
     ) {
         for Transition { alert: Alert { identity, .. }, reason, .. } in transitions {
             if let Some(alert) = self.alerts.get_mut(identity).filter(|_| identity.check == code::META_001) {
                 alert.awaits_replicas =
-                    *reason == Reason::Recovered && replicas(identity) == Replicas::Pending;
+                    *reason == Reason::Recovered && replicas(identity) == ReplicaProgress::Pending;
             }
         }
     }
@@ -50,7 +50,7 @@ impl AlertTable {
     pub(crate) fn caught_up(
         &mut self,
         findings: &[Finding],
-        replicas: impl Fn(&Identity) -> Replicas,
+        replicas: impl Fn(&Identity) -> ReplicaProgress,
         now: Stamp,
     ) -> Vec<Transition> {
         let mut transitions = Vec::new();
@@ -59,7 +59,7 @@ impl AlertTable {
             let finding = check::position(findings, &identity.group, |it| Identity::of(it) == *identity);
             let verdict = finding.map_or(Verdict::Unknown, |index| findings[index].verdict);
             alert.awaits_replicas = match (verdict, replicas(identity)) {
-                (Verdict::Clear, Replicas::InSync | Replicas::Lost) => {
+                (Verdict::Clear, ReplicaProgress::InSync | ReplicaProgress::Lost) => {
                     // `last_event_at` stays, because the flap window counts from the recovery.
                     alert.sequence = alert.sequence.saturating_add(1);
                     transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
-use super::quorum::Standing;
+use super::quorum::QuorumRelation;
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
-use crate::check::{CauseKind, Finding, Grounds, Judgement, Severity, Situation, Verdict, Witness};
-use crate::name::{PeerId, base62};
-use crate::stamp::Stamp;
+use crate::base::name::{PeerId, base62};
+use crate::base::stamp::Stamp;
+use crate::decide::check::{
+    CauseKind, CheckResult, Finding, Grounds, ProbableCause, Severity, Verdict, Witness,
+};
 
 /// Why a fault is worth an event.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum News {
+enum EventTrigger {
     Confirmed,
     DownAgain,
     Worse,
@@ -57,7 +59,7 @@ impl Alert {
             last_event_at: now,
             announced_causes: Vec::new(),
             last_change: None,
-            standing: Standing::Unpaged,
+            standing: QuorumRelation::Unpaged,
             awaits_replicas: false,
         }
     }
@@ -73,7 +75,7 @@ impl Alert {
     }
 
     /// Applies the finding of an epoch. Returns the reason if the change is to be published.
-    pub(super) fn take(&mut self, finding: &Judgement, now: Stamp, rules: &AlertRules) -> Option<Reason> {
+    pub(super) fn take(&mut self, finding: &CheckResult, now: Stamp, rules: &AlertRules) -> Option<Reason> {
         self.verdict = finding.verdict;
         if matches!((finding.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
         {
@@ -133,10 +135,10 @@ impl Alert {
         self.followed_up.clear();
     }
 
-    fn suspect(&mut self, finding: &Judgement, now: Stamp) -> Option<Reason> {
+    fn suspect(&mut self, finding: &CheckResult, now: Stamp) -> Option<Reason> {
         if self.is_open() {
             // A crash loop holds the alert open, but its last event must not call a running server offline.
-            let is_news = finding.situation == Some(Situation::CrashLoop) && !self.runs_again();
+            let is_news = finding.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
             return is_news.then(|| {
                 self.announced_causes = vec![RUNS_AGAIN];
                 Reason::Updated
@@ -152,7 +154,7 @@ impl Alert {
         self.announced_causes.last() == Some(&RUNS_AGAIN)
     }
 
-    fn fire(&mut self, finding: &Judgement, now: Stamp) -> Option<Reason> {
+    fn fire(&mut self, finding: &CheckResult, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(finding);
         let news = self.news(finding, again);
         if !self.is_open() {
@@ -164,38 +166,39 @@ impl Alert {
         if self.runs_again() {
             self.announced_causes.clear();
         }
-        if news != News::Worse {
+        if news != EventTrigger::Worse {
             self.announced_causes.push((self.grounds, finding.cause()));
         }
         Some(match (news, self.grounds) {
-            (News::Confirmed, Some(Grounds::Observed)) => Reason::Observed,
-            (News::Confirmed, _) => Reason::Reported,
+            (EventTrigger::Confirmed, Some(Grounds::Observed)) => Reason::Observed,
+            (EventTrigger::Confirmed, _) => Reason::Reported,
             (_, _) => Reason::Updated,
         })
     }
 
     /// Returns why a fault is worth an event. The first question that applies decides.
-    fn news(&self, finding: &Finding, again: bool) -> Option<News> {
+    fn news(&self, finding: &Finding, again: bool) -> Option<EventTrigger> {
         let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
-            _ if self.state != State::Firing => Some(News::Confirmed),
-            _ if self.runs_again() => Some(News::DownAgain),
-            _ if finding.severity > self.worst => Some(News::Worse),
+            _ if self.state != State::Firing => Some(EventTrigger::Confirmed),
+            _ if self.runs_again() => Some(EventTrigger::DownAgain),
+            _ if finding.severity > self.worst => Some(EventTrigger::Worse),
             _ if told.len() >= UPDATES_MAX => None,
-            _ if again => Some(News::HappenedAgain),
+            _ if again => Some(EventTrigger::HappenedAgain),
             _ if told.contains(&(grounds, cause)) => None,
             // The outcome of the election is the news.
             Some(CauseKind::ElectionUnderWay) => None,
-            None | Some(CauseKind::Unknown) => Some(News::Unexplained),
-            _ if told.iter().all(|(_, earlier)| *earlier != cause) => Some(News::OtherCause),
+            None | Some(CauseKind::Unknown) => Some(EventTrigger::Unexplained),
+            _ if told.iter().all(|(_, earlier)| *earlier != cause) => Some(EventTrigger::OtherCause),
             // It is no news that the servers' own report is missing this time, or that a leader notices what it
             // has lost.
-            _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some()).then_some(News::NowReported),
+            _ => (grounds == Some(Grounds::Reported) && finding.peer.is_some())
+                .then_some(EventTrigger::NowReported),
         }
     }
 
     /// Whether a restart or a removal has followed the last one. After a takeover, the first is only remembered.
-    fn has_happened_again(&mut self, finding: &Judgement) -> bool {
+    fn has_happened_again(&mut self, finding: &CheckResult) -> bool {
         let Some(occurrence) = finding.occurrence else { return false };
         self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
     }
@@ -208,7 +211,7 @@ impl Alert {
             self.fired = false;
             self.worst = Severity::Warning;
             self.merged.clear();
-            self.standing = Standing::Unpaged;
+            self.standing = QuorumRelation::Unpaged;
             self.announced_causes.clear();
         }
     }

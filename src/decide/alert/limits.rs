@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ALERTS_MAX, Alert, AlertTable, EpochCoverage, Identity, Reason, SubjectInfo, Transition};
-use crate::check::{Finding, Severity, Verdict};
-use crate::name::Name;
-use crate::rules::UNSHOWN_MAX;
-use crate::stamp::Stamp;
+use crate::base::name::Name;
+use crate::base::rules::UNSHOWN_MAX;
+use crate::base::stamp::Stamp;
+use crate::decide::check::{Finding, Severity, Verdict};
 
 /// One epoch causes at most this many transitions; the others follow in the next epoch. This keeps an epoch
 /// short, whatever is reported.
@@ -28,7 +28,7 @@ const GROUPS_MAX: usize = 8_192;
 
 /// The groups that findings were about.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Groups {
+pub(super) struct GroupShares {
     seen: BTreeMap<Name, GroupShare>,
 }
 
@@ -62,7 +62,7 @@ impl Alert {
     }
 }
 
-impl Groups {
+impl GroupShares {
     /// Records the groups in the findings of an epoch, and how many alerts each group has.
     pub(super) fn epoch(&mut self, findings: &[Finding], alerts: &BTreeMap<Identity, Alert>, now: Stamp) {
         let mut before = None;

@@ -9,8 +9,8 @@ use super::{Alert, AlertTable, Identity, Reason, State, Transition};
 use crate::base::code;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::{
-    self, CauseKind, Finding, Grounds, Judgement, Judgements, PlannedStop, Severity, Situation, Verdict,
-    Witness,
+    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, PlannedStop, ProbableCause, Severity,
+    Verdict, Witness,
 };
 use crate::observe::view::{Answer, GroupView, History, PeerView, Route};
 
@@ -26,24 +26,24 @@ impl Alert {
 }
 
 impl AlertTable {
-    /// Finds the planned stops among the judgements about a group, and lowers those in their grace to warnings.
+    /// Finds the planned stops among the check results about a group, and lowers those in their grace to warnings.
     pub(crate) fn grant_grace(
         &self,
         grace: Duration,
         group: &GroupView,
         history: &History,
         now: Stamp,
-        judged: &mut [Judgement],
+        judged: &mut [CheckResult],
     ) {
         for index in 0..judged.len() {
             let Some(stop) = self.stop(&judged[index], group, history) else { continue };
             let state = self.state_of(&stop, grace, now, judged);
-            let judgement = &mut judged[index];
-            let words = headline(state, &stop, judgement);
-            judgement.stop = Some(state);
-            judgement.severity =
+            let check_result = &mut judged[index];
+            let words = headline(state, &stop, check_result);
+            check_result.stop = Some(state);
+            check_result.severity =
                 if matches!(state, PlannedStop::InGrace(_)) { Severity::Warning } else { Severity::Critical };
-            judgement.problem.change(|problem| problem.words = Some(words));
+            check_result.problem.change(|problem| problem.words = Some(words));
         }
     }
 
@@ -53,14 +53,14 @@ impl AlertTable {
         &mut self,
         grace: Duration,
         findings: &[Finding],
-        judgements: &Judgements,
+        check_results: &CheckResults,
         now: Stamp,
     ) -> Vec<Transition> {
         let planned = self.alerts.values_mut().filter(|alert| alert.is_planned_stop());
         let end = |alert: &mut Alert| {
             let is_own = |finding: &Finding| Identity::of(finding) == alert.identity;
             let index = check::position(findings, &alert.identity.group, is_own);
-            let has_ended = match index.map(|index| judgements.of(&findings[index])) {
+            let has_ended = match index.map(|index| check_results.of(&findings[index])) {
                 Some(found) if found.verdict.is_well() => false,
                 Some(found) if found.stop.is_some() => found.severity == Severity::Critical,
                 Some(_) | None => now.since(alert.since) >= grace,
@@ -76,10 +76,10 @@ impl AlertTable {
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
     fn stop<'a>(
         &'a self,
-        finding: &Judgement,
+        finding: &CheckResult,
         group: &'a GroupView,
         history: &'a History,
-    ) -> Option<Stop<'a>> {
+    ) -> Option<AnnouncedStop<'a>> {
         if finding.verdict.is_well() || finding.check != code::META_001 {
             return None;
         }
@@ -88,8 +88,8 @@ impl AlertTable {
         let since = open.map(|alert| alert.since).or(finding.problem.since)?;
         let planned = open.filter(|alert| alert.is_planned_stop());
         let (is_fault, is_lame_duck) =
-            (finding.verdict == Verdict::Fault, finding.situation == Some(Situation::LameDuck));
-        let stop = Stop { group, history, peer, since, planned, is_fault, is_lame_duck };
+            (finding.verdict == Verdict::Fault, finding.probable_cause == Some(ProbableCause::LameDuck));
+        let stop = AnnouncedStop { group, history, peer, since, planned, is_fault, is_lame_duck };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
             && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
@@ -98,10 +98,16 @@ impl AlertTable {
         (begins || planned.is_some()).then_some(stop)
     }
 
-    fn state_of(&self, stop: &Stop<'_>, grace: Duration, now: Stamp, judged: &[Judgement]) -> PlannedStop {
+    fn state_of(
+        &self,
+        stop: &AnnouncedStop<'_>,
+        grace: Duration,
+        now: Stamp,
+        judged: &[CheckResult],
+    ) -> PlannedStop {
         let mut faults = judged.iter().filter(|finding| finding.verdict == Verdict::Fault);
         // The last server of a roll may answer again before the leader's list says so.
-        let is_second = |other: &&Judgement| {
+        let is_second = |other: &&CheckResult| {
             other.check == code::META_001
                 && other.peer != Some(stop.peer.id)
                 && !self.stop(other, stop.group, stop.history).is_some_and(|other| other.is_back())
@@ -120,9 +126,9 @@ impl AlertTable {
     }
 }
 
-fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> String {
+fn headline(state: PlannedStop, stop: &AnnouncedStop<'_>, check_result: &CheckResult) -> String {
     // A server that answers again, or is overdue, may be offline for another reason by now.
-    let has_other_cause = judgement.cause().is_some_and(|cause| match state {
+    let has_other_cause = check_result.cause().is_some_and(|cause| match state {
         _ if cause == CauseKind::Stopping => false,
         PlannedStop::Overdue(_) => true,
         PlannedStop::InGrace(_)
@@ -144,13 +150,13 @@ fn headline(state: PlannedStop, stop: &Stop<'_>, judgement: &Judgement) -> Strin
     };
     let name = stop.peer.label();
     if has_other_cause || stop.is_lame_duck {
-        format!("{}, {rest}", check::offline(&name, Some(judgement)))
+        format!("{}, {rest}", check::offline(&name, Some(check_result)))
     } else {
         format!("{name} is offline (stopped), {rest}")
     }
 }
 
-struct Stop<'a> {
+struct AnnouncedStop<'a> {
     group: &'a GroupView,
     history: &'a History,
     peer: &'a PeerView,
@@ -161,7 +167,7 @@ struct Stop<'a> {
     is_lame_duck: bool,
 }
 
-impl Stop<'_> {
+impl AnnouncedStop<'_> {
     fn is_back(&self) -> bool {
         let lives = self.peer.has_other_sign_of_life() && !self.peer.symptoms.flagged;
         (self.peer.answer == Answer::Member || lives) && !self.is_lame_duck

@@ -23,7 +23,7 @@ const ABSENCE: [Witness; 4] = [Witness::Silence, Witness::Flag, Witness::Announc
 
 /// How an alert relates to a lost quorum. If two watchers differ, the later variant holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
+pub(super) enum QuorumRelation {
     /// It is not critical.
     Unpaged,
     /// It is part of this incident, which was last seen open then.
@@ -36,22 +36,24 @@ impl Alert {
     /// Returns the incident of the lost quorum that this alert is part of.
     pub(crate) fn quorum_incident(&self) -> Option<&str> {
         match &self.standing {
-            Standing::PartOf(incident, _) => Some(incident),
-            Standing::Unpaged | Standing::Paged => None,
+            QuorumRelation::PartOf(incident, _) => Some(incident),
+            QuorumRelation::Unpaged | QuorumRelation::Paged => None,
         }
     }
 
-    pub(super) fn own_standing(&self) -> Standing {
+    pub(super) fn own_standing(&self) -> QuorumRelation {
         let pages = self.state == State::Firing && self.severity() == Severity::Critical;
-        if pages { Standing::Paged } else { Standing::Unpaged }
+        if pages { QuorumRelation::Paged } else { QuorumRelation::Unpaged }
     }
 
     /// `lost`: the open incident about the quorum of its group.
-    fn next_standing(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> Standing {
+    fn next_standing(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> QuorumRelation {
         match (&self.standing, lost) {
-            (Standing::Unpaged, Some(incident)) if is_silent => Standing::PartOf(incident.clone(), now),
-            (Standing::PartOf(..), Some(incident)) => Standing::PartOf(incident.clone(), now),
-            (Standing::PartOf(_, seen), None) => {
+            (QuorumRelation::Unpaged, Some(incident)) if is_silent => {
+                QuorumRelation::PartOf(incident.clone(), now)
+            }
+            (QuorumRelation::PartOf(..), Some(incident)) => QuorumRelation::PartOf(incident.clone(), now),
+            (QuorumRelation::PartOf(_, seen), None) => {
                 let outlasts = match self.verdict {
                     Verdict::Fault => now.since(*seen) >= OUTLASTS_MIN,
                     Verdict::Suspect | Verdict::Unknown => now.since(*seen) >= OUTLASTS_MAX,
@@ -59,7 +61,7 @@ impl Alert {
                 };
                 if outlasts { self.own_standing() } else { self.standing.clone() }
             }
-            (Standing::Unpaged | Standing::Paged, _) => self.own_standing(),
+            (QuorumRelation::Unpaged | QuorumRelation::Paged, _) => self.own_standing(),
         }
     }
 }
@@ -86,7 +88,7 @@ impl AlertTable {
             let is_silent =
                 finding.is_some_and(|it| it.problem.witnesses.iter().any(|it| ABSENCE.contains(it)));
             let standing = alert.next_standing(lost.get(group), is_silent, now);
-            if alert.quorum_incident().is_some() && standing == Standing::Paged {
+            if alert.quorum_incident().is_some() && standing == QuorumRelation::Paged {
                 outlasting.push(alert.identity.clone());
             }
             alert.standing = standing;

@@ -3,14 +3,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::quorum::Standing;
+use super::quorum::QuorumRelation;
 use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
 use crate::base::code;
-use crate::check::{self, CauseKind, Grounds, Severity, Verdict};
-use crate::diagnosis::{DIAGNOSES_MAX, Diagnosis};
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
+use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
 use crate::observe::view::Stores;
-use crate::stamp::Stamp;
 
 /// An alert remembers at most this many merged incidents.
 const MERGED_MAX: usize = 8;
@@ -188,7 +188,7 @@ impl SavedAlert {
             flaps: self.flaps,
             verdict: Verdict::Unknown,
             subject_name: self.name,
-            size: self.size.filter(crate::view::is_possible_size),
+            size: self.size.filter(crate::observe::view::is_possible_size),
             merged: self.merged,
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
@@ -198,11 +198,12 @@ impl SavedAlert {
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
             last_change: None,
-            standing: Standing::Unpaged,
+            standing: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
         };
-        let standing =
-            self.quorum_incident.map_or(alert.own_standing(), |incident| Standing::PartOf(incident, now));
+        let standing = self
+            .quorum_incident
+            .map_or(alert.own_standing(), |incident| QuorumRelation::PartOf(incident, now));
         Ok(Alert { standing, ..alert })
     }
 }
@@ -259,7 +260,7 @@ impl Alert {
     fn merge(&mut self, mut other: Self) {
         if self.is_open() && other.is_open() {
             // Of two incidents, the one that has paged goes on, so that nobody is paged again.
-            if self.quorum_incident().is_some() && other.standing == Standing::Paged {
+            if self.quorum_incident().is_some() && other.standing == QuorumRelation::Paged {
                 std::mem::swap(self, &mut other);
             }
             let standing = self.standing.clone().max(other.standing.clone());

@@ -1,6 +1,6 @@
 use super::limits::TRANSITIONS_MAX;
 use super::*;
-use crate::check::Problem;
+use crate::decide::check::Problem;
 
 /// Returns one alert of a saved table, about the peer `s3`.
 fn alert(incident: &str, sequence: u64, state: &str) -> Alert {

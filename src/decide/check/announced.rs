@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::returning::has_returned;
-use super::{CauseKind, Context, Finding, Judgement, Situation};
-use crate::stamp::Stamp;
-use crate::view::{GroupView, PeerView};
+use super::{CauseKind, CheckResult, Context, Finding, ProbableCause};
+use crate::base::stamp::Stamp;
+use crate::observe::view::{GroupView, PeerView};
 
 /// For this long after its first answer, a new run may be slow and still flagged (measured: up to 11 s).
 pub(super) const STARTING_MAX: Duration = Duration::from_secs(20);
@@ -16,10 +16,10 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 
 /// Keeps the announced cause if this watcher knows less: it has never heard the peer, it has been blind since
 /// the peer's last answer, or the peer is coming back and no longer shows what had happened.
-pub(super) fn keep_announced(findings: &mut [Judgement], group: &GroupView, context: &Context<'_>) {
+pub(super) fn keep_announced(findings: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
     for finding in findings {
         // A server's own word is no guess.
-        let is_certain = finding.situation == Some(Situation::CannotWrite);
+        let is_certain = finding.probable_cause == Some(ProbableCause::CannotWrite);
         let Some(kind) = finding.cause().filter(|_| !is_certain) else { continue };
         let known = (context.known.announced)(finding).filter(|known| *known != kind);
         let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| {
@@ -33,7 +33,7 @@ pub(super) fn keep_announced(findings: &mut [Judgement], group: &GroupView, cont
             because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
         });
         finding.occurrence = None;
-        finding.explain(Situation::of_reported(known, peer), because);
+        finding.explain(ProbableCause::of_reported(known, peer), because);
     }
 }
 

@@ -6,10 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, CauseKind, Check, Grounds, Severity, Subject, Verdict, Witness, by_code};
-use crate::name::{Name, PeerId};
-use crate::rare::{Rare, StaticDefault};
-use crate::stamp::Stamp;
-use crate::view::GroupView;
+use crate::base::name::{Name, PeerId};
+use crate::base::rare::{Rare, StaticDefault};
+use crate::base::stamp::Stamp;
+use crate::observe::view::GroupView;
 
 /// The result of one check for one peer or one group.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! The headline about an offline peer.
 
-use super::{Cause, CauseKind, Judgement};
+use super::{Cause, CauseKind, CheckResult};
 
 /// Returns a headline such as `s3 is offline (stopped)`.
-pub(crate) fn offline(name: &str, finding: Option<&Judgement>) -> String {
+pub(crate) fn offline(name: &str, finding: Option<&CheckResult>) -> String {
     if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
         return words;
     }

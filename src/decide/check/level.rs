@@ -1,32 +1,34 @@
 //! Shared code of the checks, mainly for those that compare a number with a limit.
 
-use super::{CauseKind, Check, Context, Grounds, Judgement, Measure, Problem, Severity, Situation, Verdict};
-use crate::name::PeerId;
-use crate::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
-use crate::view::{GroupView, PeerView};
+use super::{
+    CauseKind, Check, CheckResult, Context, Grounds, Measure, ProbableCause, Problem, Severity, Verdict,
+};
+use crate::base::name::PeerId;
+use crate::base::rules::{RELEASE_PERCENT, STANDING_EPOCHS_MIN};
+use crate::observe::view::{GroupView, PeerView};
 
 /// Turns a finding into a fault with its text, on the grounds that the servers report it themselves.
 pub(super) fn fault(
-    mut finding: Judgement,
-    situation: impl Into<Situation>,
+    mut finding: CheckResult,
+    probable_cause: impl Into<ProbableCause>,
     words: String,
     because: Vec<String>,
-) -> Judgement {
+) -> CheckResult {
     finding.problem =
         Problem { grounds: Some(Grounds::Reported), words: Some(words), ..Problem::default() }.into();
-    finding.explain(situation.into(), because);
+    finding.explain(probable_cause.into(), because);
     finding.with(Verdict::Fault)
 }
 
 /// Compares a number with its limits. An open alert about it ends only when the number is well below the
 /// limit. `explain` returns the text of a fault and its reasons.
 pub(super) fn compare(
-    mut finding: Judgement,
+    mut finding: CheckResult,
     measure: Measure,
     context: &Context<'_>,
     kind: CauseKind,
     explain: impl FnOnce() -> (String, Vec<String>),
-) -> Judgement {
+) -> CheckResult {
     let Measure { value, limit, critical, .. } = measure;
     finding.measure = Some(measure);
     let near = value < limit && value.saturating_mul(100) >= limit.saturating_mul(RELEASE_PERCENT);
@@ -49,11 +51,11 @@ pub(super) fn without_data(
     group: &GroupView,
     peer: Option<PeerId>,
     context: &Context<'_>,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let gone = |peer: &PeerView| peer.symptoms.absent_epochs >= STANDING_EPOCHS_MIN;
     let verdict =
         if peer.and_then(|id| group.peer(id)).is_some_and(gone) { Verdict::Gone } else { Verdict::Unknown };
-    let finding = Judgement::new(check, group, peer, verdict);
+    let finding = CheckResult::new(check, group, peer, verdict);
     context.is_open(&finding).then_some(finding)
 }
 
@@ -62,11 +64,11 @@ pub(super) fn each_member(
     check: &Check,
     group: &GroupView,
     context: &Context<'_>,
-    findings: &mut Vec<Judgement>,
-    judge: impl Fn(Judgement, &PeerView) -> Option<Judgement>,
+    findings: &mut Vec<CheckResult>,
+    judge: impl Fn(CheckResult, &PeerView) -> Option<CheckResult>,
 ) {
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
-        let found = judge(Judgement::new(check, group, Some(peer.id), Verdict::Unknown), peer);
+        let found = judge(CheckResult::new(check, group, Some(peer.id), Verdict::Unknown), peer);
         findings.extend(found.or_else(|| without_data(check, group, Some(peer.id), context)));
     }
 }

@@ -14,9 +14,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use super::{CauseKind, Check, Context, Judgement, Problem, Severity, Situation, Subject};
+use super::{CauseKind, Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject};
 use crate::base::code;
-use crate::view::GroupView;
+use crate::observe::view::GroupView;
 use facts::Case;
 
 pub(super) const CHECK: Check = Check {
@@ -31,39 +31,39 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let majority = group.has_majority();
     // A server that is in no list is not a peer, whatever it answers.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let case = Case::new(group, peer, majority, context);
         let rule = table::first_match(case.facts);
         let (verdict, grounds) = rule.verdict(context.rules.basis);
-        let mut finding = Judgement::new(check, group, Some(peer.id), verdict);
+        let mut finding = CheckResult::new(check, group, Some(peer.id), verdict);
         finding.rule = Some(rule.name);
         if verdict.is_bad() {
             let witnesses = case.facts.witnesses(rule.needs);
-            let (situation, because, words) = causes::most_likely(&case);
+            let (probable_cause, because, words) = causes::most_likely(&case);
             let announced = peer.symptoms.announced.map(|(at, _)| at);
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
             let since = Some(since.unwrap_or(context.opened));
             finding.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
-            finding.explain(situation, because);
-            finding.occurrence = phase(situation);
+            finding.explain(probable_cause, because);
+            finding.occurrence = phase(probable_cause);
         }
         findings.push(finding);
     }
 }
 
-/// Numbers the situations between which each change is news, even if the public cause stays or was announced
+/// Numbers the probable causes between which each change is news, even if the public cause stays or was announced
 /// before: the exit at the end of lame duck mode, or the crash of a server that ran without routes.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are news only once in an incident")]
-fn phase(situation: Situation) -> Option<u64> {
-    match situation {
-        Situation::Plain(CauseKind::Stopping | CauseKind::Crashed) => Some(0),
-        Situation::LameDuck => Some(1),
-        Situation::WithoutRoutes => Some(2),
-        Situation::CannotWrite => Some(3),
+fn phase(probable_cause: ProbableCause) -> Option<u64> {
+    match probable_cause {
+        ProbableCause::Plain(CauseKind::Stopping | CauseKind::Crashed) => Some(0),
+        ProbableCause::LameDuck => Some(1),
+        ProbableCause::WithoutRoutes => Some(2),
+        ProbableCause::CannotWrite => Some(3),
         _ => None,
     }
 }

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, Context, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict, Witness};
+use super::{
+    Check, CheckResult, Context, Grounds, ProbableCause, Problem, Severity, Subject, Verdict, Witness,
+};
 use crate::base::code;
 use crate::base::name::Name;
-use crate::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
-use crate::view::GroupView;
+use crate::base::rules::{DISAGREEMENT_MIN, STANDING_EPOCHS_MIN};
+use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
     code: code::META_002,
@@ -23,12 +25,12 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let disagreement = group.disagreement.filter(|_| !is_only_of_offline_peers(group, findings));
     let lasting = disagreement.filter(|streak| {
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
-    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
+    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
     // If only a minority answers, it may be one side of the disagreement. That does not end an open alert.
     let is_one_side = group.quorum_gone() && context.is_open(&finding);
     let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
@@ -49,14 +51,14 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             ..Problem::default()
         };
         finding.problem = problem.into();
-        finding.explain(Situation::LeaderDisputed, named.collect());
+        finding.explain(ProbableCause::LeaderDisputed, named.collect());
     }
     findings.push(finding);
 }
 
 /// Whether only offline peers name another leader, and none of them leads anybody. A server whose Raft node has
 /// stopped names its last leader for ever, even itself. META_001 reports that server.
-fn is_only_of_offline_peers(group: &GroupView, findings: &[Judgement]) -> bool {
+fn is_only_of_offline_peers(group: &GroupView, findings: &[CheckResult]) -> bool {
     let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
     let faults =
         findings.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);

@@ -6,11 +6,11 @@
 //! flapping.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
-use crate::name::join_some;
-use crate::rules::LEADER_CHANGE_SETTLES;
-use crate::stamp::human_duration;
-use crate::view::{GroupView, LeaderChange};
+use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use crate::base::name::join_some;
+use crate::base::rules::LEADER_CHANGE_SETTLES;
+use crate::base::stamp::human_duration;
+use crate::observe::view::{GroupView, LeaderChange};
 
 pub(super) const CHECK: Check = Check {
     code: "META_003",
@@ -24,8 +24,8 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
-    let finding = Judgement::new(check, group, None, Verdict::Unknown);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
     let counts =
         |change: &&LeaderChange| !change.announced && context.now.since(change.at) >= LEADER_CHANGE_SETTLES;
     let changes: Vec<&LeaderChange> = group.leader_changes.iter().filter(counts).collect();

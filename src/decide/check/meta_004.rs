@@ -9,11 +9,11 @@
 use std::time::Duration;
 
 use super::level::{compare, each_member};
-use super::{CauseKind, Check, Context, Judgement, Measure, Problem, Severity, Subject, Unit, Verdict};
-use crate::rules::CHANGE_SHOWN;
-use crate::stamp::{Stamp, human_duration, millis};
-use crate::view::{GroupView, PeerView};
-use crate::wire::Usage;
+use super::{CauseKind, Check, CheckResult, Context, Measure, Problem, Severity, Subject, Unit, Verdict};
+use crate::base::rules::CHANGE_SHOWN;
+use crate::base::stamp::{Stamp, human_duration, millis};
+use crate::observe::view::{GroupView, PeerView};
+use crate::observe::wire::Usage;
 
 pub(super) const CHECK: Check = Check {
     code: "META_004",
@@ -27,7 +27,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let limits = &context.rules.limits;
     each_member(check, group, context, findings, |finding, peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
@@ -63,7 +63,7 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
 }
 
 /// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.
-fn over(mut finding: Judgement, words: String) -> Judgement {
+fn over(mut finding: CheckResult, words: String) -> CheckResult {
     finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
     finding.with(Verdict::Clear)
 }

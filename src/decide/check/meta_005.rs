@@ -6,9 +6,9 @@
 //! not, the result is unknown.
 
 use super::level::{compare, without_data};
-use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
-use crate::name::thousands;
-use crate::view::{GroupView, PeerView};
+use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use crate::base::name::thousands;
+use crate::observe::view::{GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {
     code: "META_005",
@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let assets = |peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         Some((usage.streams.get()?, usage.consumers.get()?))
@@ -37,7 +37,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         findings.extend(without_data(check, group, None, context));
         return;
     }
-    let finding = Judgement::new(check, group, None, Verdict::Unknown);
+    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
     let measure = Measure { value, limit, critical: None, unit: Unit::Assets };
     findings.push(compare(finding, measure, context, CauseKind::StateGrowth, || {
         let words = format!(

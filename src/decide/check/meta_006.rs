@@ -11,17 +11,17 @@ use std::time::Duration;
 use super::returning::is_behind_a_catch_up;
 use super::unreachable::may_work_elsewhere;
 use super::{
-    CauseKind, Check, Context, Finding, Grounds, Judgement, Problem, Severity, Situation, Subject, Verdict,
-    Witness,
+    CauseKind, Check, CheckResult, Context, Finding, Grounds, ProbableCause, Problem, Severity, Subject,
+    Verdict, Witness,
 };
 use crate::base::code;
-use crate::name::{Name, join_some};
-use crate::rules::{
+use crate::base::name::{Name, join_some};
+use crate::base::rules::{
     CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, SHORT_MIN, STANDING_EPOCHS_MIN, WITHOUT_LIST_LEADS_MAX,
 };
-use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, GroupView, PeerView, Route, Streak};
-use crate::wire::Row;
+use crate::base::stamp::{Stamp, human_duration};
+use crate::observe::view::{Answer, GroupView, PeerView, Route, Streak};
+use crate::observe::wire::Row;
 
 pub(super) const CHECK: Check = Check {
     code: code::META_006,
@@ -35,10 +35,10 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-/// A situation with its reasons.
-type Cause = (Situation, Vec<String>);
+/// A probable cause with its reasons.
+type ExplainedCause = (ProbableCause, Vec<String>);
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     // A leader that only we cannot hear or read still leads. A newly elected one may have no list yet.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
@@ -63,7 +63,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // A leader whose list cannot be counted still leads if a quorum follows it.
     let can_work = group.led && (enough || group.online.is_none());
-    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
+    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
     let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&finding));
     let disconnected = disconnected_since(group, context);
     let since =
@@ -108,8 +108,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         problem.since = since;
     }
     finding.problem = problem.into();
-    if let Some((situation, because)) = cause {
-        finding.explain(situation, because);
+    if let Some((probable_cause, because)) = cause {
+        finding.explain(probable_cause, because);
     }
     findings.push(finding.with(verdict));
 }
@@ -125,12 +125,12 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
     unreachable().filter_map(|peer| peer.symptoms.down_since).max().filter(|_| is_lost)
 }
 
-fn without_routes(group: &GroupView, context: &Context<'_>) -> Cause {
+fn without_routes(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
     let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
-    let (situation, mut because) = too_few_answer(group);
+    let (probable_cause, mut because) = too_few_answer(group);
     because.insert(0, format!("the connections to {lost} have closed"));
-    (situation, because)
+    (probable_cause, because)
 }
 
 fn answering(group: &GroupView) -> String {
@@ -140,7 +140,7 @@ fn answering(group: &GroupView) -> String {
 
 /// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
 /// later than theirs, or each of them would page by itself.
-fn outnumbered_since(group: &GroupView, findings: &[Judgement], context: &Context<'_>) -> Option<Stamp> {
+fn outnumbered_since(group: &GroupView, findings: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
     let (size, quorum) =
         group.size.zip(group.quorum).filter(|_| group.answering > 0 && group.quorum_gone())?;
     let is_offline = |peer: &&PeerView| {
@@ -160,7 +160,7 @@ fn outnumbered_since(group: &GroupView, findings: &[Judgement], context: &Contex
     (size < quorum + lost.len() as u64).then(|| since.unwrap_or(context.opened))
 }
 
-fn too_few_answer(group: &GroupView) -> Cause {
+fn too_few_answer(group: &GroupView) -> ExplainedCause {
     let quorum = group.quorum.map(|quorum| format!("the quorum is {quorum}"));
     (
         CauseKind::TooFewMembers.into(),
@@ -169,15 +169,19 @@ fn too_few_answer(group: &GroupView) -> Cause {
 }
 
 /// Servers that are cut off from a majority cannot tell whether it has a leader.
-fn as_seen_from_our_server(mut cause: Cause, group: &GroupView, context: &Context<'_>) -> Cause {
+fn as_seen_from_our_server(
+    mut cause: ExplainedCause,
+    group: &GroupView,
+    context: &Context<'_>,
+) -> ExplainedCause {
     if let Some(own) = context.history.started_alone(group) {
-        cause.0 = Situation::GroupOutOfSight;
+        cause.0 = ProbableCause::GroupOutOfSight;
         cause.1.insert(0, format!("{} has no routes", own.label()));
     } else if cause.0 == CauseKind::TooFewMembers.into()
         && may_work_elsewhere(group)
         && context.history.has_survivor(group)
     {
-        cause.0 = Situation::MajorityUnreachable;
+        cause.0 = ProbableCause::MajorityUnreachable;
         cause.1.push("the silent members may have a quorum of their own".to_owned());
     }
     cause
@@ -190,18 +194,18 @@ pub(crate) fn conclude_early(
     group: &GroupView,
     least: Duration,
     context: &Context<'_>,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let is_open = finding.check == CHECK.code && finding.verdict == Verdict::Unknown;
     let streak = group.leaderless.filter(|streak| streak.duration() >= least && is_open)?;
     if !group.quorum_gone() || group.followed {
         return None;
     }
-    let mut judgement = Judgement::new(&CHECK, group, None, Verdict::Fault);
+    let mut check_result = CheckResult::new(&CHECK, group, None, Verdict::Fault);
     let (grounds, witnesses) = (Some(Grounds::Observed), vec![Witness::Leaderless]);
-    judgement.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
-    let (situation, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
-    judgement.explain(situation, because);
-    Some(judgement.since(Some(streak.since)))
+    check_result.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
+    let (probable_cause, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
+    check_result.explain(probable_cause, because);
+    Some(check_result.since(Some(streak.since)))
 }
 
 /// Whether the quorum depends on silent peers that the leader has not heard lately either, or has no route to.
@@ -222,13 +226,13 @@ fn lasts(streak: Streak) -> bool {
 }
 
 /// Explains a leader that members follow but that we cannot hear.
-fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Cause {
+fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> ExplainedCause {
     let leader = group.silent_leader.and_then(|id| group.peer(id));
     let is_loaded = leader.is_some_and(|leader| context.history.is_flooding(group, leader));
     let named =
         join_some(group.named_leaders.values().flatten().map(Name::to_string).collect::<BTreeSet<_>>());
     (
-        if is_loaded { Situation::LeaderOverloaded } else { CauseKind::HiddenFromUs.into() },
+        if is_loaded { ProbableCause::LeaderOverloaded } else { CauseKind::HiddenFromUs.into() },
         vec![
             format!("{named} is the leader for the other members ({} answering)", group.answering),
             format!("it has not answered metawatch for {}", human_duration(streak.duration())),
@@ -237,7 +241,7 @@ fn hidden_leader(group: &GroupView, streak: Streak, context: &Context<'_>) -> Ca
 }
 
 /// Explains why the group has no leader.
-fn without_a_leader(group: &GroupView, streak: Streak) -> Cause {
+fn without_a_leader(group: &GroupView, streak: Streak) -> ExplainedCause {
     let duration = human_duration(streak.duration());
     let mut because = if group.without_list.is_empty() {
         vec![format!("no member has claimed to lead for {duration}")]
@@ -276,7 +280,7 @@ fn switched_off(group: &GroupView) -> Option<String> {
 }
 
 /// Explains a leader that has too few peers in contact, or has removed peers without a majority.
-fn too_few_online(group: &GroupView) -> Option<Cause> {
+fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
     let (online, quorum) = (group.online?, group.quorum?);
     if group.size == Some(1) {
         let leader = group.authority.as_ref()?;

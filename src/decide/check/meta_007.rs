@@ -5,9 +5,9 @@
 //! ([`crate::view::UnagreedRemoval`] is a list that is shorter without such an agreement.)
 
 use super::level::{fault, without_data};
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
-use crate::name::join_some;
-use crate::view::{GroupView, Removed};
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::name::join_some;
+use crate::observe::view::{GroupView, Removed};
 
 pub(super) const CHECK: Check = Check {
     code: "META_007",
@@ -21,8 +21,8 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
-    let finding = Judgement::new(check, group, None, Verdict::Clear);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+    let finding = CheckResult::new(check, group, None, Verdict::Clear);
     if let Some(held) = &group.unagreed_removal {
         let lacks = join_some(held.lacks.iter().map(|id| group.label_of(*id)));
         let words = format!("the leader of meta group {} no longer lists {lacks}", group.key);

@@ -5,11 +5,11 @@
 //! so it must be long in two consecutive epochs. Beyond 10,000 requests the server drops the whole queue.
 
 use super::level::{compare, fault, without_data};
-use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Subject, Unit, Verdict};
-use crate::name::thousands;
-use crate::rules::STANDING_EPOCHS_MIN;
-use crate::stamp::human_duration;
-use crate::view::GroupView;
+use super::{CauseKind, Check, CheckResult, Context, Measure, Severity, Subject, Unit, Verdict};
+use crate::base::name::thousands;
+use crate::base::rules::STANDING_EPOCHS_MIN;
+use crate::base::stamp::human_duration;
+use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
     code: "META_008",
@@ -23,14 +23,14 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
         findings.extend(
             too_busy_to_answer(check, group, context).or_else(|| without_data(check, group, None, context)),
         );
         return;
     };
-    let finding = Judgement::new(check, group, None, Verdict::Unknown);
+    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
     let limit = context.rules.limits.pending.saturating_add(1);
     let measure = Measure { value: pending, limit, critical: None, unit: Unit::Requests };
     let mut finding = compare(finding, measure, context, CauseKind::PendingHigh, || {
@@ -50,7 +50,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let standing = group.pending_over.is_some_and(|over| over.epochs >= STANDING_EPOCHS_MIN);
     if finding.verdict == Verdict::Fault && !standing && !context.is_open(&finding) {
         // A single epoch above the limit may be just a burst.
-        finding = Judgement::new(check, group, None, Verdict::Unknown);
+        finding = CheckResult::new(check, group, None, Verdict::Unknown);
         finding.measure = Some(measure);
     }
     if finding.verdict == Verdict::Fault {
@@ -61,7 +61,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
 
 /// The longer the queue, the less likely the leader reports it. So a leader that runs, shows load, and leaves
 /// our own requests waiting for longer than a pause counts too.
-fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<Judgement> {
+fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -> Option<CheckResult> {
     let leader = group.peer(group.silent_leader?)?;
     let silence = leader.symptoms.silence.filter(|it| it.duration() > context.rules.lost_contact_silent)?;
     let runs = leader.symptoms.answers_statsz || !leader.symptoms.still_receive.is_empty();
@@ -79,6 +79,6 @@ fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -
     );
     let because =
         vec![format!("it has not answered for {}", human_duration(silence.duration())), load.to_owned()];
-    let finding = Judgement::new(check, group, None, Verdict::Fault);
+    let finding = CheckResult::new(check, group, None, Verdict::Fault);
     Some(fault(finding, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

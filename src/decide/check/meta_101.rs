@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
-use super::{CauseKind, Check, Context, Grounds, Judgement, Problem, Severity, Subject, Verdict, Witness};
+use super::{CauseKind, Check, CheckResult, Context, Grounds, Problem, Severity, Subject, Verdict, Witness};
 use crate::base::code;
-use crate::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
-use crate::stamp::human_duration;
-use crate::view::GroupView;
+use crate::base::rules::{STANDING_EPOCHS_MIN, UNHEARD_MIN};
+use crate::base::stamp::human_duration;
+use crate::observe::view::GroupView;
 
 /// A gateway or a leaf connection that was only interrupted is back by then.
 const WARNING_AFTER: Duration = Duration::from_secs(30);
@@ -29,7 +29,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let lasting = group
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
@@ -39,7 +39,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
     };
-    let mut finding = Judgement::new(check, group, None, verdict);
+    let mut finding = CheckResult::new(check, group, None, verdict);
     if let Some(streak) = lasting {
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers of its cluster" } else { "other servers" };

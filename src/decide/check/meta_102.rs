@@ -2,10 +2,10 @@
 //! take over either. This check is in no published catalogue; the code is our own.
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
-use crate::name::thousands;
-use crate::stamp::human_duration;
-use crate::view::{GroupView, PeerView};
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::name::thousands;
+use crate::base::stamp::human_duration;
+use crate::observe::view::{GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {
     code: "META_102",
@@ -19,7 +19,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     each_member(check, group, context, findings, |finding, peer: &PeerView| {
         peer.load.as_ref()?;
         let Some((streak, first, last)) = peer.symptoms.behind else {

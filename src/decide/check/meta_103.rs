@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
 use crate::base::code;
-use crate::name::{PeerId, join_some};
-use crate::stamp::human_duration;
-use crate::view::{GroupView, LOOP_WINDOW, Loop, Restarts};
+use crate::base::name::{PeerId, join_some};
+use crate::base::stamp::human_duration;
+use crate::observe::view::{CrashLoop, GroupView, LOOP_WINDOW, Restarts};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_103,
@@ -23,10 +23,10 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let Some(restarts) = context.history.restarts(group) else { return };
     if let Some(found) = restarts.running_loop(context.now) {
-        findings.push(explain(Judgement::new(check, group, None, Verdict::Fault), group, restarts, found));
+        findings.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
         // A watcher that only knows the alert must see a calm window for itself.
         let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
@@ -36,7 +36,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     }
 }
 
-fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found: Loop) -> Judgement {
+fn explain(
+    mut finding: CheckResult,
+    group: &GroupView,
+    restarts: &Restarts,
+    found: CrashLoop,
+) -> CheckResult {
     let recent = restarts.recent();
     // A single crash beside a server that crashes again and again is not the loop.
     let peers: BTreeSet<_> = recent.iter().map(|crash| crash.peer).collect();
@@ -69,5 +74,5 @@ fn explain(mut finding: Judgement, group: &GroupView, restarts: &Restarts, found
     finding.rule = Some(CHECK.event);
     finding.occurrence = Some(count);
     finding.due_to = looping;
-    fault(finding, Situation::CrashLoop, words, costs).since(Some(found.since))
+    fault(finding, ProbableCause::CrashLoop, words, costs).since(Some(found.since))
 }

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
 use crate::base::code;
-use crate::name::{PeerId, join_some};
-use crate::view::{Answer, GroupView, PeerView};
+use crate::base::name::{PeerId, join_some};
+use crate::observe::view::{Answer, GroupView, PeerView};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_104,
@@ -22,9 +22,9 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let Some(mesh) = context.history.mesh(group) else { return };
-    let finding = || Judgement::new(check, group, None, Verdict::Unknown);
+    let finding = || CheckResult::new(check, group, None, Verdict::Unknown);
     let lives = |peer: &PeerView| peer.answer != Answer::None || peer.has_other_sign_of_life();
     let both_live = |ends: &[PeerId; 2]| ends.iter().all(|end| group.peer(*end).is_some_and(lives));
     if let Some(since) = mesh.missing().map(|(_, since)| since).min() {
@@ -37,8 +37,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         let words = format!("a route is missing {ends}: requests from one to the other are lost");
         let because =
             vec!["both ends were running with routes to other servers, but none to each other, or one that delivers nothing".to_owned()];
-        let found = fault(finding(), Situation::RouteMissing, words, because).since(Some(since));
-        findings.push(Judgement { rule: Some(CHECK.event), ..found });
+        let found = fault(finding(), ProbableCause::RouteMissing, words, because).since(Some(since));
+        findings.push(CheckResult { rule: Some(CHECK.event), ..found });
     } else if mesh.doubtful(context.now).any(both_live) {
         findings.push(finding());
     } else if let Some(open) = without_data(check, group, None, context) {

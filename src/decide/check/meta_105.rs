@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use super::level::fault;
-use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
 use crate::base::code;
-use crate::name::{bytes, join_some, thousands};
-use crate::view::{GroupView, Loss, Stored};
+use crate::base::name::{bytes, join_some, thousands};
+use crate::observe::view::{GroupView, LostStores, StoreUsage};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_105,
@@ -23,17 +23,17 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
-    let mut finding = Judgement::new(check, group, None, Verdict::Unknown);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
     let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&finding));
     // What only an alert has told of ends with that alert, whichever watcher ends it.
     if let Some(loss) = loss.filter(|loss| !loss.is_over && (is_open || loss.emptied.is_some())) {
         let words = format!("the servers of meta group {} came back without their streams", group.key);
         findings.push(
-            fault(finding, Situation::StreamsLost, words, reasons(loss, group)).since(Some(loss.since)),
+            fault(finding, ProbableCause::StreamsLost, words, reasons(loss, group)).since(Some(loss.since)),
         );
     } else if is_open {
-        let stored = Stored::of_group(group);
+        let stored = StoreUsage::of_group(group);
         let but = if loss.is_none_or(|loss| loss.is_repaired(stored)) {
             ""
         } else {
@@ -48,7 +48,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     }
 }
 
-fn reasons(loss: &Loss, group: &GroupView) -> Vec<String> {
+fn reasons(loss: &LostStores, group: &GroupView) -> Vec<String> {
     let Some((members, before)) = &loss.emptied else {
         let before = loss.bytes.map(|lost| format!("before it they held {} on disk", bytes(lost)));
         return ["they had no stream after a restart".to_owned()].into_iter().chain(before).collect();
@@ -60,7 +60,7 @@ fn reasons(loss: &Loss, group: &GroupView) -> Vec<String> {
     ]
 }
 
-fn in_words(stored: Stored) -> String {
+fn in_words(stored: StoreUsage) -> String {
     let plural = if stored.streams == 1 { "" } else { "s" };
     format!("{} stream replica{plural} with {} on disk", thousands(stored.streams), bytes(stored.bytes))
 }

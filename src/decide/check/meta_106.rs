@@ -2,7 +2,7 @@
 //! is in no published catalogue; the code is our own.
 
 use super::level::fault;
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
 use crate::base::code::META_001;
 use crate::decide::catch_up::CatchUp;
 use crate::observe::view::{Answer, GroupView};
@@ -19,16 +19,16 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let inventory = context.inventories.get(&group.key);
-    let Some(inventory) = inventory.filter(|inventory| group.heard && !inventory.holders.is_empty()) else {
+    let Some(inventory) = inventory.filter(|inventory| group.heard && !inventory.hosts.is_empty()) else {
         return;
     };
     for peer in &group.peers {
-        let finding = Judgement::new(check, group, Some(peer.id), Verdict::Unknown);
-        let is_gone = |other: &Judgement| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
+        let finding = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
+        let is_gone = |other: &CheckResult| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
         // In the epoch in which a peer is heard again, the inventory still shows it as it was while offline.
-        let is_offline = |other: &Judgement| {
+        let is_offline = |other: &CheckResult| {
             let is_back = || other.verdict == Verdict::Clear && context.is_open(other);
             other.check == META_001
                 && other.peer == Some(peer.id)

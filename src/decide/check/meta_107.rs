@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Finding, Judgement, Severity, Situation, Subject, Verdict, peers_of};
+use super::{Check, CheckResult, Context, Finding, ProbableCause, Severity, Subject, Verdict, peers_of};
 use crate::base::code::META_001;
 use crate::base::name::{PeerId, join_some, shortened};
 use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{assets_in_words, condition_in_words, some_names};
-use crate::observe::census::AssetKey;
+use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
-use crate::observe::replication::{Harm, ReplicaState};
+use crate::observe::replication::{Availability, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
 /// How many assets the evidence names.
@@ -32,15 +32,15 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let Some(inventory) = context.inventories.get(&group.key) else {
         return findings.extend(without_data(check, group, None, context));
     };
     let is_offline = |peer| {
-        let is_doubted = |it: &Judgement| it.verdict.is_bad() || context.is_open(it);
+        let is_doubted = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
         findings.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_doubted(it))
     };
-    let case = Case::new(group, inventory, is_offline, context.names_assets);
+    let case = GroupInventory::new(group, inventory, is_offline, context.names_assets);
     let lasts = |it: &&Placement| {
         let has_write_error = it.condition.flaws.values().any(|state| *state == ReplicaState::WriteFailed);
         inventory.unhealthy_for(it) >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
@@ -60,15 +60,15 @@ pub(crate) fn broken_assets(
     group: &GroupView,
     findings: &[Finding],
     inventory: &Inventory,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let is_offline = |peer| peers_of(findings).any(|it| it.peer == Some(peer) && it.verdict.is_bad());
-    let case = Case::new(group, inventory, is_offline, true);
+    let case = GroupInventory::new(group, inventory, is_offline, true);
     let broken: Vec<&Placement> = case.broken().collect();
     (!broken.is_empty()).then(|| case.describe(&broken))
 }
 
 /// One group with its inventory.
-struct Case<'a> {
+struct GroupInventory<'a> {
     group: &'a GroupView,
     inventory: &'a Inventory,
     /// The members that take part in the meta group, and that the inventory shows as they are now.
@@ -80,7 +80,7 @@ struct Case<'a> {
     names: bool,
 }
 
-impl<'a> Case<'a> {
+impl<'a> GroupInventory<'a> {
     fn new(
         group: &'a GroupView,
         inventory: &'a Inventory,
@@ -105,18 +105,18 @@ impl<'a> Case<'a> {
     /// Returns the assets that are broken. An offline peer can explain everything but a failed write on another one.
     fn broken(&self) -> impl Iterator<Item = &'a Placement> {
         self.inventory.placements.iter().filter(|it| {
-            let is_broken = it.condition.is_broken() || self.harm(it) == Harm::Unavailable;
+            let is_broken = it.condition.is_broken() || self.availability(it) == Availability::Unavailable;
             (self.is_whole && is_broken) || self.cannot_write(it).next().is_some()
         })
     }
 
     /// Whether nothing is broken, and no peer that is offline had something broken when it left.
     fn is_mended(&self) -> bool {
-        let Inventory { holders, placements, .. } = self.inventory;
+        let Inventory { hosts, placements, .. } = self.inventory;
         self.group.led
             && !self.online.is_empty()
             && placements.iter().all(|it| !it.condition.is_broken())
-            && holders.values().all(|holder| !holder.had_broken)
+            && hosts.values().all(|host| !host.had_broken)
     }
 
     fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
@@ -126,46 +126,55 @@ impl<'a> Case<'a> {
             .map(|(peer, _)| *peer)
     }
 
-    fn harm(&self, placement: &Placement) -> Harm {
-        placement.condition.harm(&placement.members, &self.serving).unwrap_or(Harm::Degraded)
+    fn availability(&self, placement: &Placement) -> Availability {
+        placement.condition.availability(&placement.members, &self.serving).unwrap_or(Availability::Degraded)
     }
 
-    fn describe(&self, broken: &[&Placement]) -> Judgement {
-        let first =
-            broken.iter().flat_map(|it| it.keys().take(NAMED_MAX).map(|key| (self.harm(it), key, *it)));
+    fn describe(&self, broken: &[&Placement]) -> CheckResult {
+        let first = broken
+            .iter()
+            .flat_map(|it| it.keys().take(NAMED_MAX).map(|key| (self.availability(it), key, *it)));
         let mut first: Vec<_> = first.collect();
-        first.sort_by_key(|(harm, key, it)| {
-            (key.consumer.is_some(), *harm, self.cannot_write(it).next().is_none(), key.clone())
+        first.sort_by_key(|(availability, key, it)| {
+            (key.consumer.is_some(), *availability, self.cannot_write(it).next().is_none(), key.clone())
         });
         let totals = |wanted| {
-            let totals = broken.iter().filter(|it| self.harm(it) == wanted).map(|it| it.totals());
+            let totals = broken.iter().filter(|it| self.availability(it) == wanted).map(|it| it.totals());
             totals.fold((0, 0), |(a, b), (streams, consumers)| (a + streams, b + consumers))
         };
-        let (unavailable, degraded) = (totals(Harm::Unavailable), totals(Harm::Degraded));
+        let (unavailable, degraded) = (totals(Availability::Unavailable), totals(Availability::Degraded));
         let has_streams = unavailable.0 + degraded.0 > 0;
-        let parts = [(Harm::Unavailable, unavailable, "unavailable"), (Harm::Degraded, degraded, "degraded")];
+        let parts = [
+            (Availability::Unavailable, unavailable, "unavailable"),
+            (Availability::Degraded, degraded, "degraded"),
+        ];
         let parts = parts.into_iter().filter_map(|(wanted, (streams, consumers), word)| {
             let (count, consumers) = if has_streams { (streams, 0) } else { (consumers, consumers) };
-            let named = first.iter().find(|(harm, ..)| *harm == wanted).filter(|_| self.names && count > 0);
+            let named = first
+                .iter()
+                .find(|(availability, ..)| *availability == wanted)
+                .filter(|_| self.names && count > 0);
             let name = named.map(|(_, key, _)| some_names(&key.label(&self.inventory.accounts), count));
             Some(format!("{} {word}", name.or_else(|| assets_in_words(streams, consumers))?))
         });
         let assets = parts.collect::<Vec<_>>().join(", ");
         let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
-        let (situation, words) = if due_to.is_empty() {
-            (Situation::AssetsBroken, format!("{assets} with all peers online"))
+        let (probable_cause, words) = if due_to.is_empty() {
+            (ProbableCause::AssetsBroken, format!("{assets} with all peers online"))
         } else {
             let error = first.iter().find_map(|(.., it)| it.condition.errors.values().next());
             (
-                Situation::ReplicasCannotWrite,
+                ProbableCause::ReplicasCannotWrite,
                 format!("{assets}: {}", self.cause(&due_to, error.map(|it| &**it))),
             )
         };
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
         let mut finding =
-            fault(Judgement::new(&CHECK, self.group, None, Verdict::Fault), situation, words, because);
+            fault(CheckResult::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
         let is_outage = |it: &&Placement| {
-            it.totals().0 > 0 && self.harm(it) == Harm::Unavailable && self.cannot_write(it).next().is_some()
+            it.totals().0 > 0
+                && self.availability(it) == Availability::Unavailable
+                && self.cannot_write(it).next().is_some()
         };
         if broken.iter().any(is_outage) {
             finding.severity = Severity::Critical;
@@ -173,7 +182,7 @@ impl<'a> Case<'a> {
         // Consumers that come and go are no news.
         finding.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
-        Judgement { due_to: due_to.into_iter().collect(), ..finding }
+        CheckResult { due_to: due_to.into_iter().collect(), ..finding }
     }
 
     /// Returns `s1 and s2 cannot write (no space left on device)`.

@@ -5,10 +5,10 @@
 //! Source: `server.id` of each member's own reply, before and after a time without any reply.
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Measure, Problem, Severity, Situation, Subject, Unit, Verdict};
+use super::{Check, CheckResult, Context, Measure, ProbableCause, Problem, Severity, Subject, Unit, Verdict};
 use crate::base::code;
 use crate::base::stamp::{human_duration, millis};
-use crate::observe::view::{Blackout, GroupView, Stage};
+use crate::observe::view::{GroupView, OutageStage, TotalOutage};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_108,
@@ -22,12 +22,17 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let open = without_data(check, group, None, context);
-    let last = context.history.blackouts.last(&group.key).filter(|last| last.facts.stage != Stage::Possible);
-    let is_due = |last: &&Blackout| last.facts.stage == Stage::Confirmed || (open.is_some() && !group.led);
-    if let Some(blackout) = last.filter(is_due) {
-        findings.push(explain(Judgement::new(check, group, None, Verdict::Fault), group, blackout));
+    let last = context
+        .history
+        .total_outages
+        .last(&group.key)
+        .filter(|last| last.facts.stage != OutageStage::Possible);
+    let is_due =
+        |last: &&TotalOutage| last.facts.stage == OutageStage::Confirmed || (open.is_some() && !group.led);
+    if let Some(total_outage) = last.filter(is_due) {
+        findings.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, total_outage));
     } else if let Some(mut open) = open {
         let words = last.map(|last| format!("meta group {} works again; {}", group.key, headline(last)));
         open.problem = Problem { words, ..Problem::default() }.into();
@@ -36,8 +41,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     }
 }
 
-fn explain(mut finding: Judgement, group: &GroupView, blackout: &Blackout) -> Judgement {
-    let Blackout { since, until, facts } = blackout;
+fn explain(mut finding: CheckResult, group: &GroupView, total_outage: &TotalOutage) -> CheckResult {
+    let TotalOutage { since, until, facts } = total_outage;
     let (restarted, size) = (facts.restarted.len() as u64, group.size.unwrap_or_default());
     let mut because = vec![
         format!("no member of meta group {} was heard between {since} and {until}", group.key),
@@ -51,12 +56,12 @@ fn explain(mut finding: Judgement, group: &GroupView, blackout: &Blackout) -> Ju
         because.push("they may have restarted one after the other".to_owned());
     }
     finding.rule = Some(CHECK.event);
-    finding.measure = Some(measure(blackout));
+    finding.measure = Some(measure(total_outage));
     finding.occurrence = Some(until.since(*since).as_secs());
-    fault(finding, Situation::AllWereDown, headline(blackout), because).since(Some(*since))
+    fault(finding, ProbableCause::AllWereDown, headline(total_outage), because).since(Some(*since))
 }
 
-fn headline(Blackout { since, until, facts }: &Blackout) -> String {
+fn headline(TotalOutage { since, until, facts }: &TotalOutage) -> String {
     let lasted = human_duration(until.since(*since));
     match (facts.is_certain, facts.was_watched) {
         (true, true) => format!("all servers were down: none answered for {lasted}"),
@@ -65,6 +70,11 @@ fn headline(Blackout { since, until, facts }: &Blackout) -> String {
     }
 }
 
-fn measure(blackout: &Blackout) -> Measure {
-    Measure { value: millis(blackout.until.since(blackout.since)), limit: 0, critical: None, unit: Unit::Ms }
+fn measure(total_outage: &TotalOutage) -> Measure {
+    Measure {
+        value: millis(total_outage.until.since(total_outage.since)),
+        limit: 0,
+        critical: None,
+        unit: Unit::Ms,
+    }
 }

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Judgement, Problem, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{counted, some_names};
 use crate::decide::lost_data::{consumer_in_words, recent, stream_in_words};
-use crate::observe::census::AssetKey;
-use crate::observe::inventory::{Inventory, Loss, LostStream};
+use crate::observe::asset_snapshot::AssetKey;
+use crate::observe::inventory::{Inventory, LostStream, MessageLoss};
 use crate::observe::view::GroupView;
 
 /// How many streams the evidence names, and how many consumers.
@@ -29,11 +29,11 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let Some(inventory) = context.inventories.get(&group.key) else {
         return findings.extend(without_data(check, group, None, context));
     };
-    let losses: Vec<&Loss> = recent(inventory, context.now.wall_ns()).collect();
+    let losses: Vec<&MessageLoss> = recent(inventory, context.now.wall_ns()).collect();
     let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
     let (words, because): (Vec<_>, Vec<_>) = parts.into_iter().flatten().unzip();
     if words.is_empty() {
@@ -45,15 +45,15 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         });
         return findings.extend(over);
     }
-    let finding = Judgement::new(check, group, None, Verdict::Fault);
-    let finding = fault(finding, Situation::MessagesLost, words.join(", and "), because.concat());
+    let finding = CheckResult::new(check, group, None, Verdict::Fault);
+    let finding = fault(finding, ProbableCause::MessagesLost, words.join(", and "), because.concat());
     let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
     let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs());
-    findings.push(Judgement { occurrence, ..finding.since(since) });
+    findings.push(CheckResult { occurrence, ..finding.since(since) });
 }
 
 /// Returns the headline and the reasons for the streams of these losses.
-fn of_streams(losses: &[&Loss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
+fn of_streams(losses: &[&MessageLoss], context: &Context<'_>) -> Option<(String, Vec<String>)> {
     let count = losses.iter().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
     // A stream can lose messages twice.
     let labels: Vec<&str> = losses.iter().flat_map(|loss| &loss.named).map(|stream| &*stream.label).collect();

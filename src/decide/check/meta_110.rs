@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::level::fault;
-use super::{Check, Context, Judgement, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
 use crate::decide::asset_words::{counted, some_names};
-use crate::observe::gate_reports::{Gate, GateReport};
+use crate::observe::gate_reports::{GateReport, LastGateReport};
 use crate::observe::view::GroupView;
 
 const CLOSED_MAX: Duration = Duration::from_secs(600);
@@ -23,11 +23,11 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a gate that was switched off ends as one that is no longer seen.
     let gate = context.gates.and_then(|gates| gates.of(&group.key, context.now));
-    let Some(Gate { report, since, reported }) = gate else { return };
-    let finding = Judgement::new(check, group, None, Verdict::Clear);
+    let Some(LastGateReport { report, since, reported }) = gate else { return };
+    let finding = CheckResult::new(check, group, None, Verdict::Clear);
     let is_open = context.is_open(&finding);
     if report.open {
         findings.extend(is_open.then_some(finding));
@@ -36,7 +36,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     }
 }
 
-fn describe(finding: Judgement, report: &GateReport, names: bool) -> Judgement {
+fn describe(finding: CheckResult, report: &GateReport, names: bool) -> CheckResult {
     let named = if names { &report.assets[..] } else { &[] };
     let assets = match named.first() {
         Some((first, _)) => some_names(first, report.asset_count),
@@ -49,5 +49,5 @@ fn describe(finding: Judgement, report: &GateReport, names: bool) -> Judgement {
     let lasts = "`metawatch ok-to-stop --any` has refused for 10 minutes or more".to_owned();
     let of_assets = named.iter().map(|(name, why)| format!("{name}: {why}"));
     let because = [lasts].into_iter().chain(report.reasons.iter().cloned()).chain(of_assets);
-    fault(finding, Situation::StopsBlocked, words, because.collect())
+    fault(finding, ProbableCause::StopsBlocked, words, because.collect())
 }

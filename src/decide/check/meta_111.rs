@@ -2,9 +2,9 @@
 //! published catalogue; the code is our own.
 
 use super::level::{fault, without_data};
-use super::{Check, Context, Grounds, Judgement, Severity, Situation, Subject, Verdict};
+use super::{Check, CheckResult, Context, Grounds, ProbableCause, Severity, Subject, Verdict};
 use crate::base::name::{printable, shortened};
-use crate::observe::inventory::Task;
+use crate::observe::inventory::RecurringTask;
 use crate::observe::view::GroupView;
 
 /// The most bytes of the reason.
@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
     let Some(health) = context.own_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
@@ -30,10 +30,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         return findings.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
     };
     let (what, cost) = match task {
-        Task::Connect => {
+        RecurringTask::Connect => {
             ("open a new connection", "it could not reconnect either, and sees no change of streams")
         }
-        Task::TakeInventory => ("list the streams", "alerts may not name the streams that are affected"),
+        RecurringTask::TakeInventory => {
+            ("list the streams", "alerts may not name the streams that are affected")
+        }
     };
     let reason = shortened(&printable(&failures.reason), REASON_MAX);
     // A page has no room for the server's address.
@@ -41,8 +43,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
     let words = format!("metawatch cannot {what}: {brief}");
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
-    let finding = Judgement::new(check, group, None, Verdict::Fault);
-    let mut finding = fault(finding, Situation::WatcherImpaired, words, because);
+    let finding = CheckResult::new(check, group, None, Verdict::Fault);
+    let mut finding = fault(finding, ProbableCause::WatcherImpaired, words, because);
     finding.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
     findings.push(finding.since(Some(failures.since)));
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Context;
-use crate::rules::{CATCH_UP_DELAY_MAX, CATCH_UP_MAX};
-use crate::view::{GroupView, MESH_MAX, PeerView};
+use crate::base::rules::{CATCH_UP_DELAY_MAX, CATCH_UP_MAX};
+use crate::observe::view::{GroupView, MESH_MAX, PeerView};
 
 /// Whether a new run of the peer first answered within this time, or has connected and not answered yet.
 pub(super) fn has_returned(

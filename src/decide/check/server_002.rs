@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
-use crate::name::Name;
-use crate::view::{GroupView, PeerView};
-use crate::wire::{self, Version};
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::name::Name;
+use crate::observe::view::{GroupView, PeerView};
+use crate::observe::wire::{self, Version};
 
 pub(super) const CHECK: Check = Check {
     code: "SERVER_002",
@@ -21,7 +21,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let version = |peer: &PeerView| {
         let version = &peer.load.as_ref()?.version;
         Some((wire::version(version.as_str())?, version.clone()))

@@ -5,10 +5,10 @@
 //! restart would page for every server. So it is a warning here, unless it is configured as critical.
 
 use super::level::{each_member, fault};
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, Verdict};
-use crate::rules::CHANGE_SHOWN;
-use crate::stamp::human_duration;
-use crate::view::{GroupView, Run};
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, Verdict};
+use crate::base::rules::CHANGE_SHOWN;
+use crate::base::stamp::human_duration;
+use crate::observe::view::{GroupView, Run};
 
 pub(super) const CHECK: Check = Check {
     code: "SERVER_008",
@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     let severity =
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
     each_member(check, group, context, findings, |mut finding, peer| {

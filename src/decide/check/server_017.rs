@@ -5,9 +5,9 @@
 //! off by default, and is meant for systems where every stream has a limit.
 
 use super::level::each_member;
-use super::{CauseKind, Check, Context, Judgement, Severity, Subject, server_019};
-use crate::rules::STORAGE_SHARE_MAX;
-use crate::view::GroupView;
+use super::{CauseKind, Check, CheckResult, Context, Severity, Subject, server_019};
+use crate::base::rules::STORAGE_SHARE_MAX;
+use crate::observe::view::GroupView;
 
 pub(super) const CHECK: Check = Check {
     code: "SERVER_017",
@@ -21,11 +21,11 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     each_member(check, group, context, findings, |finding, peer| {
         let load = peer.load.as_ref()?;
         let room = load.usage.reserved_storage.get()?;
-        let of = server_019::Room {
+        let of = server_019::StorageLimit {
             bytes: room,
             called: "the disk space that its streams reserve",
             critical: None,

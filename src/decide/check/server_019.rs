@@ -8,12 +8,14 @@
 //! streams already occupy (`server/jetstream.go`, `dynJetStreamConfig`).
 
 use super::level::{compare, each_member};
-use super::{CauseKind, Check, Context, Judgement, Measure, Severity, Situation, Subject, Unit, Verdict};
-use crate::name::bytes;
-use crate::rules::STORAGE_BELIEVED_MAX;
-use crate::stamp::human_duration;
-use crate::view::{GroupView, Load, PeerView};
-use crate::wire::Usage;
+use super::{
+    CauseKind, Check, CheckResult, Context, Measure, ProbableCause, Severity, Subject, Unit, Verdict,
+};
+use crate::base::name::bytes;
+use crate::base::rules::STORAGE_BELIEVED_MAX;
+use crate::base::stamp::human_duration;
+use crate::observe::view::{GroupView, Load, PeerView};
+use crate::observe::wire::Usage;
 
 pub(super) const CHECK: Check = Check {
     code: "SERVER_019",
@@ -32,7 +34,7 @@ const MESSAGE_BYTES: u64 = 1 << 20;
 const OF_MEMORY: &str = "at max_memory_store, its memory streams refuse every publish";
 
 /// The space that the usage is compared with.
-pub(super) struct Room {
+pub(super) struct StorageLimit {
     pub(super) bytes: u64,
     pub(super) called: &'static str,
     pub(super) critical: Option<u64>,
@@ -40,13 +42,13 @@ pub(super) struct Room {
     pub(super) share_max: u64,
 }
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Judgement>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
     each_member(check, group, context, findings, |finding, peer| {
         let load = peer.load.as_ref()?;
         let on_disk = judge(finding.clone(), peer, load, "its JetStream storage limit", context);
         let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
         let in_memory = judge(finding, peer, &memory, "its JetStream memory limit", context);
-        let fault = |finding: &Judgement| {
+        let fault = |finding: &CheckResult| {
             finding.measure.filter(|_| finding.verdict.is_bad()).map(|measure| measure.value)
         };
         if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
@@ -56,20 +58,20 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         let mut worse = in_memory?;
         let mut because = worse.problem.cause.clone()?.because;
         because.push(OF_MEMORY.to_owned());
-        worse.explain(Situation::MemoryFilling, because);
+        worse.explain(ProbableCause::MemoryFilling, because);
         Some(worse)
     });
 }
 
 fn judge(
-    mut finding: Judgement,
+    mut finding: CheckResult,
     peer: &PeerView,
     load: &Load,
     called: &'static str,
     context: &Context<'_>,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let limits = &context.rules.limits;
-    let room = Room {
+    let room = StorageLimit {
         bytes: load.usage.max_storage.get()?,
         called,
         critical: Some(limits.storage_critical),
@@ -97,13 +99,13 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
 
 /// Compares the usage of a member with the available space. Returns `None` if the share is not known.
 pub(super) fn share(
-    finding: Judgement,
+    finding: CheckResult,
     peer: &PeerView,
     load: &Load,
-    room: &Room,
+    room: &StorageLimit,
     context: &Context<'_>,
     kind: CauseKind,
-) -> Option<Judgement> {
+) -> Option<CheckResult> {
     let stored = load.usage.storage.get().filter(|stored| *stored <= room.bytes.max(STORAGE_BELIEVED_MAX))?;
     // Both values are below 2^60, so a hundred times as much fits in 128 bits.
     let value = u64::try_from(u128::from(stored) * 100 / u128::from(room.bytes).max(1)).ok();

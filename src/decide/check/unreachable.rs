@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CauseKind, Context, Judgement, Situation};
+use super::{CauseKind, CheckResult, Context, ProbableCause};
 use crate::base::code;
 use crate::base::name::join_some;
 use crate::observe::view::{Answer, GroupView, PeerView};
@@ -55,11 +55,11 @@ pub(super) fn deaf_end<'a>(
 }
 
 /// Gives the findings about such peers words that do not call them offline.
-pub(super) fn reword(findings: &mut [Judgement], group: &GroupView) {
+pub(super) fn reword(findings: &mut [CheckResult], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
-    let is_unheard = |finding: &&mut Judgement| {
+    let is_unheard = |finding: &&mut CheckResult| {
         finding.check == code::META_001
-            && UNHEARD.iter().any(|kind| finding.situation == Some(Situation::Plain(*kind)))
+            && UNHEARD.iter().any(|kind| finding.probable_cause == Some(ProbableCause::Plain(*kind)))
     };
     for finding in findings.iter_mut().filter(is_unheard) {
         let peer = finding.peer.and_then(|id| group.peer(id));

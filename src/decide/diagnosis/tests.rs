@@ -2,12 +2,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::*;
-use crate::alert::{AlertRules, Reason, State};
-use crate::epoch::{Ended, Epoch, EpochInput};
-use crate::event::{Monitor, Outgoing};
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{AlertRules, Reason, State};
+use crate::observe::epoch::{Ended, Epoch, EpochInput};
 use crate::pipeline::{FollowUp, Pipeline, Settings, Step};
-use crate::rules::Rules;
-use crate::stamp::Stamp;
+use crate::publish::event::{Monitor, Outgoing};
 
 /// Three servers: s1 (the leader), s2 and s3. s3 may be silent or answer with JetStream off.
 struct Watch {

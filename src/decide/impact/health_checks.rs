@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::base::name::Name;
 use crate::base::stamp::Stamp;
-use crate::observe::census::{HealthCheck, Target};
+use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::observe::view::ClusterView;
 
 /// With the 30 s for which a fault must last, its alert comes within a minute.
@@ -21,7 +21,7 @@ const SKIPPED_MAX: u32 = 14;
 /// An order to open a new connection, and to ask these servers over it.
 #[derive(Clone, Debug)]
 pub(crate) struct HealthRound {
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<TargetServer>,
 }
 
 /// The answer of each server by its id, or why there was no connection.
@@ -42,13 +42,13 @@ pub(super) struct HealthRounds {
     /// The first group of the round that is under way.
     asking: Option<Name>,
     /// By server id.
-    servers: BTreeMap<Name, Server>,
+    servers: BTreeMap<Name, ServerHealthState>,
     /// The ids of the servers with a complaint that no inventory has looked at.
     news: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Server {
+struct ServerHealthState {
     check: HealthCheck,
     /// How often in a row it has refused, failed or been slow. Each refusal is a line in its log.
     failures: u32,
@@ -63,12 +63,12 @@ impl HealthRounds {
             return None;
         }
         self.asking = Some(view.groups.iter().find(|group| group.answering > 0)?.key.clone());
-        let mut targets: Vec<Target> = view.groups.iter().flat_map(Target::all_of).collect();
+        let mut targets: Vec<TargetServer> = view.groups.iter().flat_map(TargetServer::all_of).collect();
         let runs: BTreeSet<&Name> = targets.iter().map(|target| &target.run).collect();
         self.servers.retain(|run, _| runs.contains(run));
         self.news.retain(|run| runs.contains(run));
         targets.retain(|target| {
-            let Server { skips, .. } = self.servers.entry(target.run.clone()).or_default();
+            let ServerHealthState { skips, .. } = self.servers.entry(target.run.clone()).or_default();
             std::mem::replace(skips, skips.saturating_sub(1)) == 0
         });
         Some(HealthRound { targets })
@@ -92,7 +92,7 @@ impl HealthRounds {
     }
 
     /// Whether one of these servers has a complaint that no inventory has looked at.
-    pub(super) fn has_news(&self, targets: &[Target]) -> bool {
+    pub(super) fn has_news(&self, targets: &[TargetServer]) -> bool {
         targets.iter().any(|target| self.news.contains(&target.run))
     }
 

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use super::health_checks::HealthRounds;
 use super::{AssetReports, HealthAnswers, HealthRound, reports};
-use crate::alert::AlertTable;
-use crate::check::{self, Finding, Verdict};
-use crate::name::{Name, PeerId};
-use crate::observe::census::Target;
-use crate::observe::inventory::{Inventories, Inventory, OwnHealth, Survey, Surveyed, Task, is_too_large};
-use crate::stamp::{Stamp, between};
-use crate::view::{Answer, ClusterView, GroupView};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, between};
+use crate::decide::alert::AlertTable;
+use crate::decide::check::{self, Finding, Verdict};
+use crate::observe::asset_snapshot::TargetServer;
+use crate::observe::inventory::{
+    Inventories, Inventory, InventoryRefresh, RecurringTask, RefreshResult, TaskHealth, is_too_large,
+};
+use crate::observe::view::{Answer, ClusterView, GroupView};
 
-/// The shortest pause between two surveys, unless a peer has returned.
+/// The shortest pause between two refreshes, unless a peer has returned.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// After assets were created or deleted, the pause is this long for each replica of the fullest server.
 /// Listing one costs a server up to 70 µs, so constant change costs it 0.2 % of a core.
@@ -34,7 +36,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 86_400);
 /// The flags about the inventory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InventoryOptions {
-    /// The longest time between two surveys; `None` for no inventory.
+    /// The longest time between two refreshes; `None` for no inventory.
     pub(crate) every: Option<Duration>,
     /// Whether events and views name accounts, streams and consumers.
     pub(crate) names: bool,
@@ -52,24 +54,24 @@ pub(crate) struct InventoryKeeper {
     pub(crate) options: InventoryOptions,
     inventories: Inventories,
     reports: AssetReports,
-    paces: BTreeMap<Name, Pace>,
+    paces: BTreeMap<Name, RefreshSchedule>,
     /// Whether the inventories have changed in a way that is worth saving and sharing.
     changed: bool,
-    /// Whether a survey is under way.
-    surveying: bool,
+    /// Whether a refresh is under way.
+    refreshing: bool,
     health_rounds: HealthRounds,
-    own_health: OwnHealth,
+    own_health: TaskHealth,
     /// The peers, by group, that are offline although they answer.
     cut_off: BTreeSet<(Name, PeerId)>,
 }
 
-/// The last survey of a group.
+/// The last refresh of a group.
 #[derive(Clone, Debug)]
-struct Pace {
+struct RefreshSchedule {
     ended: Stamp,
-    /// The ids of the members that answered when it began; none before the first survey.
+    /// The ids of the members that answered when it began; none before the first refresh.
     runs: Vec<Name>,
-    /// How many surveys in a row lacked a reply.
+    /// How many refreshes in a row lacked a reply.
     failures: u32,
 }
 
@@ -83,7 +85,7 @@ impl InventoryKeeper {
     }
 
     /// Returns `None` if there is no inventory, and thus no attempt to judge the watcher by.
-    pub(crate) fn own_health(&self) -> Option<&OwnHealth> {
+    pub(crate) fn own_health(&self) -> Option<&TaskHealth> {
         self.options.every.map(|_| &self.own_health)
     }
 
@@ -96,12 +98,12 @@ impl InventoryKeeper {
         let Some(every) = self.options.every else { return };
         self.inventories = inventories;
         self.paces.clear();
-        self.own_health = OwnHealth::default();
-        for Inventory { taken_ns, holders, continuity, .. } in self.inventories.values_mut() {
+        self.own_health = TaskHealth::default();
+        for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
             // Nobody has watched what the peers that were online then have been given since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
-            for holder in holders.values_mut().filter(|holder| unwatched && holder.listed_ns == *taken_ns) {
-                (holder.outdated, holder.run, *continuity) = (true, None, Default::default());
+            for host in hosts.values_mut().filter(|host| unwatched && host.listed_ns == *taken_ns) {
+                (host.outdated, host.run, *continuity) = (true, None, Default::default());
             }
         }
     }
@@ -114,49 +116,49 @@ impl InventoryKeeper {
             self.changed |= view.group(key).is_some_and(|group| inventory.continuity.follow(group, now_ns));
             for finding in check::peers_of(check::of_group(findings, key)) {
                 let Some(peer) = finding.peer.and_then(|id| view.group(key)?.peer(id)) else { continue };
-                let Some(holder) = inventory.holders.get_mut(&peer.id) else { continue };
+                let Some(host) = inventory.hosts.get_mut(&peer.id) else { continue };
                 match (finding.verdict, peer.answer) {
                     (Verdict::Fault, Answer::Member) => drop(self.cut_off.insert((key.clone(), peer.id))),
-                    (Verdict::Fault, _) => holder.run = None,
+                    (Verdict::Fault, _) => host.run = None,
                     // What it listed while it was cut off is as outdated as the list of a peer that was silent.
                     (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {
-                        holder.run = None;
+                        host.run = None;
                         self.paces
                             .values_mut()
                             .for_each(|pace| pace.runs.retain(|run| *run != peer.server_id));
                     }
                     _ => {}
                 }
-                if !holder.outdated && Target::totals_of(peer).is_some_and(|totals| totals != holder.totals) {
-                    (holder.outdated, self.changed) = (true, true);
+                if !host.outdated && TargetServer::totals_of(peer).is_some_and(|totals| totals != host.totals)
+                {
+                    (host.outdated, self.changed) = (true, true);
                 }
             }
         }
         let inventories = &self.inventories;
-        self.cut_off
-            .retain(|(key, peer)| inventories.get(key).is_some_and(|it| it.holders.contains_key(peer)));
+        self.cut_off.retain(|(key, peer)| inventories.get(key).is_some_and(|it| it.hosts.contains_key(peer)));
         self.reports = reports(&self.inventories, view, findings, alerts, self.options.names);
     }
 
-    /// Returns the survey that has been due longest. Its result goes to [`Self::surveyed`].
-    pub(crate) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<Survey> {
-        let every = self.options.every.filter(|_| !self.surveying && !is_too_large(view))?;
+    /// Returns the refresh that has been due longest. Its result goes to [`Self::refreshed`].
+    pub(crate) fn due(&mut self, view: &ClusterView, now: Stamp) -> Option<InventoryRefresh> {
+        let every = self.options.every.filter(|_| !self.refreshing && !is_too_large(view))?;
         self.inventories.retain(|key, inventory| {
             view.group(key).is_some() || between(inventory.taken_ns, now.wall_ns()) < FORGOTTEN_AFTER
         });
         self.paces.retain(|key, _| view.group(key).is_some());
         let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
-            let first = || Pace { ended: now, runs: Vec::new(), failures: 0 };
+            let first = || RefreshSchedule { ended: now, runs: Vec::new(), failures: 0 };
             let pace = self.paces.entry(group.key.clone()).or_insert_with(first);
             let pause = pace.pause(group, self.inventories.get(&group.key), &self.health_rounds);
             (pace.ended.plus(pause.min(every)), group)
         });
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
-        let runs: Vec<Name> = Target::all_of(group).into_iter().map(|it| it.run).collect();
+        let runs: Vec<Name> = TargetServer::all_of(group).into_iter().map(|it| it.run).collect();
         self.health_rounds.looked_at(&runs);
         self.paces.get_mut(&group.key)?.runs = runs;
-        self.surveying = true;
-        Some(Survey::new(group, self.inventories.get(&group.key)))
+        self.refreshing = true;
+        Some(InventoryRefresh::new(group, self.inventories.get(&group.key)))
     }
 
     /// Returns the next round of health checks if it is due. Its result goes to [`Self::health_checked`].
@@ -173,36 +175,40 @@ impl InventoryKeeper {
     pub(crate) fn health_checked(&mut self, answers: HealthAnswers, now: Stamp) {
         let failure = answers.as_ref().err().cloned();
         if let Some(group) = self.health_rounds.answered(answers, now) {
-            self.own_health.record(Task::Connect, &group, failure, now);
+            self.own_health.record(RecurringTask::Connect, &group, failure, now);
         }
     }
 
-    /// Takes the result of a survey. Returns how many in a row have lacked a reply.
-    pub(crate) fn surveyed(&mut self, Surveyed { group, inventory, failures }: Surveyed, now: Stamp) -> u32 {
-        self.surveying = false;
+    /// Takes the result of a refresh. Returns how many in a row have lacked a reply.
+    pub(crate) fn refreshed(
+        &mut self,
+        RefreshResult { group, inventory, failures }: RefreshResult,
+        now: Stamp,
+    ) -> u32 {
+        self.refreshing = false;
         // Without a pace, another inventory was adopted meanwhile, and this one lacks what that remembers.
         let Some(pace) = self.paces.get_mut(&group) else { return 0 };
         (pace.ended, pace.failures) =
             (now, if failures.is_empty() { 0 } else { pace.failures.saturating_add(1) });
-        self.own_health.record(Task::TakeInventory, &group, failures.into_iter().next(), now);
+        self.own_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
         self.inventories.insert(group, inventory);
         self.changed = true;
         pace.failures
     }
 }
 
-impl Pace {
-    /// Returns how long after the last survey the next one is needed, if sooner than the regular one.
+impl RefreshSchedule {
+    /// Returns how long after the last refresh the next one is needed, if sooner than the regular one.
     fn pause(&self, group: &GroupView, inventory: Option<&Inventory>, health: &HealthRounds) -> Duration {
         let Some(inventory) = inventory else { return Duration::ZERO };
-        let targets = Target::all_of(group);
-        let holders: Option<Vec<_>> =
+        let targets = TargetServer::all_of(group);
+        let hosts: Option<Vec<_>> =
             targets.iter().map(|target| inventory.measured(group.peer(target.peer)?)).collect();
-        let sizes = inventory.holders.values().map(|holder| holder.totals.0.saturating_add(holder.totals.1));
+        let sizes = inventory.hosts.values().map(|host| host.totals.0.saturating_add(host.totals.1));
         let slow = PAUSE_PER_REPLICA * u32::try_from(sizes.max().unwrap_or(0)).unwrap_or(u32::MAX);
         let quick = (slow / CATCH_UP_FACTOR).max(PAUSE_MIN);
         let retry = quick * 2_u32.pow(self.failures.saturating_sub(1).min(10));
-        let Some(holders) = holders else {
+        let Some(hosts) = hosts else {
             // A peer has returned, and its `resolved` event should say how far behind it is.
             let is_new = targets.iter().any(|target| !self.runs.contains(&target.run));
             return if is_new { Duration::ZERO } else { retry };
@@ -211,14 +217,14 @@ impl Pace {
             return retry;
         }
         let stalls =
-            holders.iter().filter_map(|own| Some(between(own.backlog.as_ref()?.moved_ns, own.listed_ns)));
+            hosts.iter().filter_map(|own| Some(between(own.backlog.as_ref()?.moved_ns, own.listed_ns)));
         let is_removed = |peer| group.led && group.peer(peer).is_none_or(|peer| !peer.member);
         let changed =
-            holders.iter().any(|holder| holder.outdated) || inventory.holders.keys().copied().any(is_removed);
+            hosts.iter().any(|host| host.outdated) || inventory.hosts.keys().copied().any(is_removed);
         let faults = inventory.placements.iter().filter_map(|placement| inventory.unhealthy_for(placement));
         let is_calm = targets.iter().map(|target| &target.run).eq(&self.runs);
         let seldom = slow * EMPTY_FACTOR;
-        let hides_errors = targets.iter().any(Target::hides_write_errors)
+        let hides_errors = targets.iter().any(TargetServer::hides_write_errors)
             && inventory.placements.iter().any(|placement| placement.members.len() > 1);
         let pauses = [
             health.has_news(&targets).then_some(PAUSE_MIN),

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{AssetReports, Counts};
-use crate::alert::{Alert, AlertTable, Identity, State, Transition};
+use super::{AssetReports, ImpactCounts};
 use crate::base::code;
-use crate::check::{self, Finding, Verdict};
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{Alert, AlertTable, Identity, State, Transition};
+use crate::decide::check::{self, Finding, Verdict};
 
 /// While an alert is this young, an inventory updates it if it shows more streams as unavailable, or is the
 /// first complete one. Otherwise only another failure does, so that consumers that come and go repeat no page.
@@ -21,16 +21,16 @@ pub(crate) fn carries_impact(check: &str) -> bool {
 
 /// What the last event of each open alert said; `None` if it had no impact.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Updates(BTreeMap<Identity, Option<Told>>);
+pub(crate) struct PublishedImpacts(BTreeMap<Identity, Option<PublishedImpact>>);
 
 #[derive(Clone, Debug)]
-struct Told {
-    counts: [Counts; 2],
+struct PublishedImpact {
+    counts: [ImpactCounts; 2],
     online: BTreeSet<PeerId>,
     complete: bool,
 }
 
-impl Updates {
+impl PublishedImpacts {
     /// Adds an update to the transitions of an epoch for each alert whose impact is news.
     pub(crate) fn add(
         &mut self,
@@ -42,7 +42,7 @@ impl Updates {
     ) {
         let current = |group: &Name| {
             let report = reports.get(group)?;
-            Some(Told {
+            Some(PublishedImpact {
                 counts: [report.impact.streams, report.impact.consumers],
                 online: report.online.clone(),
                 complete: report.impact.complete,

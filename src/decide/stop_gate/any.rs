@@ -2,35 +2,35 @@
 
 use sha2::{Digest, Sha256};
 
-use super::Stop;
-use super::ruling::{AssetQuorum, Cut, Ruling, Safety};
+use super::StopRequest;
+use super::decision::{AssetQuorum, BrokenRoute, GateDecision, Safety};
 use crate::base::name::{Name, base62};
 use crate::observe::gate_reports::GateReport;
 
-/// Returns the report of the ruling about one meta group.
-pub(super) fn report(stop: &Stop, group: &Name, ruling: &Ruling) -> GateReport {
+/// Returns the report of the decision about one meta group.
+pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) -> GateReport {
     let asked = Sha256::digest(serde_json::to_vec(stop).unwrap_or_default());
-    let short = ruling.meta.iter().filter(|left| !left.holds());
+    let short = decision.meta.iter().filter(|left| !left.holds());
     let meta = short.map(|left| match &left.because[..] {
         [] => "the meta group is too small to lose a peer".to_owned(),
         because => because.join(", "),
     });
-    let cut = ruling.cut.iter().map(Cut::words);
-    let alerts = ruling.alerts.iter().map(|alert| format!("{} is critical", alert.check));
+    let cut = decision.cut.iter().map(BrokenRoute::words);
+    let alerts = decision.alerts.iter().map(|alert| format!("{} is critical", alert.check));
     let why = |AssetQuorum { quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
         [] if *loses_messages => "it would lose its messages".to_owned(),
         [] => "it has too few replicas".to_owned(),
         because => because.join(", "),
     };
-    let blocking = ruling.blocking.iter().map(|it| (it.asset.to_string(), why(it)));
+    let blocking = decision.blocking.iter().map(|it| (it.asset.to_string(), why(it)));
     let changing =
-        ruling.changing.iter().map(|it| (it.asset.to_string(), "it cannot be judged yet".to_owned()));
+        decision.changing.iter().map(|it| (it.asset.to_string(), "it cannot be judged yet".to_owned()));
     GateReport {
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
-        open: ruling.safety() == Safety::Safe,
-        reasons: ruling.unknown.iter().cloned().chain(meta).chain(cut).chain(alerts).collect(),
-        asset_count: (ruling.blocking.len() + ruling.changing.len()) as u64,
+        open: decision.safety() == Safety::Safe,
+        reasons: decision.unknown.iter().cloned().chain(meta).chain(cut).chain(alerts).collect(),
+        asset_count: (decision.blocking.len() + decision.changing.len()) as u64,
         assets: blocking.chain(changing).collect(),
     }
     .bounded()

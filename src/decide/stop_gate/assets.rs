@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::lists::Lists;
+use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum};
+use super::lists::GroupSnapshots;
 use super::members::{absence, is_out};
-use super::ruling::{AssetQuorum, Differing, Quorum, Ruling, Topic};
-use super::{REPLICATED, Stop};
+use super::{REPLICATED, StopRequest};
 use crate::base::name::{PeerId, printable};
 use crate::decide::asset_words::{
     counted, membership_in_words, replica_in_words, unchecked_in_words, with_error,
 };
 use crate::decide::impact::AffectedAsset;
-use crate::observe::census::{Health, Raftz};
+use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
 use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;
 
@@ -20,16 +20,16 @@ const NEW_BACKLOG_MAX: u64 = 1_000;
 
 /// What the stop of some members means for the assets of their meta group.
 #[derive(Debug)]
-pub(super) struct Assets {
+pub(super) struct AssetDecision {
     pub(super) stopping: BTreeSet<PeerId>,
-    pub(super) ruling: Ruling,
+    pub(super) decision: GateDecision,
     /// Why voters could not be counted where that is needed.
     pub(super) uncounted: Option<String>,
 }
 
-/// The list of the ruling in which an asset belongs.
+/// The list of the decision in which an asset belongs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum List {
+enum DecisionList {
     Blocking,
     Changing,
     Interrupted,
@@ -37,30 +37,35 @@ enum List {
 
 /// The evidence about the assets of one meta group.
 #[derive(Clone, Copy)]
-struct Case<'a> {
+struct AssetEvidence<'a> {
     group: &'a GroupView,
-    lists: &'a Lists,
+    lists: &'a GroupSnapshots,
 }
 
-impl Assets {
-    pub(super) fn judge(stop: &Stop, stopping: BTreeSet<PeerId>, group: &GroupView, lists: &Lists) -> Self {
-        let (case, mut ruling) = (Case { group, lists }, Ruling::default());
+impl AssetDecision {
+    pub(super) fn judge(
+        stop: &StopRequest,
+        stopping: BTreeSet<PeerId>,
+        group: &GroupView,
+        lists: &GroupSnapshots,
+    ) -> Self {
+        let (case, mut decision) = (AssetEvidence { group, lists }, GateDecision::default());
         let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
         for asset in lists.assets() {
-            let left = Left::of(&asset, group, &stopping);
+            let left = RemainingReplicas::of(&asset, group, &stopping);
             let is_ignored = stop.ignore.iter().any(|text| lists.is_named(asset.key, text));
             let counts = left.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
-            if let Some(excuse) = asset.excuse.filter(|_| counts) {
+            if let Some(explanation) = asset.explanation.filter(|_| counts) {
                 let AssetQuorum { mut asset, quorum, .. } = left.describe(case);
-                asset.reason = Some(excuse.words().to_owned());
-                ruling.differing.push(Differing { asset, group: quorum.group });
+                asset.reason = Some(explanation.words().to_owned());
+                decision.differing.push(DivergedStream { asset, group: quorum.group });
             }
             let list = match left.list(stop) {
-                Some(List::Blocking | List::Changing) if is_ignored => &mut ruling.ignored,
-                Some(List::Blocking) => &mut ruling.blocking,
-                Some(List::Changing) => &mut ruling.changing,
-                Some(List::Interrupted) => &mut ruling.interrupted,
+                Some(DecisionList::Blocking | DecisionList::Changing) if is_ignored => &mut decision.ignored,
+                Some(DecisionList::Blocking) => &mut decision.blocking,
+                Some(DecisionList::Changing) => &mut decision.changing,
+                Some(DecisionList::Interrupted) => &mut decision.interrupted,
                 None => {
                     uncounted.extend((counts && asset.change.is_none()).then_some(asset.uncounted));
                     continue;
@@ -70,27 +75,27 @@ impl Assets {
         }
         let listed = lists.earlier.began;
         let failure = lists.failures().next();
-        ruling.record(Topic::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
+        decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
         if new_streams > 0 {
             let why =
                 format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
-            ruling.record(Topic::NewStreams, Err(why));
+            decision.record(EvidenceKind::NewStreams, Err(why));
         }
         let raftz_failure = lists.earlier.raftz_failure.as_deref();
         let why = raftz_failure.unwrap_or("no server has listed its Raft groups").to_owned();
-        ruling.voters_unchecked = uncounted.contains(&Raftz::Absent);
-        let uncounted = uncounted.contains(&Raftz::Needed).then_some(why);
-        let too_old = ruling.voters_unchecked.then(|| "that needs nats-server 2.10.26 or later".to_owned());
+        decision.voters_unchecked = uncounted.contains(&RaftzSupport::Absent);
+        let uncounted = uncounted.contains(&RaftzSupport::Needed).then_some(why);
+        let too_old = decision.voters_unchecked.then(|| "that needs nats-server 2.10.26 or later".to_owned());
         if failure.is_none() {
             let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
-            ruling.record(Topic::Voters, unseen.map_or(Ok(listed), Err));
-            ruling.record(Topic::WriteErrors, Ok(listed));
+            decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
+            decision.record(EvidenceKind::WriteErrors, Ok(listed));
             let unchecked = lists.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
             for why in unchecked_in_words(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
-                ruling.record(Topic::WriteErrors, Err(why));
+                decision.record(EvidenceKind::WriteErrors, Err(why));
             }
         }
-        Self { stopping, ruling, uncounted }
+        Self { stopping, decision, uncounted }
     }
 }
 
@@ -100,7 +105,7 @@ fn is_suspected(replica: &JudgedReplica) -> bool {
 }
 
 /// An asset without the servers that stop.
-struct Left<'a> {
+struct RemainingReplicas<'a> {
     asset: &'a JudgedAsset<'a>,
     staying: Vec<(PeerId, JudgedReplica)>,
     is_touched: bool,
@@ -116,7 +121,7 @@ struct Left<'a> {
     is_a_repair: bool,
 }
 
-impl<'a> Left<'a> {
+impl<'a> RemainingReplicas<'a> {
     fn of(asset: &'a JudgedAsset<'a>, group: &GroupView, stopping: &BTreeSet<PeerId>) -> Self {
         let (going, mut staying): (Vec<_>, Vec<_>) = asset
             .replicas
@@ -158,16 +163,16 @@ impl<'a> Left<'a> {
         }
     }
 
-    fn list(&self, stop: &Stop) -> Option<List> {
+    fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
         let list = self.list_by_states(stop);
         let suspected = self.staying.iter().filter(|(_, own)| is_suspected(own)).count();
         // Of one or two replicas no quorum is asked, but a whole one must stay.
         let needed = if self.size >= REPLICATED { self.needed } else { 1 };
         let is_in_doubt = self.is_touched && suspected > 0 && self.in_sync - suspected < needed;
-        if is_in_doubt && list != Some(List::Blocking) { Some(List::Changing) } else { list }
+        if is_in_doubt && list != Some(DecisionList::Blocking) { Some(DecisionList::Changing) } else { list }
     }
 
-    fn list_by_states(&self, stop: &Stop) -> Option<List> {
+    fn list_by_states(&self, stop: &StopRequest) -> Option<DecisionList> {
         let Self { asset, is_touched, size, .. } = *self;
         let is_changing = match asset.change {
             // Its client deletes it.
@@ -182,9 +187,9 @@ impl<'a> Left<'a> {
         if size >= REPLICATED && !is_changing {
             let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
             return (self.in_sync < self.needed).then_some(if may_go {
-                List::Interrupted
+                DecisionList::Interrupted
             } else {
-                List::Blocking
+                DecisionList::Blocking
             });
         }
         // The loss of a stream whose every replica is told to stop is the caller's choice.
@@ -192,13 +197,13 @@ impl<'a> Left<'a> {
         let may_be_in_memory =
             (asset.in_memory && asset.has_messages) || asset.change == Some(Change::Created);
         is_touched.then_some(if size >= REPLICATED {
-            List::Changing
+            DecisionList::Changing
         } else if stop.strict || self.takes_the_only_whole || (self.loses_messages && must_keep) {
-            List::Blocking
+            DecisionList::Blocking
         } else if is_changing && may_be_in_memory && must_keep {
-            List::Changing
+            DecisionList::Changing
         } else {
-            List::Interrupted
+            DecisionList::Interrupted
         })
     }
 
@@ -207,7 +212,7 @@ impl<'a> Left<'a> {
         self.asset.sequence.saturating_sub(most) > NEW_BACKLOG_MAX
     }
 
-    fn describe(&self, case: Case<'_>) -> AssetQuorum {
+    fn describe(&self, case: AssetEvidence<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
         let flawed =
@@ -218,14 +223,14 @@ impl<'a> Left<'a> {
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
             asset: AffectedAsset::new(asset.key, &case.lists.earlier.accounts, size, online),
-            quorum: Quorum { group: case.group.key.clone(), in_sync, needed, because },
+            quorum: RemainingQuorum { group: case.group.key.clone(), in_sync, needed, because },
             loses_messages,
-            broken: replication::Condition::of(asset).is_broken()
+            broken: replication::AssetCondition::of(asset).is_broken()
                 || asset.members(|state| state == ReplicaState::Full).next().is_some(),
         }
     }
 
-    fn why(&self, case: Case<'_>, peer: PeerId, own: &JudgedReplica) -> String {
+    fn why(&self, case: AssetEvidence<'_>, peer: PeerId, own: &JudgedReplica) -> String {
         let (name, key) = (case.group.label_of(peer), self.asset.key);
         let words = replica_in_words(&name, own.state);
         let accounts = case.lists.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
@@ -245,7 +250,7 @@ impl<'a> Left<'a> {
                 let off = is_off
                     .then(|| format!(", and runs no JetStream for account {}", printable(&key.account)));
                 let said = match health {
-                    Some(Health::Assigned(Some(error))) => format!(" (HEALTHZ: {error})"),
+                    Some(UnlistedStreamHealth::Assigned(Some(error))) => format!(" (HEALTHZ: {error})"),
                     _ => String::new(),
                 };
                 format!("{words}{}{said}", off.unwrap_or_default())

@@ -1,23 +1,23 @@
-//! All that was gathered, and the ruling that follows from it.
+//! All that was gathered, and the decision that follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::assets::Assets;
-use super::lists::Lists;
+use super::assets::AssetDecision;
+use super::decision::{BrokenRoute, EvidenceKind, GateDecision, RemainingQuorum, Safety};
+use super::lists::GroupSnapshots;
 use super::members::{is_out, members, meta_quorum};
-use super::routes::{Connection, Routes, pairs};
-use super::ruling::{Cut, Quorum, Ruling, Safety, Topic};
-use super::{REPLICATED, Stop, any};
+use super::routes::{RouteEvidence, RouteState, pairs};
+use super::{REPLICATED, StopRequest, any};
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::base::stamp::Stamp;
 use crate::decide::open_alert::{OpenAlert, forbidding};
-use crate::observe::census::{Census, Target};
+use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 
 /// What came of the request for a watcher's critical alerts.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Watcher {
+pub(crate) enum WatcherAnswer {
     Heard {
         alerts: Vec<OpenAlert>,
         asked: Stamp,
@@ -33,84 +33,87 @@ pub(crate) enum Watcher {
 
 /// The evidence for one or more stops.
 #[derive(Debug)]
-pub(crate) struct Evidence {
+pub(crate) struct GateEvidence {
     /// The poll in which the names are looked up, and the one that followed all else.
     pub(super) first: ClusterView,
     pub(super) last: ClusterView,
-    pub(super) lists: BTreeMap<Name, Lists>,
+    pub(super) lists: BTreeMap<Name, GroupSnapshots>,
     /// What each stop means for the assets, by meta group. With `any`, there is an entry for each member.
-    pub(super) assets: BTreeMap<(Stop, Name), Vec<Assets>>,
-    pub(super) routes: Routes,
-    pub(super) watcher: Watcher,
+    pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
+    pub(super) routes: RouteEvidence,
+    pub(super) watcher: WatcherAnswer,
 }
 
-impl Evidence {
-    /// Rules on one of the stops that it was gathered for. [`Ruling::answered_at`] completes the ruling.
-    pub(crate) fn ruling(&self, stop: &Stop) -> Ruling {
+impl GateEvidence {
+    /// Decides on one of the stops that it was gathered for. [`GateDecision::answered_at`] completes the decision.
+    pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
         let groups = match stop.groups(&self.first) {
             Ok(groups) => groups,
-            Err(why) => return Ruling::cannot_tell(why),
+            Err(why) => return GateDecision::cannot_tell(why),
         };
-        let mut ruling = Ruling::default();
-        groups.iter().for_each(|group| ruling.merge(self.of_group(stop, group)));
-        let lists: Vec<&Lists> = groups.iter().filter_map(|group| self.lists.get(&group.key)).collect();
+        let mut decision = GateDecision::default();
+        groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
+        let lists: Vec<&GroupSnapshots> =
+            groups.iter().filter_map(|group| self.lists.get(&group.key)).collect();
         let is_unmatched = |text: &&String| lists.iter().all(|lists| lists.is_whole() && !lists.has(text));
         let unmatched = stop.ignore.iter().filter(is_unmatched);
-        ruling.notes.extend(unmatched.map(|text| format!("--ignore {} matches no stream", printable(text))));
-        ruling
+        decision
+            .notes
+            .extend(unmatched.map(|text| format!("--ignore {} matches no stream", printable(text))));
+        decision
     }
 
     /// Returns what the watchers are told of each meta group. One that is blocked says nothing about the others.
-    pub(crate) fn reports(&self, stop: &Stop) -> Vec<GateReport> {
+    pub(crate) fn reports(&self, stop: &StopRequest) -> Vec<GateReport> {
         let groups = stop.groups(&self.first).unwrap_or_default();
         groups.iter().map(|group| any::report(stop, &group.key, &self.of_group(stop, group))).collect()
     }
 
-    fn of_group(&self, stop: &Stop, first: &GroupView) -> Ruling {
+    fn of_group(&self, stop: &StopRequest, first: &GroupView) -> GateDecision {
         let key = &first.key;
         let (Some(last), Some(lists), Some(alternatives)) =
             (self.last.group(key), self.lists.get(key), self.assets.get(&(stop.clone(), key.clone())))
         else {
-            return Ruling::cannot_tell(format!("the meta group {key} no longer answers"));
+            return GateDecision::cannot_tell(format!("the meta group {key} no longer answers"));
         };
-        let mut ruling = Ruling::default();
+        let mut decision = GateDecision::default();
         for assets in alternatives {
-            let own =
-                Case { evidence: self, first, last, lists, stopping: &assets.stopping }.judge(stop, assets);
+            let own = GroupStop { evidence: self, first, last, lists, stopping: &assets.stopping }
+                .judge(stop, assets);
             if stop.any && own.safety() == Safety::Unsafe {
-                ruling.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
+                decision.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
             }
-            ruling.merge(own);
+            decision.merge(own);
         }
-        ruling
+        decision
     }
 }
 
 /// The stop of some members of one meta group.
-struct Case<'a> {
-    evidence: &'a Evidence,
+struct GroupStop<'a> {
+    evidence: &'a GateEvidence,
     first: &'a GroupView,
     last: &'a GroupView,
-    lists: &'a Lists,
+    lists: &'a GroupSnapshots,
     stopping: &'a BTreeSet<PeerId>,
 }
 
-impl Case<'_> {
-    fn judge(&self, stop: &Stop, assets: &Assets) -> Ruling {
-        let mut ruling = assets.ruling.clone();
-        ruling.meta.push(self.meta());
-        ruling.unknown.extend(self.blind_spots(stop.strict));
-        ruling.record(Topic::Servers, Ok(self.evidence.last.epoch.opened));
-        self.judge_routes(&mut ruling);
-        self.hear_watcher(&mut ruling);
+impl GroupStop<'_> {
+    fn judge(&self, stop: &StopRequest, assets: &AssetDecision) -> GateDecision {
+        let mut decision = assets.decision.clone();
+        decision.meta.push(self.meta());
+        decision.unknown.extend(self.blind_spots(stop.strict));
+        decision.record(EvidenceKind::Servers, Ok(self.evidence.last.epoch.opened));
+        self.judge_routes(&mut decision);
+        self.hear_watcher(&mut decision);
         // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
-        if let Some(why) = assets.uncounted.as_ref().filter(|_| !ruling.is_refused()) {
-            ruling.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
+        if let Some(why) = assets.uncounted.as_ref().filter(|_| !decision.is_refused()) {
+            decision.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
         }
-        ruling
+        decision
     }
 
-    fn meta(&self) -> Quorum {
+    fn meta(&self) -> RemainingQuorum {
         let mut left = meta_quorum(self.last, self.stopping);
         let leader = self.last.authority.as_ref().filter(|leader| !self.stopping.contains(&leader.peer));
         if let Some((leader, error)) = leader.and_then(|it| Some((it, self.lists.meta_write_error(it.peer)?)))
@@ -121,60 +124,62 @@ impl Case<'_> {
         left
     }
 
-    fn judge_routes(&self, ruling: &mut Ruling) {
+    fn judge_routes(&self, decision: &mut GateDecision) {
         let (mut since, mut unanswered, mut unseen) = (self.evidence.last.epoch.opened, vec![], vec![]);
         for pair in pairs(self.last, self.stopping) {
             let between = pair.map(PeerView::label);
             match self.evidence.routes.between(pair) {
-                Connection::Works(asked) => since = since.min(asked),
-                Connection::Cut => ruling.cut.push(Cut { group: self.last.key.clone(), between }),
-                Connection::Unanswered => unanswered.push(between.join(" and ")),
-                Connection::Unseen => unseen.push(between.join(" and ")),
+                RouteState::Works(asked) => since = since.min(asked),
+                RouteState::Cut => decision.cut.push(BrokenRoute { group: self.last.key.clone(), between }),
+                RouteState::Unanswered => unanswered.push(between.join(" and ")),
+                RouteState::Unseen => unseen.push(between.join(" and ")),
             }
         }
-        ruling.record(Topic::Routes, Ok(since));
+        decision.record(EvidenceKind::Routes, Ok(since));
         if !unanswered.is_empty() {
             let why = format!("the route between {} was not reported", join_some(unanswered));
-            ruling.unknown.extend((!ruling.is_refused()).then(|| why.clone()));
-            ruling.record(Topic::Routes, Err(why));
+            decision.unknown.extend((!decision.is_refused()).then(|| why.clone()));
+            decision.record(EvidenceKind::Routes, Err(why));
         }
         if !unseen.is_empty() {
             let why = format!(
                 "no STATSZ shows the connection between {}, and no known address leads to either",
                 join_some(unseen)
             );
-            ruling.record(Topic::Routes, Err(why));
+            decision.record(EvidenceKind::Routes, Err(why));
         }
     }
 
-    fn hear_watcher(&self, ruling: &mut Ruling) {
+    fn hear_watcher(&self, decision: &mut GateDecision) {
         let seen = match &self.evidence.watcher {
-            Watcher::Heard { alerts, asked } => {
-                ruling.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
+            WatcherAnswer::Heard { alerts, asked } => {
+                decision.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
                 Ok(*asked)
             }
-            Watcher::Absent(subject) => Err(format!("no watcher listens on {subject}")),
-            Watcher::Forbidden(subject) => Err(format!("this login may not ask a watcher on {subject}")),
-            Watcher::Silent => {
+            WatcherAnswer::Absent(subject) => Err(format!("no watcher listens on {subject}")),
+            WatcherAnswer::Forbidden(subject) => {
+                Err(format!("this login may not ask a watcher on {subject}"))
+            }
+            WatcherAnswer::Silent => {
                 let why = "a watcher, or another subscriber to its subjects, is there but does not answer";
-                ruling.unknown.extend((!ruling.is_refused()).then(|| why.to_owned()));
+                decision.unknown.extend((!decision.is_refused()).then(|| why.to_owned()));
                 Err(why.to_owned())
             }
         };
-        ruling.record(Topic::Watcher, seen);
+        decision.record(EvidenceKind::Watcher, seen);
     }
 
     /// Returns what keeps us from seeing the group as it is. A server that nobody hears is not that: it is down.
     fn blind_spots(&self, strict: bool) -> BTreeSet<String> {
         let Self { evidence, first, last, lists, stopping } = *self;
         let mut spots: BTreeSet<String> = lists.failures().cloned().collect();
-        let answering = Target::all_of(last);
-        let has_listed = |census: &Census| {
-            let listed = census.servers.iter().map(|(peer, server)| (peer, &server.run));
+        let answering = TargetServer::all_of(last);
+        let has_listed = |snapshot: &AssetSnapshot| {
+            let listed = snapshot.servers.iter().map(|(peer, server)| (peer, &server.run));
             listed.eq(answering.iter().map(|target| (&target.peer, &target.run)))
         };
         // Its replicas were counted before it dropped out.
-        let has_left = |target: &Target| {
+        let has_left = |target: &TargetServer| {
             let is_out_in = |group: &GroupView| group.peer(target.peer).is_some_and(is_out);
             !stopping.contains(&target.peer) && is_out_in(last) && !is_out_in(first)
         };

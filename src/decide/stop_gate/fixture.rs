@@ -1,59 +1,66 @@
-//! Carries out a gathering in the made-up cluster of the census. Its servers answer no `STATSZ`, and all hear each
+//! Answers the gate's requests from a [`FakeCluster`]. Its servers answer no `STATSZ`, and all hear each
 //! other.
 
-use super::{Evidence, Gathering, Request, Ruling, Stop, Watcher};
-use crate::observe::census::fixture::World;
+use super::{EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherAnswer};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
 
 /// Answers a request as the servers of this world do.
-pub(crate) fn answer(world: &mut World, request: Request<'_>) {
+pub(crate) fn answer(world: &mut FakeCluster, request: GateRequest<'_>) {
     match request {
-        Request::Wait(until) => world.now = world.now.max(until),
-        Request::Epoch(polls) => {
+        GateRequest::Wait(until) => world.now = world.now.max(until),
+        GateRequest::Epoch(polls) => {
             let epoch = world.epoch(|number, now, timeout| polls.plan(number, now, timeout));
             polls.receive(&epoch);
         }
-        Request::Lists(census, targets, _) => *census = world.census(census.clone(), targets),
-        Request::Explain(census, streams) => world.explain(census, streams),
-        Request::Watcher(watcher) => *watcher = Watcher::Absent("metawatch.alerts".to_owned()),
-        Request::PollThroughEach(routes, runs) => {
+        GateRequest::Lists(snapshot, targets, _) => *snapshot = world.snapshot(snapshot.clone(), targets),
+        GateRequest::Explain(snapshot, streams) => world.explain(snapshot, streams),
+        GateRequest::Watcher(watcher) => *watcher = WatcherAnswer::Absent("metawatch.alerts".to_owned()),
+        GateRequest::PollThroughEach(routes, runs) => {
             runs.iter().for_each(|run| routes.add_poll(run.clone(), runs.clone(), world.now));
         }
-        Request::Sample(census, targets, scope) => census.add_sample(world.sample(&scope, targets)),
-        // The world adds the voters to each census, and has no write errors.
-        Request::Voters(..) | Request::Health(..) | Request::SystemGroups(..) | Request::Heartbeats(_) => {}
+        GateRequest::Sample(snapshot, targets, scope) => snapshot.add_sample(world.sample(&scope, targets)),
+        // The world adds the voters to each snapshot, and has no write errors.
+        GateRequest::Voters(..)
+        | GateRequest::Health(..)
+        | GateRequest::SystemGroups(..)
+        | GateRequest::Heartbeats(_) => {}
     }
 }
 
 /// Gathers the evidence for a stop. `answer` carries out each request.
 pub(crate) fn gather(
-    world: &mut World,
-    stop: &Stop,
-    mut answer: impl FnMut(&mut World, Request<'_>),
-) -> Evidence {
-    let mut gathering = Gathering::new(vec![stop.clone()]);
+    world: &mut FakeCluster,
+    stop: &StopRequest,
+    mut answer: impl FnMut(&mut FakeCluster, GateRequest<'_>),
+) -> GateEvidence {
+    let mut collector = EvidenceCollector::new(vec![stop.clone()]);
     loop {
-        gathering.advance(world.now);
-        match gathering.request(world.now) {
+        collector.advance(world.now);
+        match collector.request(world.now) {
             Some(request) => answer(world, request),
-            None => return gathering.finish().unwrap(),
+            None => return collector.finish().unwrap(),
         }
     }
 }
 
-/// Asks as the command does. `meanwhile` is called after each census, with its index.
-pub(crate) fn ask_while(mut world: World, stop: &Stop, meanwhile: impl Fn(&mut World, usize)) -> Ruling {
-    let mut censuses = 0;
+/// Asks as the command does. `meanwhile` is called after each snapshot, with its index.
+pub(crate) fn ask_while(
+    mut world: FakeCluster,
+    stop: &StopRequest,
+    meanwhile: impl Fn(&mut FakeCluster, usize),
+) -> GateDecision {
+    let mut snapshots = 0;
     let evidence = gather(&mut world, stop, |world, request| {
-        let is_census = matches!(request, Request::Lists(..));
+        let is_snapshot = matches!(request, GateRequest::Lists(..));
         answer(world, request);
-        if is_census {
-            meanwhile(world, censuses);
-            censuses += 1;
+        if is_snapshot {
+            meanwhile(world, snapshots);
+            snapshots += 1;
         }
     });
-    evidence.ruling(stop).answered_at(world.now)
+    evidence.decision(stop).answered_at(world.now)
 }
 
-pub(crate) fn ask(world: &World, stop: &Stop) -> Ruling {
+pub(crate) fn ask(world: &FakeCluster, stop: &StopRequest) -> GateDecision {
     ask_while(world.clone(), stop, |_, _| {})
 }

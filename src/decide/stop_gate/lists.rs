@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::base::name::PeerId;
 use crate::base::stamp::{Stamp, between};
-use crate::observe::census::{AssetKey, Census, Fault, Raftz, Target};
+use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, ReplicaFault, TargetServer};
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
 /// For how many missing replicas the servers are asked why.
@@ -13,9 +13,9 @@ const EXPLAINED_MAX: usize = 20;
 /// A stream up to this age may be one of those that an application creates for a moment.
 const SHORT_LIVED_MAX: Duration = Duration::from_secs(600);
 
-/// Which census of a meta group.
+/// Which snapshot of a meta group.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Round {
+pub(super) enum SnapshotRound {
     Earlier,
     Later,
     /// It shows whether a stream that was half gone in the later one has been deleted.
@@ -23,32 +23,36 @@ pub(super) enum Round {
 }
 
 #[derive(Debug)]
-pub(super) struct Lists {
-    pub(super) targets: Vec<Target>,
-    pub(super) earlier: Census,
-    pub(super) later: Census,
-    last: Option<Census>,
+pub(super) struct GroupSnapshots {
+    pub(super) targets: Vec<TargetServer>,
+    pub(super) earlier: AssetSnapshot,
+    pub(super) later: AssetSnapshot,
+    last: Option<AssetSnapshot>,
 }
 
-impl Lists {
-    pub(super) fn new(targets: Vec<Target>, now: Stamp) -> Self {
-        Self { targets, earlier: Census::new(now), later: Census::new(now), last: None }
+impl GroupSnapshots {
+    pub(super) fn new(targets: Vec<TargetServer>, now: Stamp) -> Self {
+        Self { targets, earlier: AssetSnapshot::new(now), later: AssetSnapshot::new(now), last: None }
     }
 
-    /// Returns a new, empty census for this round, and whom to ask.
-    pub(super) fn begin(&mut self, round: Round, now: Stamp) -> (&mut Census, &[Target]) {
-        let census = match round {
-            Round::Earlier => &mut self.earlier,
-            Round::Later => &mut self.later,
-            Round::Last => self.last.insert(Census::new(now)),
+    /// Returns a new, empty snapshot for this round, and whom to ask.
+    pub(super) fn begin(
+        &mut self,
+        round: SnapshotRound,
+        now: Stamp,
+    ) -> (&mut AssetSnapshot, &[TargetServer]) {
+        let snapshot = match round {
+            SnapshotRound::Earlier => &mut self.earlier,
+            SnapshotRound::Later => &mut self.later,
+            SnapshotRound::Last => self.last.insert(AssetSnapshot::new(now)),
         };
-        *census = Census::new(now);
-        (census, &self.targets)
+        *snapshot = AssetSnapshot::new(now);
+        (snapshot, &self.targets)
     }
 
     /// Returns a sentence about each server that was asked in vain.
     pub(super) fn failures(&self) -> impl Iterator<Item = &String> {
-        [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|census| &census.failures)
+        [&self.earlier, &self.later].into_iter().chain(&self.last).flat_map(|snapshot| &snapshot.failures)
     }
 
     pub(super) fn is_whole(&self) -> bool {
@@ -56,9 +60,9 @@ impl Lists {
     }
 
     /// Returns this server if only `RAFTZ` can show that it cannot write its meta log.
-    pub(super) fn may_hide_a_write_error(&self, server: PeerId) -> Option<&Target> {
+    pub(super) fn may_hide_a_write_error(&self, server: PeerId) -> Option<&TargetServer> {
         let target = self.targets.iter().find(|target| target.peer == server)?;
-        let can_ask = target.raftz() != Raftz::Absent && self.earlier.raftz_failure.is_none();
+        let can_ask = target.raftz() != RaftzSupport::Absent && self.earlier.raftz_failure.is_none();
         (can_ask && target.hides_write_errors()).then_some(target)
     }
 
@@ -66,8 +70,8 @@ impl Lists {
     pub(super) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
         let system = AssetKey { account: "".into(), stream: "".into(), consumer: None };
         match self.earlier.faults.of(server, &system, Some("_meta_"))? {
-            Fault::WriteError(error) => Some(error),
-            Fault::Stopped => None,
+            ReplicaFault::WriteError(error) => Some(error),
+            ReplicaFault::Stopped => None,
         }
     }
 
@@ -96,10 +100,10 @@ impl Lists {
 
     /// Returns the first streams that an answering server has not created, each with that server and with whether
     /// it is replicated.
-    pub(super) fn unexplained(&self) -> Vec<(Target, AssetKey, bool)> {
+    pub(super) fn unexplained(&self) -> Vec<(TargetServer, AssetKey, bool)> {
         let streams = self.assets().filter(|it| it.key.consumer.is_none() && it.change.is_none());
         let missing = streams.flat_map(|stream| {
-            let lacks = |it: &&Target| {
+            let lacks = |it: &&TargetServer| {
                 stream.replicas.get(&it.peer).is_some_and(|own| own.state == ReplicaState::Missing)
             };
             let servers = self.targets.iter().filter(lacks);

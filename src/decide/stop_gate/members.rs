@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::ruling::Quorum;
+use super::decision::RemainingQuorum;
 use crate::base::name::PeerId;
 use crate::observe::replication::{keeps_up, quorum};
 use crate::observe::view::{Answer, GroupView, PeerView, Route};
@@ -52,9 +52,10 @@ pub(super) fn absence(peer: &PeerView) -> String {
 }
 
 /// Returns what would be left of the meta group.
-pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Quorum {
+pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> RemainingQuorum {
     let size = members(group).count().max(usize::try_from(group.size.unwrap_or(0)).unwrap_or(usize::MAX));
-    let mut left = Quorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
+    let mut left =
+        RemainingQuorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
     let Some(leader) =
         group.authority.as_ref().filter(|leader| leader.complete && group.claimants.len() == 1)
     else {

@@ -19,7 +19,7 @@ use crate::observe::wire::Statsz;
 
 /// What is known of the connections between servers. A server is named by the id of its run.
 #[derive(Debug, Default)]
-pub(crate) struct Routes {
+pub(crate) struct RouteEvidence {
     /// The last report of each server, and when it was asked.
     reports: BTreeMap<Name, (Statsz, Stamp)>,
     /// Since when a server is known to have received a message from a peer.
@@ -32,7 +32,7 @@ pub(crate) struct Routes {
 
 /// The connection between two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Connection {
+pub(super) enum RouteState {
     /// Messages have passed in both directions since then.
     Works(Stamp),
     Cut,
@@ -64,7 +64,7 @@ pub(super) fn heartbeat_request(group: &GroupView, peer: &PeerView) -> Option<St
     Some(json!({"server_name": start, "exact_match": !name.may_be_cut(), "domain": domain}).to_string())
 }
 
-impl Routes {
+impl RouteEvidence {
     pub(super) fn add_epoch(&mut self, epoch: &EpochData) {
         for report in &epoch.statsz {
             let run = &report.server.id;
@@ -93,13 +93,13 @@ impl Routes {
         one.cluster == other.cluster && !self.reports.is_empty()
     }
 
-    pub(super) fn between(&self, [one, other]: [&PeerView; 2]) -> Connection {
+    pub(super) fn between(&self, [one, other]: [&PeerView; 2]) -> RouteState {
         let both_ways = [(one, other), (other, one)];
         if self.can_count([one, other]) {
             return match both_ways.map(|(server, from)| self.route(server, from)) {
-                [Connection::Works(there), Connection::Works(back)] => Connection::Works(there.min(back)),
-                [Connection::Cut, _] | [_, Connection::Cut] => Connection::Cut,
-                _ => Connection::Unanswered,
+                [RouteState::Works(there), RouteState::Works(back)] => RouteState::Works(there.min(back)),
+                [RouteState::Cut, _] | [_, RouteState::Cut] => RouteState::Cut,
+                _ => RouteState::Unanswered,
             };
         }
         let polled = both_ways.map(|(through, to)| {
@@ -107,24 +107,24 @@ impl Routes {
             Some(answering.contains(&to.server_id).then_some(*sent))
         });
         match polled {
-            [Some(None), _] | [_, Some(None)] => Connection::Cut,
-            [Some(Some(sent)), _] | [_, Some(Some(sent))] => Connection::Works(sent),
+            [Some(None), _] | [_, Some(None)] => RouteState::Cut,
+            [Some(Some(sent)), _] | [_, Some(Some(sent))] => RouteState::Works(sent),
             [None, None] if self.lacks_gateway(one, other) || self.lacks_gateway(other, one) => {
-                Connection::Cut
+                RouteState::Cut
             }
-            [None, None] => Connection::Unseen,
+            [None, None] => RouteState::Unseen,
         }
     }
 
     /// Returns what a server reports about its route from another.
-    fn route(&self, server: &PeerView, from: &PeerView) -> Connection {
-        let Some((report, _)) = self.reports.get(&server.server_id) else { return Connection::Unanswered };
+    fn route(&self, server: &PeerView, from: &PeerView) -> RouteState {
+        let Some((report, _)) = self.reports.get(&server.server_id) else { return RouteState::Unanswered };
         let route = (server.server_id.clone(), from.id);
         match (report.route_to(from.id), self.received.get(&route)) {
-            (None, _) if report.unreadable_routes == 0 => Connection::Cut,
-            (Some(_), Some(since)) => Connection::Works(*since),
-            (Some(_), None) if self.compared.contains(&route) => Connection::Cut,
-            (None | Some(_), _) => Connection::Unanswered,
+            (None, _) if report.unreadable_routes == 0 => RouteState::Cut,
+            (Some(_), Some(since)) => RouteState::Works(*since),
+            (Some(_), None) if self.compared.contains(&route) => RouteState::Cut,
+            (None | Some(_), _) => RouteState::Unanswered,
         }
     }
 

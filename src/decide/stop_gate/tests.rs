@@ -4,22 +4,25 @@ use serde_json::{Value, json};
 use super::Safety::{Safe, Unknown, Unsafe};
 use super::fixture::{ask, ask_while};
 use super::*;
-use crate::observe::census::fixture::World;
-use crate::observe::census::{Census, Envelope, Reply, Target};
-use crate::rules::Rules;
-use crate::view::{self, History};
+use crate::base::rules::Rules;
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, TargetServer};
+use crate::observe::view::{self, History};
 
-fn stop(servers: &[u8]) -> Stop {
-    Stop { servers: servers.iter().map(|server| format!("s{server}")).collect(), ..Stop::default() }
+fn stop(servers: &[u8]) -> StopRequest {
+    StopRequest {
+        servers: servers.iter().map(|server| format!("s{server}")).collect(),
+        ..StopRequest::default()
+    }
 }
 
-fn look(world: &mut World, history: &mut History) -> ClusterView {
+fn look(world: &mut FakeCluster, history: &mut History) -> ClusterView {
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
     view::merge(&gathered, history, &Rules::default())
 }
 
-fn orders() -> World {
-    World::new(5, &[("ORDERS", &[1, 2, 3])])
+fn orders() -> FakeCluster {
+    FakeCluster::new(5, &[("ORDERS", &[1, 2, 3])])
 }
 
 #[test]
@@ -41,14 +44,14 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
     for (server, pointer, value, why) in cases {
         let mut world = orders();
         world.change(server, "ORDERS", pointer, value);
-        let ruling = ask(&world, &stop(&[2]));
-        assert_eq!((ruling.safety(), &*ruling.blocking[0].quorum.because[0]), (Unsafe, why), "{pointer}");
+        let decision = ask(&world, &stop(&[2]));
+        assert_eq!((decision.safety(), &*decision.blocking[0].quorum.because[0]), (Unsafe, why), "{pointer}");
     }
 }
 
 #[test]
 fn any_one_server_may_stop_exactly_if_each_may() {
-    type Fault = fn(&mut World);
+    type Fault = fn(&mut FakeCluster);
     let faults: [(Fault, &[&str]); 4] = [
         (|_| {}, &[]),
         (|world| world.change(3, "ORDERS", "/state/last_seq", 240), &["s1", "s2"]),
@@ -58,26 +61,27 @@ fn any_one_server_may_stop_exactly_if_each_may() {
     for (fault, refused) in faults {
         let mut world = orders();
         fault(&mut world);
-        let ruling = ask(&world, &Stop { any: true, ..Stop::default() });
+        let decision = ask(&world, &StopRequest { any: true, ..StopRequest::default() });
         let each = (1..=5).filter(|server| ask(&world, &stop(&[*server])).safety() != Safe);
         assert_eq!(each.map(|server| format!("s{server}")).collect::<Vec<_>>(), refused);
-        assert_eq!(ruling.may_not_stop, refused);
-        assert_eq!(ruling.safety(), if refused.is_empty() { Safe } else { Unsafe });
-        assert!(ruling.meta.len() == 1 && ruling.blocking.len() <= 1, "{ruling:#?}");
+        assert_eq!(decision.may_not_stop, refused);
+        assert_eq!(decision.safety(), if refused.is_empty() { Safe } else { Unsafe });
+        assert!(decision.meta.len() == 1 && decision.blocking.len() <= 1, "{decision:#?}");
     }
-    let muted = World { mute: [3].into(), ..orders() };
-    assert_eq!(ask(&muted, &Stop { any: true, ..Stop::default() }).safety(), Unknown);
-    let elsewhere = Stop { any: true, group: Some("edge".into()), ..Stop::default() };
+    let muted = FakeCluster { mute: [3].into(), ..orders() };
+    assert_eq!(ask(&muted, &StopRequest { any: true, ..StopRequest::default() }).safety(), Unknown);
+    let elsewhere = StopRequest { any: true, group: Some("edge".into()), ..StopRequest::default() };
     assert_eq!(ask(&orders(), &elsewhere).unknown, ["no meta group edge answers"]);
 }
 
 #[test]
 fn small_assets_are_listed_and_block_only_a_strict_stop() {
-    let mut world = World::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
-    let ruling = ask(&world, &stop(&[2]));
-    let listed: Vec<_> = ruling.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
-    assert_eq!((ruling.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
-    assert_eq!(ask(&world, &Stop { strict: true, ..stop(&[2]) }).safety(), Unsafe);
+    let mut world = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
+    let decision = ask(&world, &stop(&[2]));
+    let listed: Vec<_> =
+        decision.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
+    assert_eq!((decision.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
+    assert_eq!(ask(&world, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unsafe);
     // The last replica of three, without a Raft node, looks the same except for its configuration.
     world.change(2, "ONE", "/config/num_replicas", 3);
     assert_eq!(ask(&world, &stop(&[2])).safety(), Unsafe);
@@ -85,12 +89,12 @@ fn small_assets_are_listed_and_block_only_a_strict_stop() {
 
 #[test]
 fn a_memory_stream_keeps_a_whole_copy() {
-    let keeping = |servers| Stop { keep_messages: true, ..stop(servers) };
+    let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
     let answers =
-        |world: &World, servers| [stop(servers), keeping(servers)].map(|it| ask(world, &it).safety());
-    let two = World::new(5, &[("S", &[1, 2])]);
+        |world: &FakeCluster, servers| [stop(servers), keeping(servers)].map(|it| ask(world, &it).safety());
+    let two = FakeCluster::new(5, &[("S", &[1, 2])]);
     assert_eq!((answers(&two, &[1]), answers(&two, &[1, 2])), ([Safe; 2], [Safe, Unsafe]));
-    assert_eq!(answers(&World { dead: [2].into(), ..two.clone() }, &[1]), [Unsafe; 2]);
+    assert_eq!(answers(&FakeCluster { dead: [2].into(), ..two.clone() }, &[1]), [Unsafe; 2]);
     for store in [[0, 0, 0], [1, 999, 999], [1, 1000, 700]] {
         let mut world = two.clone();
         world.store(2, "S", store);
@@ -104,7 +108,7 @@ fn a_memory_stream_keeps_a_whole_copy() {
     assert_eq!(answers(&drained, &[1]), [Safe; 2]);
     drained.store(2, "S", [0, 0, 0]);
     assert_eq!((answers(&drained, &[1]), answers(&drained, &[2])), ([Unsafe; 2], [Safe; 2]));
-    let mut one = World::new(5, &[("S", &[1])]);
+    let mut one = FakeCluster::new(5, &[("S", &[1])]);
     assert_eq!((answers(&one, &[1]), answers(&one, &[2])), ([Safe, Unsafe], [Safe; 2]));
     one.store(1, "S", [1001, 1000, 0]);
     assert_eq!(answers(&one, &[1]), [Safe; 2]);
@@ -131,23 +135,26 @@ fn the_quorum_is_that_of_the_real_voters_or_the_answer_says_so() {
         ("2.15.1", &None, 2, Safe, false),
         ("2.10.25", &four, 2, Safe, true),
     ] {
-        let ruling = ask(&World { version, voters: voters.clone(), ..orders() }, &stop(&[server]));
+        let decision = ask(&FakeCluster { version, voters: voters.clone(), ..orders() }, &stop(&[server]));
         assert_eq!(
-            (ruling.safety(), ruling.voters_unchecked),
+            (decision.safety(), decision.voters_unchecked),
             (safety, unchecked),
             "{version} {voters:?} s{server}"
         );
     }
-    assert_eq!(ask(&World { version: "2.12.8", voters: None, ..orders() }, &stop(&[1, 2])).safety(), Unsafe);
+    assert_eq!(
+        ask(&FakeCluster { version: "2.12.8", voters: None, ..orders() }, &stop(&[1, 2])).safety(),
+        Unsafe
+    );
 }
 
 #[test]
 fn consumers_that_come_and_go_do_not_block() {
-    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
-    let strict = Stop { strict: true, ..stop(&[2]) };
+    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
+    let strict = StopRequest { strict: true, ..stop(&[2]) };
     assert_eq!(ask(&world, &strict).safety(), Safe);
     world.assets.insert("S/job".into(), vec![1, 2, 3]);
-    let half_deleted: fn(&mut World) = |world| world.change(3, "S", "/consumer_detail", json!([]));
+    let half_deleted: fn(&mut FakeCluster) = |world| world.change(3, "S", "/consumer_detail", json!([]));
     assert_eq!(ask_while(world.clone(), &strict, |world, _| half_deleted(world)).safety(), Safe);
     half_deleted(&mut world);
     assert_eq!(ask_while(world.clone(), &strict, |world, _| world.changes.clear()).safety(), Safe);
@@ -159,12 +166,14 @@ fn consumers_that_come_and_go_do_not_block() {
 
 #[test]
 fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
-    let mut world = World::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
+    let mut world = FakeCluster::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
     world.change(3, "LAB", "", Value::Null);
-    let ignoring = |world: &World, text: &str| ask(world, &Stop { ignore: vec![text.into()], ..stop(&[2]) });
+    let ignoring = |world: &FakeCluster, text: &str| {
+        ask(world, &StopRequest { ignore: vec![text.into()], ..stop(&[2]) })
+    };
     for text in ["APP", "AKEY", "APP/LAB", "AKEY/LAB"] {
-        let ruling = ignoring(&world, text);
-        assert_eq!((ruling.safety(), ruling.ignored.len()), (Safe, 2), "{text}");
+        let decision = ignoring(&world, text);
+        assert_eq!((decision.safety(), decision.ignored.len()), (Safe, 2), "{text}");
     }
     for text in ["AP", "APP/", "APP/LA", "APP/LAB2", "LAB", "APP/LAB/c"] {
         assert_eq!(ignoring(&world, text).safety(), Unsafe, "{text}");
@@ -172,13 +181,13 @@ fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
     let notes = ["APP/LAB2", "APP/LAB3"].map(|text| ignoring(&world, text).notes.concat());
     assert_eq!(notes, ["", "--ignore APP/LAB3 matches no stream"]);
     // There HEALTHZ could reset a Raft node.
-    let ruling = ask(&World { version: "2.11.4", ..world }, &stop(&[2]));
-    assert_eq!(ruling.blocking[0].quorum.because, ["s3 has not created its replica"]);
+    let decision = ask(&FakeCluster { version: "2.11.4", ..world }, &stop(&[2]));
+    assert_eq!(decision.blocking[0].quorum.because, ["s3 has not created its replica"]);
 }
 
 #[test]
-fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
-    type Change = fn(&mut World);
+fn what_changes_between_the_snapshots_is_judged_right_or_not_at_all() {
+    type Change = fn(&mut FakeCluster);
     let cases: [(&str, Change, Safety); 9] = [
         ("published to", |world| world.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
         ("deleted", |world| world.assets.clear(), Safe),
@@ -207,7 +216,7 @@ fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
     for (what, change, expected) in cases {
         assert_eq!(ask_while(orders(), &stop(&[2]), |world, _| change(world)).safety(), expected, "{what}");
     }
-    let after_its_reply = |world: &mut World, census| world.dead.extend((census == 1).then_some(3));
+    let after_its_reply = |world: &mut FakeCluster, snapshot| world.dead.extend((snapshot == 1).then_some(3));
     assert_eq!(ask_while(orders(), &stop(&[2]), after_its_reply).safety(), Unknown);
 }
 
@@ -215,16 +224,20 @@ fn what_changes_between_the_censuses_is_judged_right_or_not_at_all() {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
 fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
     let ask = |server| {
-        let mut world = World { version: "2.12.8", ..orders() };
+        let mut world = FakeCluster { version: "2.12.8", ..orders() };
         let evidence = fixture::gather(&mut world, &stop(&[server]), |world, request| match request {
-            Request::SystemGroups(census, leader) => {
+            GateRequest::SystemGroups(snapshot, leader) => {
                 let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": {"Err": 30}}}});
                 let reply = json!({"server": {"id": leader.run}, "data": groups}).to_string();
-                census.add_voters(&leader, ["".into()], Envelope::read(reply.as_bytes()).map(|it| vec![it]));
+                snapshot.add_voters(
+                    &leader,
+                    ["".into()],
+                    ApiReply::read(reply.as_bytes()).map(|it| vec![it]),
+                );
             }
             other => fixture::answer(world, other),
         });
-        evidence.ruling(&stop(&[server]))
+        evidence.decision(&stop(&[server]))
     };
     assert_eq!((ask(1).safety(), ask(2).safety()), (Safe, Unsafe));
     assert_eq!(
@@ -235,35 +248,45 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
 
 #[test]
 fn streams_that_come_and_go_do_not_block() {
-    let deleted_in_steps = |world: &mut World, census| match census {
+    let deleted_in_steps = |world: &mut FakeCluster, snapshot| match snapshot {
         0 => world.change(3, "ORDERS", "", Value::Null),
         _ => world.assets.clear(),
     };
     assert_eq!(ask_while(orders(), &stop(&[2]), deleted_in_steps).safety(), Safe);
-    let created = |world: &mut World, _| {
+    let created = |world: &mut FakeCluster, _| {
         world.assets.insert("NEW".into(), vec![1, 2, 3]);
         world.change(3, "NEW", "", Value::Null);
     };
-    let ruling = ask_while(orders(), &stop(&[2]), created);
-    assert!(ruling.safety() == Safe && ruling.not_checked.iter().any(|it| it.what == Topic::NewStreams));
+    let decision = ask_while(orders(), &stop(&[2]), created);
+    assert!(
+        decision.safety() == Safe
+            && decision.not_checked.iter().any(|it| it.what == EvidenceKind::NewStreams)
+    );
 }
 
 #[test]
 fn what_cannot_be_seen_is_not_safe() {
     assert!(ask(&orders(), &stop(&[9])).unknown[0].starts_with("no server named s9"));
     for mute in [1, 2, 3] {
-        assert_eq!(ask(&World { mute: [mute].into(), ..orders() }, &stop(&[2])).safety(), Unknown, "s{mute}");
+        assert_eq!(
+            ask(&FakeCluster { mute: [mute].into(), ..orders() }, &stop(&[2])).safety(),
+            Unknown,
+            "s{mute}"
+        );
     }
-    let down = World { dead: [2].into(), ..orders() };
+    let down = FakeCluster { dead: [2].into(), ..orders() };
     assert_eq!(ask(&down, &stop(&[2])).safety(), Safe);
-    assert_eq!(ask(&down, &Stop { strict: true, ..stop(&[2]) }).safety(), Unknown);
-    assert_eq!(ask(&World { size: 9, dead: [1, 2, 3].into(), ..orders() }, &stop(&[4])).safety(), Unknown);
+    assert_eq!(ask(&down, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unknown);
+    assert_eq!(
+        ask(&FakeCluster { size: 9, dead: [1, 2, 3].into(), ..orders() }, &stop(&[4])).safety(),
+        Unknown
+    );
 }
 
 #[test]
 fn a_reply_with_a_gap_is_no_reply() {
     let mut world = orders();
-    let target = Target::all_of(&look(&mut world, &mut History::default()).groups[0]).remove(0);
+    let target = TargetServer::all_of(&look(&mut world, &mut History::default()).groups[0]).remove(0);
     let damages = [
         ("/data", Value::Null),
         ("/data/total", json!(1_025)),
@@ -273,10 +296,10 @@ fn a_reply_with_a_gap_is_no_reply() {
         ("/data/account_details/0/stream_detail/0/cluster/replicas/0/peer", json!("")),
     ];
     for (pointer, value) in damages {
-        let (mut reply, mut census) = (world.reply(1), Census::new(world.now));
+        let (mut reply, mut snapshot) = (world.reply(1), AssetSnapshot::new(world.now));
         *reply.pointer_mut(pointer).unwrap() = value;
-        census.add(&target, Reply::read(reply.to_string().as_bytes()));
-        assert_eq!((census.failures.len(), census.servers.len()), (1, 0), "{pointer}");
+        snapshot.add(&target, AssetListReply::read(reply.to_string().as_bytes()));
+        assert_eq!((snapshot.failures.len(), snapshot.servers.len()), (1, 0), "{pointer}");
     }
 }
 
@@ -290,7 +313,7 @@ proptest! {
     fn a_stop_is_safe_exactly_if_every_majority_and_a_copy_of_each_pair_stay(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),
     ) {
-        let mut world = World { dead: dead.iter().copied().collect(), ..World::new(5, &[("S", &members)]) };
+        let mut world = FakeCluster { dead: dead.iter().copied().collect(), ..FakeCluster::new(5, &[("S", &members)]) };
         let leader = members.iter().find(|member| !dead.contains(member));
         let behind = behind.first().filter(|server| Some(*server) != leader);
         behind.into_iter().for_each(|server| world.change(*server, "S", "/state/last_seq", 999));

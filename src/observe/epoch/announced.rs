@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::ServerKey;
-use crate::name::Name;
-use crate::stamp::Stamp;
-use crate::wire::{Announcement, AnnouncementKind};
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::observe::wire::{Announcement, AnnouncementKind};
 
 /// At most this many announcements of unexpected servers are kept.
 const STRANGERS_MAX: usize = 256;
@@ -19,12 +19,12 @@ type TimedAnnouncement = (Stamp, Announcement);
 /// The last announcement of each kind, for each run of a server. What is kept does not depend on the order of
 /// arrival.
 #[derive(Debug, Default)]
-pub(super) struct Announced {
+pub(super) struct LastAnnouncements {
     expected: BTreeMap<ServerKey, BTreeMap<(Name, AnnouncementKind), TimedAnnouncement>>,
     strangers: BTreeMap<(ServerKey, Name, AnnouncementKind), TimedAnnouncement>,
 }
 
-impl Announced {
+impl LastAnnouncements {
     /// Keeps an announcement. Returns false if one is lost for it, either an earlier one or this one itself.
     pub(super) fn keep(&mut self, at: Stamp, announcement: Announcement, is_expected: bool) -> bool {
         let server = ServerKey::of(&announcement.server);

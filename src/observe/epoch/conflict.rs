@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::ServerKey;
-use crate::name::{Name, join_some};
-use crate::wire::{JetStream, Reply, Server};
+use crate::base::name::{Name, join_some};
+use crate::observe::wire::{JetStream, Reply, Server};
 
 /// At most this many runs are named in one conflict.
 const IDS_MAX: usize = 8;

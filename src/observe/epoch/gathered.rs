@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Conflict, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::wire::{Advisory, Announcement, Reject, Reply, Server, Statsz};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::wire::{Advisory, Announcement, Reject, Reply, Server, Statsz};
 
 /// Why an epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use crate::name::{Name, PeerId};
-use crate::wire::Server;
+use crate::base::name::{Name, PeerId};
+use crate::observe::wire::Server;
 
 /// The key of a server. It contains the domain, because names repeat from domain to domain (`nats-0` in every
 /// Kubernetes cluster). Keys are ordered by domain first, so the servers of a group lie side by side in every

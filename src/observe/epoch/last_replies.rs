@@ -8,7 +8,7 @@ use memchr::memchr;
 use memchr::memmem::Finder;
 
 use super::{REPLIES_MAX, ServerKey};
-use crate::wire::{Changes, Reject, Reply, Template, Templates};
+use crate::observe::wire::{Changes, Reject, Reply, Template, Templates};
 
 /// A reply is forgotten after this many epochs without a new one.
 const FORGOTTEN_AFTER: u64 = 16;

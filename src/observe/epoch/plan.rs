@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::ServerKey;
-use crate::name::Name;
+use crate::base::name::Name;
 
 /// What is known before an epoch opens.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Expected, Respondent, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::wire::{Meta, Reply};
+use crate::base::name::{Name, PeerId};
+use crate::observe::wire::{Meta, Reply};
 
 /// What an open epoch knows about one server.
 #[derive(Debug, Default)]
-struct Asked {
+struct PolledServer {
     name: Option<Name>,
     /// Whether the plan expects it.
     expected: bool,
@@ -22,12 +22,12 @@ struct Asked {
     awaited: bool,
     /// How long it took until the server sent anything.
     delay: Option<Duration>,
-    answered: Answered,
+    answered: ReplyStatus,
 }
 
 /// What arrived from a server.
 #[derive(Debug, Default)]
-pub(super) struct Answered {
+pub(super) struct ReplyStatus {
     /// The index of the reply of its first run that answered.
     first: Option<usize>,
     /// Whether that reply is the same as in the epoch before.
@@ -38,9 +38,9 @@ pub(super) struct Answered {
 
 /// The servers of an epoch, with counters.
 #[derive(Debug, Default)]
-pub(super) struct Servers {
+pub(super) struct PolledServers {
     /// First the servers that the plan expects, in the order of their keys, then all others as they appeared.
-    all: Vec<(ServerKey, Asked)>,
+    all: Vec<(ServerKey, PolledServer)>,
     /// How many servers the plan expects.
     expected: usize,
     /// The indices of the other servers, by domain.
@@ -55,7 +55,7 @@ pub(super) struct Servers {
     silent: usize,
 }
 
-impl Servers {
+impl PolledServers {
     /// Creates the servers that the plan expects.
     pub(super) fn expected(mut expected: Vec<(ServerKey, Expected)>) -> Self {
         if !expected.is_sorted_by(|(one, _), (other, _)| one < other) {
@@ -64,7 +64,12 @@ impl Servers {
         }
         let silent = expected.len();
         let awaited = expected.iter().filter(|(_, expected)| expected.awaited).count();
-        let asked = |Expected { name, awaited }| Asked { name, expected: true, awaited, ..Asked::default() };
+        let asked = |Expected { name, awaited }| PolledServer {
+            name,
+            expected: true,
+            awaited,
+            ..PolledServer::default()
+        };
         let all = expected.into_iter().map(|(key, expected)| (key, asked(expected))).collect();
         Self { all, expected: silent, awaited, silent, ..Self::default() }
     }
@@ -74,7 +79,7 @@ impl Servers {
         let hinted = hint.filter(|hint| self.all.get(*hint).is_some_and(|(there, _)| *there == key));
         hinted.or_else(|| self.find_expected(&key)).unwrap_or_else(|| {
             *self.others.entry(key.domain.clone()).or_default().entry(key.peer).or_insert_with(|| {
-                self.all.push((key, Asked::default()));
+                self.all.push((key, PolledServer::default()));
                 self.all.len() - 1
             })
         })
@@ -88,7 +93,7 @@ impl Servers {
         self.find_expected(key).or_else(|| self.others.get(&key.domain)?.get(&key.peer).copied())
     }
 
-    fn get_mut(&mut self, key: &ServerKey) -> Option<&mut Asked> {
+    fn get_mut(&mut self, key: &ServerKey) -> Option<&mut PolledServer> {
         self.find(key).map(|place| &mut self.all[place].1)
     }
 
@@ -118,7 +123,7 @@ impl Servers {
 
     /// Records that the server at this index sent something, `after` the opening of the epoch. Returns what
     /// arrived from it, for the caller to complete.
-    pub(super) fn receive(&mut self, place: usize, after: Duration) -> &mut Answered {
+    pub(super) fn receive(&mut self, place: usize, after: Duration) -> &mut ReplyStatus {
         let (_, asked) = &mut self.all[place];
         if asked.delay.is_none() {
             asked.delay = Some(after);
@@ -179,12 +184,13 @@ impl Servers {
 
     /// Returns all servers and all replies, both in the order of the keys. The replies of one server are
     /// ordered by run id.
-    pub(super) fn close(self, replies: Replies) -> (Vec<Respondent>, Vec<Arc<Reply>>) {
-        let Replies { came, several } = replies;
+    pub(super) fn close(self, replies: ReceivedReplies) -> (Vec<Respondent>, Vec<Arc<Reply>>) {
+        let ReceivedReplies { came, several } = replies;
         let mut came: Vec<Option<Arc<Reply>>> = came.into_iter().map(Some).collect();
         let mut in_order = Vec::with_capacity(came.len());
         let respondent = |(key, asked)| {
-            let Asked { mut name, delay, answered: Answered { first, unchanged, answers }, .. } = asked;
+            let PolledServer { mut name, delay, answered: ReplyStatus { first, unchanged, answers }, .. } =
+                asked;
             let before = in_order.len();
             let mut next = |place: usize| in_order.extend(came.get_mut(place).and_then(Option::take));
             match first.map(|place| several.get(&place).ok_or(place)) {
@@ -205,7 +211,7 @@ impl Servers {
     }
 
     /// Returns all servers in the order of their keys.
-    fn sorted(self) -> Vec<(ServerKey, Asked)> {
+    fn sorted(self) -> Vec<(ServerKey, PolledServer)> {
         let Self { mut all, expected, others, .. } = self;
         if others.is_empty() {
             return all;
@@ -240,7 +246,7 @@ pub(super) struct MemberCoverage {
 
 impl MemberCoverage {
     /// Takes in the reply of a member.
-    pub(super) fn receive(&mut self, reply: &Reply, meta: &Meta, servers: &Servers) {
+    pub(super) fn receive(&mut self, reply: &Reply, meta: &Meta, servers: &PolledServers) {
         let own = ServerKey::of(&reply.server);
         match meta.leader_id {
             Some(leader) if leader == own.peer => {
@@ -267,14 +273,14 @@ impl MemberCoverage {
 
 /// The replies of an open epoch in the order of arrival, one for each run of a server.
 #[derive(Debug, Default)]
-pub(super) struct Replies {
+pub(super) struct ReceivedReplies {
     came: Vec<Arc<Reply>>,
     /// For each server that answered in several runs: the indices of their replies by run id. The key is the
     /// index of the first reply.
     several: BTreeMap<usize, BTreeMap<Name, usize>>,
 }
 
-impl Replies {
+impl ReceivedReplies {
     pub(super) fn is_empty(&self) -> bool {
         self.came.is_empty()
     }
@@ -292,7 +298,7 @@ impl Replies {
     /// instead.
     pub(super) fn take(
         &mut self,
-        answered: &mut Answered,
+        answered: &mut ReplyStatus,
         reply: Arc<Reply>,
     ) -> Option<(Arc<Reply>, &mut Arc<Reply>)> {
         let place = self.came.len();

@@ -1,5 +1,5 @@
 use super::*;
-use crate::name::PeerId;
+use crate::base::name::PeerId;
 
 /// Returns the moment this long after the opening.
 fn at(millis: u64) -> Stamp {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::PeerId;
-use crate::observe::census::AssetKey;
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::replication::{JudgedAsset, ReplicaState};
 
 /// What one server still has to catch up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Backlog {
+pub(crate) struct CatchUpBacklog {
     pub(crate) streams: u64,
     pub(crate) messages: u64,
     /// The most messages that it has lacked in this catch-up.
@@ -22,7 +22,7 @@ pub(crate) struct Backlog {
     sequences: BTreeMap<AssetKey, u64>,
 }
 
-impl Backlog {
+impl CatchUpBacklog {
     /// Adds the replicas of a stream that are behind to the backlogs of their servers. Without a leader nothing
     /// catches up.
     pub(super) fn add(backlogs: &mut BTreeMap<PeerId, Self>, stream: &JudgedAsset<'_>, now_ns: i64) {

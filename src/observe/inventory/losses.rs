@@ -10,10 +10,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use consumers::ConsumersAhead;
-pub(crate) use continuity::Continuity;
+pub(crate) use continuity::ProcessContinuity;
 
 use crate::base::name::Name;
-use crate::observe::census::{AccountNames, AssetKey};
+use crate::observe::asset_snapshot::{AccountNames, AssetKey};
 use crate::observe::replication::{JudgedAsset, ReplicaState, quorum};
 
 /// How many streams of one loss are remembered by name.
@@ -21,16 +21,16 @@ const NAMED_MAX: usize = 100;
 
 /// The last sequences of the streams that have had a message, by account and stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Sequences(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Seen>>);
+pub(crate) struct StreamSequences(BTreeMap<Arc<str>, BTreeMap<Arc<str>, ObservedSequence>>);
 
 /// A sequence, when it was seen by the clocks of the servers in milliseconds, and whether a lower one has been
 /// seen since.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Seen(u64, i64, bool);
+struct ObservedSequence(u64, i64, bool);
 
-/// The streams that one survey found to have lost messages.
+/// The streams that one refresh found to have lost messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Loss {
+pub(crate) struct MessageLoss {
     pub(crate) found_ns: i64,
     pub(crate) streams: u64,
     pub(crate) named: Vec<LostStream>,
@@ -59,7 +59,7 @@ impl LostStream {
     }
 }
 
-impl Loss {
+impl MessageLoss {
     pub(super) fn add(&mut self, stream: LostStream, runs: impl Iterator<Item = Name>) {
         self.streams += 1;
         self.runs.extend(runs);
@@ -73,12 +73,12 @@ impl Loss {
     }
 }
 
-impl Sequences {
-    fn get(&self, key: &AssetKey) -> Option<Seen> {
+impl StreamSequences {
+    fn get(&self, key: &AssetKey) -> Option<ObservedSequence> {
         self.0.get(&key.account)?.get(&key.stream).copied()
     }
 
-    fn set(&mut self, key: &AssetKey, seen: Seen) {
+    fn set(&mut self, key: &AssetKey, seen: ObservedSequence) {
         if seen.0 > 0 {
             self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), seen);
         }
@@ -86,31 +86,32 @@ impl Sequences {
 
     /// Keeps what was known of a stream that no server lists.
     pub(super) fn keep(&mut self, key: &AssetKey, before: &Self) {
-        let Seen(sequence, seen_ms, _) = before.get(key).unwrap_or_default();
-        self.set(key, Seen(sequence, seen_ms, false));
+        let ObservedSequence(sequence, seen_ms, _) = before.get(key).unwrap_or_default();
+        self.set(key, ObservedSequence(sequence, seen_ms, false));
     }
 
     /// Remembers the sequence of a stream. Returns the earlier one if messages are lost.
     pub(super) fn follow(&mut self, stream: &JudgedAsset<'_>, before: &Self) -> Option<u64> {
-        let now = Seen(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
+        let now = ObservedSequence(held_by_a_quorum(stream), stream.listed_ns / 1_000_000, false);
         // A mirror fetches its messages again.
         let known =
             before.get(stream.key).filter(|_| !before.know_a_predecessor_of(stream) && !stream.is_mirror);
-        let Seen(earlier, seen_ms, was_lower) = known.unwrap_or_default();
+        let ObservedSequence(earlier, seen_ms, was_lower) = known.unwrap_or_default();
         if earlier <= stream.sequence {
-            self.set(stream.key, Seen(now.0.max(earlier), now.1, false));
+            self.set(stream.key, ObservedSequence(now.0.max(earlier), now.1, false));
             return None;
         }
         // A replica that is offline may have the messages, and a Raft log that is being replayed brings them back.
         let is_settled = is_settled(stream);
         let is_lost = is_settled && (was_lower || stream.replicas.len() == 1);
-        self.set(stream.key, if is_lost { now } else { Seen(earlier, seen_ms, is_settled) });
+        self.set(stream.key, if is_lost { now } else { ObservedSequence(earlier, seen_ms, is_settled) });
         is_lost.then_some(earlier)
     }
 
     /// Whether this stream was created after an earlier one of its name was seen with messages.
     pub(super) fn know_a_predecessor_of(&self, stream: &JudgedAsset<'_>) -> bool {
-        self.get(stream.key).is_some_and(|Seen(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
+        self.get(stream.key)
+            .is_some_and(|ObservedSequence(_, seen_ms, _)| stream.created_ns / 1_000_000 > seen_ms)
     }
 
     /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a loss.
@@ -118,7 +119,7 @@ impl Sequences {
         self.get(stream.key).is_some_and(|seen| seen.0 > stream.sequence)
     }
 
-    /// Whether a stream was seen with a lower sequence once, so that the next survey decides.
+    /// Whether a stream was seen with a lower sequence once, so that the next refresh decides.
     pub(super) fn are_in_doubt(&self) -> bool {
         self.0.values().flat_map(BTreeMap::values).any(|seen| seen.2)
     }

@@ -12,7 +12,7 @@ const LASTING: (u32, Duration) = (3, Duration::from_secs(30));
 
 /// What a watcher tries again and again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Task {
+pub(crate) enum RecurringTask {
     Connect,
     TakeInventory,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Failures {
 
 /// The results of a watcher's attempts. They are not handed to the next watcher, which has its own connections.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnHealth {
+pub(crate) struct TaskHealth {
     connecting: Attempts,
     inventories: BTreeMap<Name, Attempts>,
 }
@@ -44,12 +44,12 @@ enum Attempts {
     Failed(Failures),
 }
 
-impl OwnHealth {
+impl TaskHealth {
     /// Records an attempt, with the reason if it failed.
-    pub(crate) fn record(&mut self, task: Task, group: &Name, failure: Option<String>, now: Stamp) {
+    pub(crate) fn record(&mut self, task: RecurringTask, group: &Name, failure: Option<String>, now: Stamp) {
         let attempts = match task {
-            Task::Connect => &mut self.connecting,
-            Task::TakeInventory => self.inventories.entry(group.clone()).or_default(),
+            RecurringTask::Connect => &mut self.connecting,
+            RecurringTask::TakeInventory => self.inventories.entry(group.clone()).or_default(),
         };
         *attempts = match (failure, std::mem::take(attempts)) {
             (None, _) => Attempts::Succeeded,
@@ -72,10 +72,12 @@ impl OwnHealth {
     }
 
     /// Returns the task that keeps failing. Without a connection the inventories fail too, which is no news.
-    pub(crate) fn lasting(&self, group: &Name) -> Option<(Task, &Failures)> {
+    pub(crate) fn lasting(&self, group: &Name) -> Option<(RecurringTask, &Failures)> {
         let (task, attempts) = match self.connecting {
-            Attempts::Failed(_) => (Task::Connect, &self.connecting),
-            Attempts::None | Attempts::Succeeded => (Task::TakeInventory, self.inventories.get(group)?),
+            Attempts::Failed(_) => (RecurringTask::Connect, &self.connecting),
+            Attempts::None | Attempts::Succeeded => {
+                (RecurringTask::TakeInventory, self.inventories.get(group)?)
+            }
         };
         let (count, time) = LASTING;
         let lasts =

@@ -7,13 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, JudgedAsset, ReplicaState, quorum};
-use crate::name::PeerId;
+use crate::base::name::PeerId;
 
 /// How an asset differs from a healthy one on the same servers. Who is offline is no part of it, because every
 /// epoch knows that better.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Condition {
+pub(crate) struct AssetCondition {
     /// The replicas that are not in sync.
     pub(crate) flaws: BTreeMap<PeerId, ReplicaState>,
     /// What the servers say about the replicas that cannot write.
@@ -30,7 +30,8 @@ pub(crate) struct Condition {
 /// How an asset is affected; the worse comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Harm {
+#[schemars(rename = "Harm")]
+pub(crate) enum Availability {
     /// It has no quorum or no leader.
     Unavailable,
     /// It works, but a replica is broken, or the next failure would leave it without a quorum in sync.
@@ -38,7 +39,7 @@ pub(crate) enum Harm {
     Degraded,
 }
 
-impl Condition {
+impl AssetCondition {
     pub(crate) fn of(asset: &JudgedAsset<'_>) -> Self {
         if matches!(asset.change, Some(Change::Created | Change::Deleted)) {
             return Self::default();
@@ -72,15 +73,20 @@ impl Condition {
     }
 
     /// Returns how an asset in this condition is affected while these servers are online.
-    pub(crate) fn harm(&self, members: &BTreeSet<PeerId>, online: &BTreeSet<PeerId>) -> Option<Harm> {
+    pub(crate) fn availability(
+        &self,
+        members: &BTreeSet<PeerId>,
+        online: &BTreeSet<PeerId>,
+    ) -> Option<Availability> {
         let states = || members.intersection(online).map(|peer| self.flaws.get(peer));
         let voting = states().filter(|flaw| flaw.is_none_or(|state| state.votes())).count();
         let in_sync = states().filter(Option::is_none).count();
         let needed = quorum(members.len().saturating_add(self.stale_voters));
         if self.leaderless || voting < needed {
-            Some(Harm::Unavailable)
+            Some(Availability::Unavailable)
         } else {
-            (self.is_broken() || (in_sync < members.len() && in_sync <= needed)).then_some(Harm::Degraded)
+            (self.is_broken() || (in_sync < members.len() && in_sync <= needed))
+                .then_some(Availability::Degraded)
         }
     }
 }

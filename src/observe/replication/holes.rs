@@ -1,19 +1,19 @@
 //! Whether a replica of a stream lacks messages that another one has.
 //!
 //! Servers only give counts, and those of a busy stream change between two replies. So two replicas are compared
-//! in the two censuses and, where that settles nothing, in further samples: a hole has the same size in most of
-//! them, and traffic does not. A difference is a hole unless expiry or an [`Excuse`] explains it.
+//! in the two snapshots and, where that settles nothing, in further samples: a hole has the same size in most of
+//! them, and traffic does not. A difference is a hole unless expiry or an [`Explanation`] explains it.
 
-mod excuse;
+mod explanation;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-pub(crate) use excuse::Excuse;
+pub(crate) use explanation::Explanation;
 
-use crate::name::PeerId;
-use crate::observe::census::{Asset, Census, Counts, Retention, Scope};
+use crate::base::name::PeerId;
+use crate::observe::asset_snapshot::{Asset, AssetSnapshot, ReplicaCounts, Retention, SampleScope};
 
 /// The most samples that are taken.
 const SAMPLES_MAX: usize = 10;
@@ -29,11 +29,11 @@ const LOW_LISTS_MIN: usize = 3;
 const TTL_STEP: Duration = Duration::from_millis(300);
 
 /// Returns what the next sample must cover; `None` if no more is needed, or none can be had.
-pub(crate) fn sample_wanted(earlier: &Census, later: &Census) -> Option<Scope> {
+pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> Option<SampleScope> {
     if later.samples >= SAMPLES_MAX || !later.failures.is_empty() {
         return None;
     }
-    let mut scope = Scope::default();
+    let mut scope = SampleScope::default();
     for (key, asset) in later.assets.iter().filter(|(key, _)| key.consumer.is_none()) {
         let Some(before) = earlier.assets.get(key) else { continue };
         let lists = Lists::new(before, asset, earlier, later);
@@ -49,10 +49,10 @@ pub(crate) fn sample_wanted(earlier: &Census, later: &Census) -> Option<Scope> {
 /// What one replica lacks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Holes {
-    /// How many messages another replica has beyond its own, without an excuse.
+    /// How many messages another replica has beyond its own, without an explanation.
     pub(super) lacks: u64,
     /// Why a difference from another replica does not count.
-    pub(super) excuse: Option<Excuse>,
+    pub(super) explanation: Option<Explanation>,
     /// Whether another list could change this.
     pub(super) is_unsettled: bool,
     /// Whether the lists point to a hole, without showing its size.
@@ -64,7 +64,7 @@ pub(super) struct Holes {
 pub(super) struct Lists<'a> {
     before: &'a Asset,
     asset: &'a Asset,
-    /// The time between the two censuses.
+    /// The time between the two snapshots.
     apart: Duration,
 }
 
@@ -73,7 +73,7 @@ struct Pair<'a> {
     lists: Lists<'a>,
     peer: PeerId,
     /// The counts of both in each list that has both, the earliest first. There is at least one.
-    counts: Vec<(Counts, Counts)>,
+    counts: Vec<(ReplicaCounts, ReplicaCounts)>,
 }
 
 /// What one list shows of a [`Pair`].
@@ -90,7 +90,12 @@ enum Shown {
 
 impl<'a> Lists<'a> {
     /// `asset` and `later` may be `before` and `earlier` again.
-    pub(super) fn new(before: &'a Asset, asset: &'a Asset, earlier: &Census, later: &Census) -> Self {
+    pub(super) fn new(
+        before: &'a Asset,
+        asset: &'a Asset,
+        earlier: &AssetSnapshot,
+        later: &AssetSnapshot,
+    ) -> Self {
         Self { before, asset, apart: later.began.since(earlier.began) }
     }
 
@@ -101,25 +106,25 @@ impl<'a> Lists<'a> {
         let shortfalls: Vec<(u64, bool)> = pairs.iter().map(Pair::shortfall).collect();
         let mut holes = Holes::default();
         for (pair, (shortfall, is_settled)) in pairs.iter().zip(&shortfalls) {
-            if !is_settled && pair.excuse(pair.largest_hole(), &[]).is_none() {
+            if !is_settled && pair.explanation(pair.largest_hole(), &[]).is_none() {
                 holes.is_unsettled = true;
                 holes.is_suspected |= pair.stays_lower();
             }
             if *shortfall > 0 {
                 let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
-                match pair.excuse(*shortfall, &all) {
-                    Some(excuse) => holes.excuse = Some(excuse),
+                match pair.explanation(*shortfall, &all) {
+                    Some(explanation) => holes.explanation = Some(explanation),
                     None => holes.lacks = holes.lacks.max(*shortfall),
                 }
             }
         }
         if holes.is_unsettled && holes.lacks == 0 && !self.asset.samples.is_empty() {
-            holes.excuse = Some(Excuse::Traffic);
+            holes.explanation = Some(Explanation::Traffic);
         }
         holes
     }
 
-    /// Returns `None` if either is not in both censuses, or if the other one is still catching up.
+    /// Returns `None` if either is not in both snapshots, or if the other one is still catching up.
     fn pair(self, peer: PeerId, other: PeerId) -> Option<Pair<'a>> {
         let listed = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
         let (then, now) = (listed(self.before)?, listed(self.asset)?);
@@ -134,11 +139,11 @@ impl<'a> Lists<'a> {
 }
 
 impl Pair<'_> {
-    fn earliest(&self) -> (Counts, Counts) {
+    fn earliest(&self) -> (ReplicaCounts, ReplicaCounts) {
         self.counts[0]
     }
 
-    fn latest(&self) -> (Counts, Counts) {
+    fn latest(&self) -> (ReplicaCounts, ReplicaCounts) {
         self.counts[self.counts.len() - 1]
     }
 
@@ -179,14 +184,15 @@ impl Pair<'_> {
     /// Whether the counts leave no room for a hole, however far apart the replies were.
     fn is_plainly_whole(&self) -> bool {
         let (config, (first, _), (_, other)) = (self.lists.before.config, self.earliest(), self.latest());
-        let all =
-            |equal: fn(&(Counts, Counts)) -> bool| self.counts.len() > 1 && self.counts.iter().all(equal);
+        let all = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
+            self.counts.len() > 1 && self.counts.iter().all(equal)
+        };
         let has_passed = other.front() > first.last;
-        let holds_the_rest = |(own, _): &(Counts, Counts)| {
+        let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
             !own.has_gaps() && (config.is_expiring || other.front() >= own.front())
         };
         // In a queue, acknowledgements that only the other has applied can make up for a hole.
-        let agree = |(own, other): &(Counts, Counts)| {
+        let agree = |(own, other): &(ReplicaCounts, ReplicaCounts)| {
             config.retention == Retention::Limits && (own.last, own.messages) == (other.last, other.messages)
         };
         has_passed
@@ -208,14 +214,14 @@ impl Pair<'_> {
     /// time to time, but only a hole lowers the level to which one of them returns.
     fn stays_lower(&self) -> bool {
         let lowest = self.counts.iter().map(|(_, other)| other.messages).min().unwrap_or(0);
-        let is_lower = |(own, other): &&(Counts, Counts)| {
+        let is_lower = |(own, other): &&(ReplicaCounts, ReplicaCounts)| {
             own.last >= self.earliest().1.last
                 && own.messages.saturating_add(self.expired(*own, *other)) < lowest
         };
         self.counts.iter().filter(is_lower).count() >= LOW_LISTS_MIN
     }
 
-    fn shown(&self, own: Counts, other: Counts) -> Shown {
+    fn shown(&self, own: ReplicaCounts, other: ReplicaCounts) -> Shown {
         let ((least, most), expired) = (difference(own, other), i128::from(self.expired(own, other)));
         if least > expired {
             Shown::Short(u64::try_from(least - expired).unwrap_or(u64::MAX))
@@ -229,7 +235,7 @@ impl Pair<'_> {
     }
 
     /// Returns how many messages may have expired on the replica, and not yet on the other.
-    fn expired(&self, own: Counts, other: Counts) -> u64 {
+    fn expired(&self, own: ReplicaCounts, other: ReplicaCounts) -> u64 {
         let Lists { before, apart, .. } = self.lists;
         let in_front = if before.config.is_expiring { own.front().saturating_sub(other.front()) } else { 0 };
         let in_a_step = self.counts.get(1).filter(|_| before.config.has_ttls).map_or(0, |(now, _)| {
@@ -239,7 +245,7 @@ impl Pair<'_> {
         in_front.saturating_add(u64::try_from(in_a_step).unwrap_or(u64::MAX))
     }
 
-    /// Returns how many messages the replica lacked in the first census that the other still has in the second.
+    /// Returns how many messages the replica lacked in the first snapshot that the other still has in the second.
     /// What is removed in the ordinary way has left the other by then.
     fn proven(&self) -> u64 {
         let ((then, _), (now, other)) = (self.earliest(), *self.counts.get(1).unwrap_or(&self.counts[0]));
@@ -250,7 +256,7 @@ impl Pair<'_> {
 
 /// Returns how many messages a replica has fewer than the other, at least and at most. Each message that only one
 /// of the two has been sent either adds to its count or replaces another.
-fn difference(own: Counts, other: Counts) -> (i128, i128) {
+fn difference(own: ReplicaCounts, other: ReplicaCounts) -> (i128, i128) {
     let ends = [(other.messages, own.messages), (own.removed(), other.removed())];
     let [one, two] = ends.map(|(more, less)| i128::from(more) - i128::from(less));
     (one.min(two), one.max(two))

@@ -2,28 +2,36 @@ use serde_json::{Value, json};
 
 use super::ReplicaState::{Behind, Holes, InSync, Lagging, Leaderless, Missing, Offline};
 use super::*;
-use crate::observe::census::Target;
-use crate::observe::census::fixture::World;
-use crate::rules::Rules;
-use crate::view::{self, History};
+use crate::base::rules::Rules;
+use crate::observe::asset_snapshot::TargetServer;
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::view::{self, History};
 
-type Edit = fn(&mut World);
+type Edit = fn(&mut FakeCluster);
 
-/// Returns the states of the replicas on s1, s2 and s3, and the harm. `meanwhile` happens between the censuses.
-fn judged(name: &str, setup: impl Fn(&mut World), meanwhile: Edit) -> (Vec<ReplicaState>, Option<Harm>) {
-    let mut world = World::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+/// Returns the states of the replicas on s1, s2 and s3, and the availability. `meanwhile` happens between the
+/// snapshots.
+fn judged(
+    name: &str,
+    setup: impl Fn(&mut FakeCluster),
+    meanwhile: Edit,
+) -> (Vec<ReplicaState>, Option<Availability>) {
+    let mut world = FakeCluster::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut world);
     let mut history = History::default();
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-    let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
-    let earlier = world.census(Census::new(world.now), &targets);
+    let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+    let earlier = world.snapshot(AssetSnapshot::new(world.now), &targets);
     meanwhile(&mut world);
-    let later = world.census(Census::new(world.now), &targets);
+    let later = world.snapshot(AssetSnapshot::new(world.now), &targets);
     let is_meant = |it: &JudgedAsset<'_>| it.key.consumer.as_deref().unwrap_or("S") == name;
     let asset = judge(&earlier, &later).find(is_meant).unwrap();
     let states = ["s1", "s2", "s3"].iter().filter_map(|name| asset.replicas.get(&PeerId::of_server(name)));
     let (members, online) = (asset.members(|_| true).collect(), later.servers.keys().copied().collect());
-    (states.map(|replica| replica.state).collect(), Condition::of(&asset).harm(&members, &online))
+    (
+        states.map(|replica| replica.state).collect(),
+        AssetCondition::of(&asset).availability(&members, &online),
+    )
 }
 
 const DAY_NS: u64 = 86_400_000_000_000;
@@ -34,8 +42,9 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
     let for_a_day: Edit = |world| world.change_all("S", "/config/max_age", DAY_NS);
     let expiring: Edit = |world| world.change_all("S", "/config/max_age", 600_000_000_000_u64);
     let (plain, whole): (Edit, _) = (|_| {}, [1, 1000, 1000]);
-    let stores =
-        |world: &mut World, all: [[u64; 3]; 3]| (1..).zip(all).for_each(|(at, it)| world.store(at, "S", it));
+    let stores = |world: &mut FakeCluster, all: [[u64; 3]; 3]| {
+        (1..).zip(all).for_each(|(at, it)| world.store(at, "S", it))
+    };
     let cases: [(&str, Edit, _, Edit, _); 11] = [
         ("a block is lost", plain, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         ("on the leader", plain, [[1, 1000, 700], whole, whole], plain, [Holes, InSync, InSync]),
@@ -74,12 +83,12 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
         ("it is behind", plain, [whole, whole, [1, 700, 700]], plain, [InSync, InSync, Behind]),
     ];
     for (what, config, all, meanwhile, states) in cases {
-        let setup = |world: &mut World| {
+        let setup = |world: &mut FakeCluster| {
             config(world);
             stores(world, all);
         };
-        let harm = (states != [InSync; 3]).then_some(Harm::Degraded);
-        assert_eq!(judged("S", setup, meanwhile), (states.to_vec(), harm), "{what}");
+        let availability = (states != [InSync; 3]).then_some(Availability::Degraded);
+        assert_eq!(judged("S", setup, meanwhile), (states.to_vec(), availability), "{what}");
     }
 }
 
@@ -88,7 +97,7 @@ fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
     for (mirror, messages, state) in
         [(json!({}), 0, InSync), (json!({}), 1, Behind), (Value::Null, 0, Behind)]
     {
-        let setup = |world: &mut World| {
+        let setup = |world: &mut FakeCluster| {
             world.change_all("S", "/config/mirror", mirror.clone());
             world.store(1, "S", [101 - messages, 100, messages]);
             (2..=3).for_each(|server| world.store(server, "S", [0, 0, 0]));
@@ -99,7 +108,7 @@ fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
 
 #[test]
 fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written() {
-    let setup = |world: &mut World| {
+    let setup = |world: &mut FakeCluster| {
         world.change(1, "S", "/cluster/replicas/1/lag", 236);
         world.change(1, "S", "/consumer_detail/0/cluster/replicas/1/lag", 236);
     };
@@ -115,11 +124,11 @@ fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written
 
 #[test]
 fn what_is_broken_on_running_servers_is_unavailable_or_degraded() {
-    use Harm::{Degraded, Unavailable};
-    fn stale_voter(world: &mut World) {
+    use Availability::{Degraded, Unavailable};
+    fn stale_voter(world: &mut FakeCluster) {
         world.voters = Some([("S".to_owned(), 4)].into());
     }
-    let cases: [(&str, Edit, &[ReplicaState], Harm); 8] = [
+    let cases: [(&str, Edit, &[ReplicaState], Availability); 8] = [
         (
             "one is not loaded",
             |world| world.change(3, "S", "", Value::Null),
@@ -177,7 +186,7 @@ fn what_is_broken_on_running_servers_is_unavailable_or_degraded() {
             Unavailable,
         ),
     ];
-    for (what, setup, states, harm) in cases {
-        assert_eq!(judged("S", setup, |_| {}), (states.to_vec(), Some(harm)), "{what}");
+    for (what, setup, states, availability) in cases {
+        assert_eq!(judged("S", setup, |_| {}), (states.to_vec(), Some(availability)), "{what}");
     }
 }

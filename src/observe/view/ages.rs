@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::stamp::{Stamp, millis};
+use crate::base::stamp::{Stamp, millis};
 
 /// Places the document of another watcher on the clock of this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,9 +27,9 @@ impl HistoryTimes {
 
 /// The JSON fields in which trackers save themselves. A default value is left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Saved(Map<String, Value>);
+pub(super) struct TrackerFields(Map<String, Value>);
 
-impl Saved {
+impl TrackerFields {
     pub(super) fn put<T: Serialize + Default + PartialEq>(&mut self, field: &str, value: T) {
         if value != T::default() {
             self.0.extend(serde_json::to_value(value).map(|value| (field.to_owned(), value)));
@@ -49,7 +49,7 @@ impl Saved {
     }
 
     /// Whether the same conditions hold in both. Their ages and counts grow by themselves.
-    pub(super) fn tells_the_same(&self, other: &Self) -> bool {
+    pub(super) fn equals_ignoring_ages(&self, other: &Self) -> bool {
         self.0.keys().eq(other.0.keys())
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::{Authority, GroupView, LeaderChange, PeerView, Removed, Shrunk, Streak};
-use crate::epoch::EpochData;
-use crate::name::{Name, PeerId};
-use crate::rules::{CHANGE_SHOWN, Rules};
-use crate::stamp::Stamp;
-use crate::wire::AdvisoryKind;
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::{CHANGE_SHOWN, Rules};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::AdvisoryKind;
 
 /// At most this many leader changes are remembered.
 const LEADER_CHANGES_MAX: usize = 64;
@@ -25,7 +25,7 @@ const JOINED_MAX: usize = 16;
 
 /// The remembered changes of a group.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct GroupChanges {
     leader: Option<(PeerId, Name)>,
     /// The last leader, if it announced its stop. It may answer again before another one is seen to lead.
     stopped: Option<PeerId>,
@@ -41,7 +41,7 @@ pub(super) struct Changes {
     pending: Option<Streak>,
 }
 
-impl Changes {
+impl GroupChanges {
     /// Returns the last leader whose list an epoch showed.
     pub(super) fn last_leader(&self) -> Option<PeerId> {
         self.leader.as_ref().map(|(id, _)| *id)

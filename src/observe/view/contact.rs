@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use super::Streak;
-use crate::epoch::EpochData;
-use crate::name::PeerId;
-use crate::stamp::Stamp;
-use crate::wire::Row;
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::Row;
 
 /// Who leads a group, and since when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Tenure {
+pub(super) struct LeaderTerm {
     /// `None` while there is no leader.
     pub(super) leader: Option<PeerId>,
     /// `None` if the leader already led when we began to watch.
@@ -40,7 +40,7 @@ pub struct TermLength {
     pub at_most: Duration,
 }
 
-impl Tenure {
+impl LeaderTerm {
     /// Returns how long the leader has led. `None` if it already led when we began to watch.
     pub(super) fn led_for(self, now: Stamp) -> Option<TermLength> {
         let began = self.began?;

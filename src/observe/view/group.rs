@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::grouping::{GroupReplies, are_two};
 use super::history::{GroupHistory, History};
 use super::leader::{
-    Members, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
+    MemberReplies, authority, claimants, complete, false_claims, list_of, named_leaders, silent_leader,
 };
 use super::membership::{
     MembershipEvidence, forget_absent, forget_surplus, learn_names, outsiders, peer_ids,
@@ -20,11 +20,11 @@ use super::reply_index::ReplyIndex;
 use super::settled::is_settled;
 use super::sighting::Sighting;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Remarks, Streak};
-use crate::epoch::{EpochData, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::wire::{Meta, Reply, Row};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::{Meta, Reply, Row};
 
 /// For this long after two answers under the leader's name, a single one may be the wrong one.
 const DISPUTED_FOR: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub(super) fn merge_all(
             group.domain = replies.domain.clone();
             let moved = moved_away(&key, &group, replies.members.is_empty(), history);
             group.members.retain(|peer| !moved.contains(peer));
-            let merge = Merge { gathered, reply_index: &reply_index, rules, history, moved };
+            let merge = MergeContext { gathered, reply_index: &reply_index, rules, history, moved };
             let mut inconsistent = Inconsistencies::default();
             let (view, gone) = merge.group(&key, replies, &mut group, &mut inconsistent);
             group.settled = inconsistent.is_empty() && is_settled(&view, &group, gathered);
@@ -69,7 +69,7 @@ pub(super) fn merge_all(
         let group = history.take(&key);
         views.push(merge_one(key, &replies, group, history));
     }
-    let successors = LazyCell::new(|| Successors::new(views.iter()));
+    let successors = LazyCell::new(|| AnsweringGroups::new(views.iter()));
     let mut silent = Vec::with_capacity(unheard.len());
     for (key, replies) in unheard {
         let group = history.take(&key);
@@ -90,9 +90,9 @@ pub(super) fn merge_all(
 }
 
 /// The groups with a member that answers, by cluster.
-struct Successors<'a>(BTreeMap<&'a Name, Vec<&'a GroupView>>);
+struct AnsweringGroups<'a>(BTreeMap<&'a Name, Vec<&'a GroupView>>);
 
-impl<'a> Successors<'a> {
+impl<'a> AnsweringGroups<'a> {
     fn new(views: impl Iterator<Item = &'a GroupView>) -> Self {
         let mut by_cluster: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for view in views.filter(|view| view.answering > 0) {
@@ -132,7 +132,7 @@ fn moved_away(key: &Name, group: &GroupHistory, unheard: bool, history: &History
 }
 
 /// What is needed to merge one group, besides the group itself.
-struct Merge<'a> {
+struct MergeContext<'a> {
     gathered: &'a EpochData,
     reply_index: &'a ReplyIndex<'a>,
     rules: &'a Rules,
@@ -141,7 +141,7 @@ struct Merge<'a> {
     moved: BTreeSet<PeerId>,
 }
 
-impl Merge<'_> {
+impl MergeContext<'_> {
     fn group(
         &self,
         key: &Name,
@@ -228,7 +228,7 @@ impl Merge<'_> {
     }
 
     /// Whether any member of the group gave a sign of life in this epoch, even if its JetStream is off.
-    fn is_heard(&self, group: &GroupHistory, members: &Members<'_>) -> bool {
+    fn is_heard(&self, group: &GroupHistory, members: &MemberReplies<'_>) -> bool {
         let answers = |id: &PeerId| self.answer_of(group, *id) != Answer::None;
         !members.is_empty() || group.members.iter().any(answers)
     }
@@ -285,7 +285,7 @@ impl Merge<'_> {
         &self,
         key: &Name,
         group: &GroupHistory,
-        members: &Members<'_>,
+        members: &MemberReplies<'_>,
         authority: Option<Authority>,
     ) -> GroupView {
         let lately = |at: Stamp| self.gathered.opened.since(at) <= self.rules.gap_max();
@@ -316,7 +316,7 @@ impl Merge<'_> {
     }
 
     /// Counts the online peers and updates the clocks of the group.
-    fn finish(&self, view: &mut GroupView, group: &mut GroupHistory, members: &Members<'_>) {
+    fn finish(&self, view: &mut GroupView, group: &mut GroupHistory, members: &MemberReplies<'_>) {
         let heard = view.heard;
         view.heard_by_leader = view.count_heard_by_leader();
         if view.authority.as_ref().is_some_and(|authority| authority.accounts_for_all) {
@@ -398,7 +398,7 @@ impl Merge<'_> {
     }
 
     /// Returns the leader that members name, if its answer could not be read.
-    fn unreadable_leader(&self, group: &GroupHistory, members: &Members<'_>) -> Option<Name> {
+    fn unreadable_leader(&self, group: &GroupHistory, members: &MemberReplies<'_>) -> Option<Name> {
         if self.gathered.counts.rejected == 0 {
             return None;
         }
@@ -433,8 +433,8 @@ impl Merge<'_> {
 
 /// Returns one reply per peer. Two servers with the same name are reported, and the greater reply counts,
 /// whatever their order.
-fn one_each<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) -> Members<'a> {
-    let mut members: Members<'a> = BTreeMap::new();
+fn one_each<'a>(replies: &GroupReplies<'a>, inconsistent: &mut Inconsistencies) -> MemberReplies<'a> {
+    let mut members: MemberReplies<'a> = BTreeMap::new();
     for (reply, meta) in &replies.members {
         match members.entry(reply.server.peer) {
             Entry::Vacant(entry) => {

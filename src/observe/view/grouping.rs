@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{History, ServerHistory};
 use super::leader::{claims, complete};
-use super::remarks::{RemarkKind, Remarks, Scope};
-use crate::epoch::{EpochData, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::wire::{JetStream, Meta, Reply};
+use super::remarks::{RemarkKind, RemarkScope, Remarks};
+use crate::base::name::{Name, PeerId};
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::{JetStream, Meta, Reply};
 
 /// The replies of one meta group.
 #[derive(Default)]
@@ -113,10 +113,10 @@ fn join<'a>(groups: &mut BTreeMap<Name, GroupReplies<'a>>, key: Name, component:
 }
 
 /// The keys of the groups of each domain, both those that answer and those that are remembered.
-type Homes = BTreeMap<Name, BTreeSet<Name>>;
+type GroupKeysByDomain = BTreeMap<Name, BTreeSet<Name>>;
 
-fn homes(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> Homes {
-    let mut homes = Homes::new();
+fn homes(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> GroupKeysByDomain {
+    let mut homes = GroupKeysByDomain::new();
     let answering = groups.iter().map(|(key, replies)| (key, &replies.domain));
     for (key, domain) in answering.chain(history.groups().map(|(key, group)| (key, &group.domain))) {
         homes.entry(domain.clone()).or_default().insert(key.clone());
@@ -126,7 +126,7 @@ fn homes(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> Homes 
 
 /// Returns the group for a reply that names no other peer and was never seen in a group. This is the only
 /// group of its domain. If there are several, it is one for all such replies from its cluster.
-fn home(component: &Component<'_>, homes: &Homes) -> Name {
+fn home(component: &Component<'_>, homes: &GroupKeysByDomain) -> Name {
     let domain = component.domain();
     let known = homes.get(&domain);
     match known.map_or(0, BTreeSet::len) {
@@ -164,7 +164,7 @@ fn free_key(component: &Component<'_>, history: &History, groups: &BTreeMap<Name
 }
 
 fn components<'a>(gathered: &'a EpochData, history: &History, remarks: &mut Remarks) -> Vec<Component<'a>> {
-    let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), Sets::default());
+    let (mut members, mut nodes, mut sets) = (Vec::new(), Vec::new(), DisjointSets::default());
     for reply in &gathered.replies {
         let JetStream::Member(meta) = &reply.jetstream else { continue };
         members.push((&**reply, meta));
@@ -228,7 +228,7 @@ pub(super) fn are_two(history: &History, peer: PeerId, one: &Name, other: &Name)
 fn join_across_domains(
     members: &[(&Reply, &Meta)],
     nodes: &[Node],
-    sets: &mut Sets<'_>,
+    sets: &mut DisjointSets<'_>,
     history: &History,
     remarks: &mut Remarks,
 ) {
@@ -258,7 +258,7 @@ fn join_across_domains(
                     "{} answers with the domain `{}`, its leader {} with `{}`",
                     server.name, server.domain, leader.server.name, leader.server.domain
                 );
-                remarks.add(RemarkKind::Contradiction, Scope::of(server), says);
+                remarks.add(RemarkKind::Contradiction, RemarkScope::of(server), says);
                 break;
             }
         }
@@ -268,13 +268,13 @@ fn join_across_domains(
 /// Disjoint sets of servers (union-find with path halving). Servers are stored by domain, because those of
 /// one group are few and close together there.
 #[derive(Default)]
-struct Sets<'a> {
+struct DisjointSets<'a> {
     /// The nodes of each domain, ordered by domain.
     domains: Vec<(&'a Name, BTreeMap<PeerId, usize>)>,
     parent: Vec<usize>,
 }
 
-impl<'a> Sets<'a> {
+impl<'a> DisjointSets<'a> {
     /// Returns the index of a domain. Domains must come in order, as they do in the replies.
     fn domain(&mut self, name: &'a Name) -> usize {
         if self.domains.last().is_none_or(|(last, _)| *last != name) {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{Answer, GroupView, History, Opinion, PeerView, merge};
-use crate::epoch::EpochData;
-use crate::rules::Rules;
-use crate::wire::Reply;
+use crate::base::rules::Rules;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::Reply;
 
 /// Returns the view of the one meta group that these replies form. They must be all replies of a
 /// domain, one for each server and ordered by peer.

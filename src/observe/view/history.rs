@@ -11,23 +11,23 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::time::Duration;
 
-use super::blackouts::Blackouts;
-use super::changes::Changes;
-use super::contact::Tenure;
+use super::changes::GroupChanges;
+use super::contact::LeaderTerm;
 use super::load::{RunHistory, StorageHistory};
-use super::mesh::Mesh;
+use super::mesh::RouteMesh;
 use super::meta_health::{HealthReport, MetaHealths};
 use super::restarts::Restarts;
 use super::stores::Stores;
+use super::total_outages::TotalOutages;
 use super::trackers::Trackers;
 use super::unheard::UnheardPeers;
 use super::{Streak, UnagreedRemoval};
-use crate::epoch::{Ended, EpochData, Respondent, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::rare::Rare;
-use crate::rules::Rules;
-use crate::stamp::Stamp;
-use crate::wire::Server;
+use crate::base::name::{Name, PeerId};
+use crate::base::rare::Rare;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Ended, EpochData, Respondent, ServerKey};
+use crate::observe::wire::Server;
 pub(crate) use runs::SavedRuns;
 pub(crate) use saved::is_possible_size;
 pub use saved::{AlertedGroup, SavedHistory, read_leniently};
@@ -37,7 +37,7 @@ const OUTSIDER_EXPECTED: Duration = Duration::from_secs(60);
 /// An epoch waits for a server that has answered this many consecutive epochs. While there is no such server,
 /// it waits for every server that did not miss the last epoch.
 const ANSWERED_MIN: u32 = 2;
-/// The longest delay that is learned from a late answer. More patience would cost more than it gives.
+/// The longest delay that is learned from a late answer. A longer reply timeout would cost more than it gives.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
 /// At most this many groups are remembered. The longest unheard are forgotten first, then the newest.
 const GROUPS_MAX: usize = 4_096;
@@ -67,16 +67,16 @@ pub struct History {
     blind_until: Option<Stamp>,
     /// The server through which the last epoch asked.
     connected_to: Option<PeerId>,
-    /// When the routes were last surveyed; before that, when we began to watch.
-    surveyed: Option<Stamp>,
-    survey_wanted: bool,
+    /// When the routes were last checked; before that, when we began to watch.
+    routes_checked: Option<Stamp>,
+    route_check_wanted: bool,
     openings: VecDeque<(u64, Stamp)>,
     /// The clusters to which servers have reported gateway connections.
     gateways: BTreeSet<Name>,
     moves: domains::DomainMoves,
     pub(crate) stores: Stores,
-    pub(crate) blackouts: Blackouts,
-    recalled: BTreeMap<Name, runs::Recalled>,
+    pub(crate) total_outages: TotalOutages,
+    recalled: BTreeMap<Name, runs::RestoredRuns>,
 }
 
 /// One server, whether it is a member or not.
@@ -129,7 +129,7 @@ pub(super) struct GroupHistory {
     pub(super) follows_a_leader: bool,
     /// The members that have claimed to lead without a list since the group lost its leader.
     pub(super) without_list: BTreeSet<Name>,
-    pub(super) tenure: Option<Tenure>,
+    pub(super) tenure: Option<LeaderTerm>,
     pub(super) short: Option<Streak>,
     pub(super) disagreement: Option<Streak>,
     /// Since when members have reported different sizes.
@@ -142,9 +142,9 @@ pub(super) struct GroupHistory {
     /// in that time. `None` after the next complete list.
     pub(super) online_before_gap: Option<(BTreeSet<PeerId>, Stamp)>,
     pub(super) peers: BTreeMap<PeerId, PeerHistory>,
-    pub(super) changes: Changes,
+    pub(super) changes: GroupChanges,
     pub(super) restarts: Restarts,
-    pub(super) mesh: Mesh,
+    pub(super) mesh: RouteMesh,
     pub(super) unheard_peers: UnheardPeers,
     pub(super) meta_health: MetaHealths,
     /// The last leader under whose name different answers came, and when.
@@ -337,8 +337,10 @@ impl History {
             self.last_informative = Some(gathered.closed);
         }
         self.connected_to = gathered.connected_to;
-        if self.surveyed.is_none() || (gathered.asked_statsz && self.is_survey_due(gathered.opened)) {
-            (self.surveyed, self.survey_wanted) = (Some(gathered.opened), false);
+        if self.routes_checked.is_none()
+            || (gathered.asked_statsz && self.is_route_check_due(gathered.opened))
+        {
+            (self.routes_checked, self.route_check_wanted) = (Some(gathered.opened), false);
         }
         self.openings.push_back((gathered.number, gathered.opened));
         if self.openings.len() > OPENINGS_MAX {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::GroupView;
-use super::remarks::{RemarkKind, Remarks, Scope};
+use super::remarks::{RemarkKind, RemarkScope, Remarks};
 use crate::base::name::{Name, join_some};
 use crate::base::rules::SIZES_DIFFER_MIN;
 use crate::observe::epoch::{EpochData, ServerKey};
@@ -29,7 +29,9 @@ impl Inconsistencies {
     }
 
     pub(super) fn file_under(self, group: &Name, remarks: &mut Remarks) {
-        self.0.into_iter().for_each(|(kind, says)| remarks.add(kind, Scope::Group(group.clone()), says));
+        self.0
+            .into_iter()
+            .for_each(|(kind, says)| remarks.add(kind, RemarkScope::Group(group.clone()), says));
     }
 }
 
@@ -38,7 +40,7 @@ pub(super) fn conflicts(gathered: &EpochData, remarks: &mut Remarks) {
     for conflict in &gathered.conflicts {
         let ServerKey { domain, peer } = conflict.server.clone();
         let run = conflict.ids.first().cloned().unwrap_or_default();
-        remarks.add(RemarkKind::Warning, Scope::Server { domain, peer, run }, conflict.to_string());
+        remarks.add(RemarkKind::Warning, RemarkScope::Server { domain, peer, run }, conflict.to_string());
     }
 }
 
@@ -55,7 +57,7 @@ pub(super) fn sizes(group: &GroupView, remarks: &mut Remarks) {
         format!("the members of meta group {} report different sizes: {}", group.key, join_some(reported));
     let is_fault = streak.epochs == 1 || streak.duration() >= SIZES_DIFFER_MIN;
     let kind = if is_fault { RemarkKind::Warning } else { RemarkKind::Contradiction };
-    remarks.add(kind, Scope::Group(group.key.clone()), says);
+    remarks.add(kind, RemarkScope::Group(group.key.clone()), says);
 }
 
 /// Counts the reported elections of leaders that no group has. Anyone can publish such a report.
@@ -74,7 +76,7 @@ pub(super) fn strange_elections(gathered: &EpochData, groups: &[GroupView], rema
     for (domain, count) in counts {
         let of = if domain.is_empty() { String::new() } else { format!(" of domain {domain}") };
         let says = format!("{count} elections were reported for leaders that are in no group{of}");
-        remarks.add(RemarkKind::Contradiction, Scope::Domain(domain.clone()), says);
+        remarks.add(RemarkKind::Contradiction, RemarkScope::Domain(domain.clone()), says);
     }
 }
 
@@ -84,13 +86,17 @@ pub(super) fn flaws(gathered: &EpochData, remarks: &mut Remarks) {
     if dropped > 0 {
         let says =
             format!("{dropped} announcements of stopping servers were ignored, because there were too many");
-        remarks.add(RemarkKind::Contradiction, Scope::System, says);
+        remarks.add(RemarkKind::Contradiction, RemarkScope::System, says);
     }
     let replies = gathered.replies.iter().map(|reply| (&reply.server, &reply.flaws));
     let statsz = gathered.statsz.iter().map(|statsz| (&statsz.server, &statsz.flaws));
     for (server, flaws) in replies.chain(statsz) {
         for flaw in flaws {
-            remarks.add(RemarkKind::Contradiction, Scope::of(server), format!("{}: {flaw}", server.name));
+            remarks.add(
+                RemarkKind::Contradiction,
+                RemarkScope::of(server),
+                format!("{}: {flaw}", server.name),
+            );
         }
     }
 }

@@ -3,19 +3,19 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use super::contact::{Tenure, TermStart};
+use super::contact::{LeaderTerm, TermStart};
 use super::history::GroupHistory;
 use super::{Answer, Authority, Contact, GroupView, Inconsistencies, PeerView, Streak};
-use crate::epoch::EpochData;
-use crate::name::{Name, PeerId};
-use crate::rules::{HEARD_LATELY, LEADERLESS_MIN};
-use crate::wire::{Meta, Reply, Row};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::{HEARD_LATELY, LEADERLESS_MIN};
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::{Meta, Reply, Row};
 
 /// At most this many leaders without a list are remembered.
 const WITHOUT_LIST_MAX: usize = 16;
 
 /// The replies of the members of one group, one per peer.
-pub(super) type Members<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
+pub(super) type MemberReplies<'a> = BTreeMap<PeerId, (&'a Reply, &'a Meta)>;
 
 /// Whether a reply names its own server as the leader.
 pub(super) fn claims(reply: &Reply, meta: &Meta) -> bool {
@@ -34,12 +34,12 @@ pub(super) fn has_list(meta: &Meta) -> bool {
 }
 
 /// Returns the members that name themselves as leader.
-pub(super) fn claimants<'a>(members: &Members<'a>) -> Vec<(&'a Reply, &'a Meta)> {
+pub(super) fn claimants<'a>(members: &MemberReplies<'a>) -> Vec<(&'a Reply, &'a Meta)> {
     members.values().copied().filter(|(reply, meta)| claims(reply, meta)).collect()
 }
 
 /// Notes the servers that name themselves as leader under the peer id of another. That is no claim to lead.
-pub(super) fn false_claims(members: &Members<'_>, inconsistent: &mut Inconsistencies) {
+pub(super) fn false_claims(members: &MemberReplies<'_>, inconsistent: &mut Inconsistencies) {
     for (reply, meta) in members.values() {
         let name = &reply.server.name;
         let id = meta.leader_id.filter(|id| meta.leader.as_ref() == Some(name) && *id != reply.server.peer);
@@ -58,7 +58,7 @@ pub(super) fn false_claims(members: &Members<'_>, inconsistent: &mut Inconsisten
 /// equal, no list counts.
 pub(super) fn authority<'a>(
     claimants: &[(&'a Reply, &'a Meta)],
-    members: &Members<'_>,
+    members: &MemberReplies<'_>,
 ) -> Option<(&'a Reply, &'a Meta)> {
     let mut with_a_list = claimants.iter().copied().filter(|(_, meta)| has_list(meta)).peekable();
     let first = with_a_list.next()?;
@@ -132,14 +132,14 @@ pub(super) fn list_of<'a>(
 
 /// Returns the leader that the members name, if they all name the same one and it did not answer as a member.
 /// Members that name no leader do not count.
-pub(super) fn silent_leader(members: &Members<'_>) -> Option<PeerId> {
+pub(super) fn silent_leader(members: &MemberReplies<'_>) -> Option<PeerId> {
     let mut named = members.values().filter_map(|(_, meta)| meta.leader_id);
     let first = named.next().filter(|leader| !members.contains_key(leader))?;
     named.all(|other| other == first).then_some(first)
 }
 
 /// Returns the leader that each answering member names.
-pub(super) fn named_leaders(members: &Members<'_>) -> BTreeMap<Name, Option<Name>> {
+pub(super) fn named_leaders(members: &MemberReplies<'_>) -> BTreeMap<Name, Option<Name>> {
     members.values().map(|(reply, meta)| (reply.server.name.clone(), meta.leader.clone())).collect()
 }
 
@@ -154,7 +154,7 @@ impl GroupHistory {
     pub(super) fn track_leader(
         &mut self,
         authority: Option<&Authority>,
-        members: &Members<'_>,
+        members: &MemberReplies<'_>,
         gathered: &EpochData,
     ) {
         let Some(authority) = authority else {
@@ -168,7 +168,7 @@ impl GroupHistory {
                 .and_then(|tenure| tenure.leader)
                 .is_some_and(|leader| named(leader) && !stepped_down(leader));
             if !members.is_empty() && !kept {
-                self.tenure = Some(Tenure { leader: None, began: None });
+                self.tenure = Some(LeaderTerm { leader: None, began: None });
             }
             return;
         };
@@ -179,14 +179,14 @@ impl GroupHistory {
             Some(_) => {
                 let after = self.last_heard.unwrap_or(gathered.opened);
                 let began = Some(TermStart { after, seen: gathered.closed });
-                self.tenure = Some(Tenure { leader, began });
+                self.tenure = Some(LeaderTerm { leader, began });
             }
-            None => self.tenure = Some(Tenure { leader, began: None }),
+            None => self.tenure = Some(LeaderTerm { leader, began: None }),
         }
     }
 
     /// Updates the clocks of the whole group, once its peers are known.
-    pub(super) fn run_clocks(&mut self, view: &GroupView, members: &Members<'_>, gathered: &EpochData) {
+    pub(super) fn run_clocks(&mut self, view: &GroupView, members: &MemberReplies<'_>, gathered: &EpochData) {
         let claims_of = |listed: bool| {
             let of = |(reply, meta): &(&Reply, &Meta)| claims(reply, meta) && (has_list(meta) || !listed);
             members.values().any(of)
@@ -235,7 +235,7 @@ impl GroupHistory {
     /// because a leader that was cut off claims to lead until it hears of a later term. Such a leader still
     /// lists its old contacts, and its followers still name it for some seconds. So after a time without a
     /// leader, only recent contact to a quorum shows that there is one again.
-    pub(super) fn is_led(&self, view: &GroupView, members: &Members<'_>) -> bool {
+    pub(super) fn is_led(&self, view: &GroupView, members: &MemberReplies<'_>) -> bool {
         let Some(authority) = &view.authority else { return false };
         let Some(quorum) = view.quorum else { return true };
         if self.leaderless.is_some() {
@@ -249,7 +249,7 @@ impl GroupHistory {
 
     /// Returns how many peers have recently been in contact with this leader, including itself. If the time
     /// of the last contact is unknown, a peer counts if it follows the leader.
-    fn supporters_of(&self, leader: PeerId, view: &GroupView, members: &Members<'_>) -> u64 {
+    fn supporters_of(&self, leader: PeerId, view: &GroupView, members: &MemberReplies<'_>) -> u64 {
         let follows = |peer: &PeerView| {
             let reply = members.get(&peer.id).filter(|_| self.members.contains(&peer.id));
             reply.is_some_and(|(_, meta)| meta.leader_id == Some(leader))
@@ -265,7 +265,7 @@ impl GroupHistory {
     /// Whether a quorum of members, or all that answer, name one leader that we cannot hear or read. A leader
     /// that answers but does not claim to lead, or has no list, leads nobody. Members stop naming a lost leader
     /// after some seconds (measured: 3.5 to 7.5 s), so in the long run only a running leader is followed.
-    pub(super) fn follows_hidden_leader(&self, members: &Members<'_>) -> bool {
+    pub(super) fn follows_hidden_leader(&self, members: &MemberReplies<'_>) -> bool {
         let mut followers: BTreeMap<PeerId, u64> = BTreeMap::new();
         for leader in members.values().filter_map(|(_, meta)| meta.leader_id) {
             if !members.contains_key(&leader) {
@@ -283,7 +283,7 @@ impl GroupHistory {
     }
 
     /// Returns how many known members that answer name this leader, including itself.
-    fn followers_of(&self, leader: PeerId, members: &Members<'_>) -> u64 {
+    fn followers_of(&self, leader: PeerId, members: &MemberReplies<'_>) -> u64 {
         let of_it = |(id, (_, meta)): &(&PeerId, &(&Reply, &Meta))| {
             self.members.contains(*id) && meta.leader_id == Some(leader)
         };
@@ -293,7 +293,7 @@ impl GroupHistory {
     /// Whether a quorum of known members follows a known member that claims to lead without a list, and no
     /// other has claimed to lead since the group lost its leader. A server that was just started lists only
     /// peers that it has already heard from. Servers that were all renamed are not known members.
-    pub(super) fn is_claim_followed(&self, view: &GroupView, members: &Members<'_>) -> bool {
+    pub(super) fn is_claim_followed(&self, view: &GroupView, members: &MemberReplies<'_>) -> bool {
         let mut claimants = members.iter().filter(|(_, (reply, meta))| claims(reply, meta));
         let (Some((leader, _)), None) = (claimants.next(), claimants.next()) else { return false };
         let followers = self.followers_of(*leader, members);
@@ -304,7 +304,7 @@ impl GroupHistory {
     }
 
     /// Remembers who has claimed to lead without a list since the group lost its leader.
-    fn track_without_list(&mut self, members: &Members<'_>) {
+    fn track_without_list(&mut self, members: &MemberReplies<'_>) {
         if self.leaderless.is_none() {
             self.without_list.clear();
         }

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crate::name::Name;
-use crate::rare::{Rare, StaticDefault};
-use crate::rules::{CHANGE_SHOWN, GROWTH_MAX, GROWTH_MIN};
-use crate::stamp::Stamp;
-use crate::wire::{Reading, Server, Usage};
+use crate::base::name::Name;
+use crate::base::rare::{Rare, StaticDefault};
+use crate::base::rules::{CHANGE_SHOWN, GROWTH_MAX, GROWTH_MIN};
+use crate::base::stamp::Stamp;
+use crate::observe::wire::{Reading, Server, Usage};
 
 /// What a member reports about itself besides its part in the group.
 #[derive(Clone, Debug)]
@@ -224,7 +224,7 @@ mod tests {
         let name = Name::new("s1");
         Server {
             sequence: 1,
-            peer: crate::name::PeerId::of_server("s1"),
+            peer: crate::base::name::PeerId::of_server("s1"),
             name,
             id: Name::new(id),
             cluster: Name::new("c1"),

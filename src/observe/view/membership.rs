@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::contact::HEARD_LATER_MIN;
 use super::history::{CLUSTERS_MAX, GroupHistory, History, PeerHistory};
-use super::leader::Members;
+use super::leader::MemberReplies;
 use super::opinions::Opinions;
 use super::reply_index::ReplyIndex;
 use super::{Answer, Authority, PeerView, Removed, Streak, UnagreedRemoval, label};
-use crate::epoch::{EpochData, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
-use crate::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::{HEARD_LATELY, STANDING_EPOCHS_MIN};
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::{AdvisoryKind, Meta, Reply, Row, decides_alone};
 
 /// At most this many peers are remembered, apart from those that an epoch shows or a complete list has.
 const PEERS_MAX: usize = 4_096;
@@ -28,7 +28,7 @@ pub(super) struct MembershipEvidence<'a> {
     pub(super) gathered: &'a EpochData,
     pub(super) reply_index: &'a ReplyIndex<'a>,
     pub(super) history: &'a History,
-    pub(super) members: &'a Members<'a>,
+    pub(super) members: &'a MemberReplies<'a>,
     pub(super) authority: Option<&'a Authority>,
     /// The reply of the authoritative leader.
     pub(super) leader: Option<(&'a Reply, &'a Meta)>,
@@ -261,7 +261,7 @@ fn quorum_of(needed: Option<i64>, size: u64) -> u64 {
 /// Returns every peer of the group that is shown or remembered, in order.
 pub(super) fn peer_ids(
     group: &GroupHistory,
-    members: &Members<'_>,
+    members: &MemberReplies<'_>,
     list: &BTreeMap<PeerId, &Row>,
     opinions: &Opinions<'_>,
 ) -> Vec<PeerId> {
@@ -278,7 +278,7 @@ pub(super) fn peer_ids(
 
 /// Names the peers that neither answered nor were named by a leader, using any member's list. A name is
 /// accepted only if the peer's id is derived from it.
-pub(super) fn learn_names(group: &mut GroupHistory, members: &Members<'_>, ids: &[PeerId]) {
+pub(super) fn learn_names(group: &mut GroupHistory, members: &MemberReplies<'_>, ids: &[PeerId]) {
     if group.peers.len() == ids.len() && group.peers.values().all(|peer| peer.name.is_some()) {
         return;
     }
@@ -295,7 +295,7 @@ pub(super) fn learn_names(group: &mut GroupHistory, members: &Members<'_>, ids: 
 
 /// Returns the names of the servers that answer in the group but are not members. Empty while there is a
 /// leader that can list them.
-pub(super) fn outsiders(group: &GroupHistory, members: &Members<'_>, led: bool) -> BTreeSet<Name> {
+pub(super) fn outsiders(group: &GroupHistory, members: &MemberReplies<'_>, led: bool) -> BTreeSet<Name> {
     let outside = members.iter().filter(|(id, _)| !led && !group.members.contains(*id));
     outside.map(|(_, (reply, _))| reply.server.name.clone()).collect()
 }

@@ -7,22 +7,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Answer, GroupView, PeerView, Streak};
-use crate::epoch::EpochData;
-use crate::name::PeerId;
-use crate::stamp::Stamp;
-use crate::wire::Statsz;
-use stalls::Stalls;
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::Statsz;
+use stalls::RouteStalls;
 
-/// Routes are compared in groups of up to this many peers, and surveyed in systems of up to this many servers.
+/// Routes are compared in groups of up to this many peers, and checked in systems of up to this many servers.
 pub(crate) const MESH_MAX: usize = 64;
 /// A route is missing after this long. A lost one recovers by itself in 1.0 to 1.6 s (measured).
 const MISSING_MIN: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mesh {
+pub(crate) struct RouteMesh {
     /// By their ends, the smaller id first.
-    gaps: BTreeMap<[PeerId; 2], Gap>,
-    stalls: Stalls,
+    gaps: BTreeMap<[PeerId; 2], MissingRoute>,
+    stalls: RouteStalls,
     /// Whether we saw a missing route come back.
     mended: bool,
     /// The last epoch that showed that no route is missing.
@@ -32,26 +32,25 @@ pub(crate) struct Mesh {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Gap {
+enum MissingRoute {
     /// It may still close by itself, or one end may be dead.
     New(Streak),
     /// Missing since then, until an end reports it or leaves the group.
     Lasting(Stamp),
 }
 
-impl Mesh {
+impl RouteMesh {
     /// Returns the ends of each missing route, and since when it has been missing.
     pub(crate) fn missing(&self) -> impl Iterator<Item = ([PeerId; 2], Stamp)> {
         self.gaps.iter().filter_map(|(ends, gap)| match gap {
-            Gap::New(_) => None,
-            Gap::Lasting(since) => Some((*ends, *since)),
+            MissingRoute::New(_) => None,
+            MissingRoute::Lasting(since) => Some((*ends, *since)),
         })
     }
 
     /// Returns the ends of the routes that were not there lately, and may turn out to be missing.
     pub(crate) fn doubtful(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
-        let is_new =
-            move |gap: &Gap| matches!(gap, Gap::New(streak) if now.since(streak.until) < MISSING_MIN);
+        let is_new = move |gap: &MissingRoute| matches!(gap, MissingRoute::New(streak) if now.since(streak.until) < MISSING_MIN);
         self.gaps.iter().filter(move |(_, gap)| is_new(gap)).map(|(ends, _)| ends)
     }
 
@@ -72,7 +71,7 @@ impl Mesh {
     }
 
     pub(super) fn after_gap(&mut self) {
-        self.gaps.retain(|_, gap| matches!(gap, Gap::Lasting(_)));
+        self.gaps.retain(|_, gap| matches!(gap, MissingRoute::Lasting(_)));
     }
 
     /// `reports`: the routes of each member that gave a readable list of them in this epoch.
@@ -113,11 +112,11 @@ impl Mesh {
                 let ends = [one.id, other.id];
                 let held = holds(one, other).into_iter().chain(holds(other, one)).min();
                 let streak = match (before.get(&ends), held) {
-                    (Some(Gap::Lasting(_)), Some(true)) => {
+                    (Some(MissingRoute::Lasting(_)), Some(true)) => {
                         self.mended = true;
                         continue;
                     }
-                    (Some(gap @ Gap::Lasting(_)), _) | (Some(gap), None) => {
+                    (Some(gap @ MissingRoute::Lasting(_)), _) | (Some(gap), None) => {
                         self.gaps.insert(ends, *gap);
                         continue;
                     }
@@ -126,11 +125,14 @@ impl Mesh {
                         continue;
                     }
                     _ if held != Some(false) || !is_linked(one) || !is_linked(other) => continue,
-                    (Some(Gap::New(streak)), _) => Streak::again(Some(*streak), gathered),
+                    (Some(MissingRoute::New(streak)), _) => Streak::again(Some(*streak), gathered),
                     (None, _) => Streak::again(None, gathered),
                 };
                 let lasts = gathered.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
-                self.gaps.insert(ends, if lasts { Gap::Lasting(streak.since) } else { Gap::New(streak) });
+                self.gaps.insert(
+                    ends,
+                    if lasts { MissingRoute::Lasting(streak.since) } else { MissingRoute::New(streak) },
+                );
             }
         }
         if self.gaps.is_empty() && (reports.len() == members.len() || (self.mended && reports.len() > 1)) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::remarks::{RemarkKind, Remarks, Scope};
+use super::remarks::{RemarkKind, RemarkScope, Remarks};
 use super::{GroupView, PeerView};
 use crate::base::name::{bytes, printable};
 use crate::base::rules::{Rules, STORAGE_BELIEVED_MAX};
@@ -19,12 +19,12 @@ pub(super) fn of_epoch(gathered: &EpochData, groups: &[GroupView], rules: &Rules
             && let Some(text) = in_words(advisory)
         {
             let Advisory { domain, peer, id, .. } = advisory;
-            let scope = Scope::Server { domain: domain.clone(), peer: *peer, run: id.clone() };
+            let scope = RemarkScope::Server { domain: domain.clone(), peer: *peer, run: id.clone() };
             remarks.add(RemarkKind::Note, scope, text);
         }
     }
     let mut add =
-        |group: &GroupView, text| remarks.add(RemarkKind::Note, Scope::Group(group.key.clone()), text);
+        |group: &GroupView, text| remarks.add(RemarkKind::Note, RemarkScope::Group(group.key.clone()), text);
     for group in groups {
         rescued(group).into_iter().for_each(|text| add(group, text));
     }

@@ -1,9 +1,9 @@
 //! What each reporter says of each peer.
 
-use super::leader::Members;
+use super::leader::MemberReplies;
 use super::{Authority, Opinion};
-use crate::name::{Name, PeerId};
-use crate::wire::Row;
+use crate::base::name::{Name, PeerId};
+use crate::observe::wire::Row;
 
 /// What one reporter's list says of a peer.
 pub(super) type ReportedOpinion<'a> = (PeerId, &'a Name, Opinion);
@@ -17,7 +17,7 @@ pub(super) struct Opinions<'a> {
 }
 
 impl<'a> Opinions<'a> {
-    pub(super) fn new(members: &Members<'a>, authority: Option<&Authority>) -> Self {
+    pub(super) fn new(members: &MemberReplies<'a>, authority: Option<&Authority>) -> Self {
         let mut opinions = Vec::with_capacity(members.values().map(|(_, meta)| meta.rows.len()).sum());
         let mut reporters = Vec::new();
         for (id, (reply, meta)) in members {

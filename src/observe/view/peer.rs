@@ -7,11 +7,11 @@ use super::reply_index::ReplyIndex;
 use super::sighting::{REPORTERS_MAX, Sighting};
 use super::trackers::Trackers;
 use super::{Answer, Contact, Load, Opinion, PeerView, Route, Run, Symptoms};
-use crate::epoch::ServerKey;
-use crate::name::Name;
-use crate::rare::Rare;
-use crate::rules::NAMESAKE_FLAG_MAX;
-use crate::wire::{AdvisoryKind, Statsz, answers_in_lame_duck_mode};
+use crate::base::name::Name;
+use crate::base::rare::Rare;
+use crate::base::rules::NAMESAKE_FLAG_MAX;
+use crate::observe::epoch::ServerKey;
+use crate::observe::wire::{AdvisoryKind, Statsz, answers_in_lame_duck_mode};
 
 /// All evidence about one peer in this epoch.
 pub(super) struct PeerEvidence<'a> {

@@ -25,7 +25,7 @@ pub(crate) enum RemarkKind {
 
 /// What a remark is about.
 #[derive(Clone, Debug)]
-pub(crate) enum Scope {
+pub(crate) enum RemarkScope {
     System,
     Domain(Name),
     Group(Name),
@@ -37,7 +37,7 @@ pub(crate) enum Scope {
     },
 }
 
-impl Scope {
+impl RemarkScope {
     pub(super) fn of(server: &Server) -> Self {
         Self::Server { domain: server.domain.clone(), peer: server.peer, run: server.id.clone() }
     }
@@ -46,7 +46,7 @@ impl Scope {
 #[derive(Clone, Debug)]
 struct Remark {
     kind: RemarkKind,
-    scope: Scope,
+    scope: RemarkScope,
     text: String,
 }
 
@@ -56,7 +56,7 @@ struct Remark {
 pub(crate) struct Remarks(Vec<Remark>);
 
 impl Remarks {
-    pub(crate) fn add(&mut self, kind: RemarkKind, scope: Scope, text: String) {
+    pub(crate) fn add(&mut self, kind: RemarkKind, scope: RemarkScope, text: String) {
         self.0.push(Remark { kind, scope, text });
     }
 
@@ -71,7 +71,7 @@ impl Remarks {
 
     /// Returns the keys of the groups that have a warning about themselves or about one of their peers.
     pub(crate) fn warned<'a>(&'a self, view: &'a ClusterView) -> BTreeSet<&'a Name> {
-        let index = Index::new(view);
+        let index = GroupIndex::new(view);
         let warnings = self.0.iter().filter(|remark| remark.kind == RemarkKind::Warning);
         warnings.flat_map(|warning| index.groups_of(&warning.scope)).collect()
     }
@@ -79,10 +79,12 @@ impl Remarks {
     /// Drops the remarks that concern only groups that are not selected. One that concerns no group stays:
     /// no selection would show it otherwise.
     pub(crate) fn select(&mut self, view: &ClusterView, is_selected: impl Fn(&Name) -> bool) {
-        let index = Index::new(view);
+        let index = GroupIndex::new(view);
         self.0.retain(|Remark { scope, .. }| {
             let mut groups = index.groups_of(scope);
-            if let (true, Scope::Domain(domain) | Scope::Server { domain, .. }) = (groups.is_empty(), scope) {
+            if let (true, RemarkScope::Domain(domain) | RemarkScope::Server { domain, .. }) =
+                (groups.is_empty(), scope)
+            {
                 groups.extend(index.in_domain(domain).iter().map(|group| &group.key));
             }
             groups.is_empty() || groups.into_iter().any(&is_selected)
@@ -91,26 +93,26 @@ impl Remarks {
 }
 
 /// Finds the groups of a scope. Its tables are made on first use, because most epochs have no remarks.
-struct Index<'a> {
+struct GroupIndex<'a> {
     groups: &'a [GroupView],
     by_domain: OnceCell<BTreeMap<&'a Name, Vec<&'a GroupView>>>,
     by_run: OnceCell<BTreeMap<(PeerId, &'a Name), &'a Name>>,
 }
 
-impl<'a> Index<'a> {
+impl<'a> GroupIndex<'a> {
     fn new(view: &'a ClusterView) -> Self {
         Self { groups: &view.groups, by_domain: OnceCell::new(), by_run: OnceCell::new() }
     }
 
     /// Returns the keys of the group, or of the groups that have the server as a peer.
-    fn groups_of<'s>(&self, scope: &'s Scope) -> Vec<&'s Name>
+    fn groups_of<'s>(&self, scope: &'s RemarkScope) -> Vec<&'s Name>
     where
         'a: 's,
     {
         match scope {
-            Scope::System | Scope::Domain(_) => Vec::new(),
-            Scope::Group(key) => vec![key],
-            Scope::Server { domain, peer, run } => {
+            RemarkScope::System | RemarkScope::Domain(_) => Vec::new(),
+            RemarkScope::Group(key) => vec![key],
+            RemarkScope::Server { domain, peer, run } => {
                 let own = self.in_domain(domain).iter().filter(|group| group.peer(*peer).is_some());
                 let own: Vec<&Name> = own.map(|group| &group.key).collect();
                 // A member may answer with another domain than its group.

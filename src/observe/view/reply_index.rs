@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Answer;
 use super::history::{GroupHistory, History};
-use crate::epoch::{EpochData, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::wire::{Advisory, Announcement, JetStream, Reply, Statsz};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, ServerKey};
+use crate::observe::wire::{Advisory, Announcement, JetStream, Reply, Statsz};
 
 /// Everything that was sent in one epoch, by server. Every group looks up its peers here.
 pub(super) struct ReplyIndex<'a> {

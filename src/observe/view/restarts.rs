@@ -5,13 +5,13 @@ mod stops;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::ages::{HistoryTimes, Saved};
+use super::ages::{HistoryTimes, TrackerFields};
 use super::load::NewRun;
 use super::{Answer, GroupView, PeerView};
-use crate::epoch::EpochData;
-use crate::name::{Name, PeerId};
-use crate::rules::Rules;
-use crate::stamp::{Stamp, millis};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::Rules;
+use crate::base::stamp::{Stamp, millis};
+use crate::observe::epoch::EpochData;
 use stops::Stops;
 
 /// This many restarts within [`LOOP_WINDOW`] are a loop.
@@ -27,7 +27,7 @@ pub(crate) struct Restarts {
     /// The runs whose stop was announced.
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
-    last_loop: Option<Loop>,
+    last_loop: Option<CrashLoop>,
     /// The last runs that an earlier watcher heard, and whether they led, until their servers answer.
     earlier: BTreeMap<PeerId, (Name, bool)>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Crash {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Loop {
+pub(crate) struct CrashLoop {
     pub(crate) since: Stamp,
     pub(crate) restarts: u64,
     /// The last restart, or a later time at which one of its servers was down.
@@ -62,7 +62,7 @@ impl Restarts {
         &self.recent
     }
 
-    pub(crate) fn running_loop(&self, now: Stamp) -> Option<Loop> {
+    pub(crate) fn running_loop(&self, now: Stamp) -> Option<CrashLoop> {
         self.last_loop.filter(|found| now.since(found.until) <= LOOP_WINDOW)
     }
 
@@ -80,11 +80,11 @@ impl Restarts {
     /// A run has announced its stop.
     pub(super) fn on_stop(&mut self, at: Stamp, peer: PeerId, run: &Name) {
         self.announced.on_stop(at, peer, run);
-        self.excuse(run);
+        self.explanation(run);
     }
 
     /// The end of this run is no crash.
-    fn excuse(&mut self, run: &Name) {
+    fn explanation(&mut self, run: &Name) {
         if !self.stopped.contains(run) {
             keep(&mut self.stopped, run.clone());
         }
@@ -113,14 +113,14 @@ impl Restarts {
             let waits =
                 self.recent.iter().any(|crash| crash.peer == peer.id && now.since(crash.at) <= LOOP_WINDOW);
             if let Some(found) = self.running_loop(now).filter(|_| waits) {
-                self.last_loop = Some(Loop { until: now, ..found });
+                self.last_loop = Some(CrashLoop { until: now, ..found });
             }
         }
         let earlier = (peer.answer == Answer::Member).then(|| self.earlier.remove(&peer.id)).flatten();
         let (run, cost_leader) = match (new.filter(|new| new.at == now), earlier) {
             (Some(new), _) if new.is_upgrade => {
                 self.announced.on_upgrade(&new.after);
-                return self.excuse(&new.after);
+                return self.explanation(&new.after);
             }
             // Nobody has missed it in a long silence, so the watcher was away, and has heard no announcement either.
             (Some(new), _)
@@ -163,7 +163,7 @@ impl Restarts {
         self.recent.make_contiguous().sort_by_key(|crash| crash.at);
         let Some(at) = self.recent.back().map(|last| last.at) else { return };
         if let Some(found) = self.running_loop(at) {
-            self.last_loop = Some(Loop {
+            self.last_loop = Some(CrashLoop {
                 restarts: found.restarts.saturating_add(1),
                 until: found.until.max(at),
                 ..found
@@ -177,12 +177,12 @@ impl Restarts {
         let hunts_leaders = all().filter(|one| one.cost_leader).count() >= LOOP_MIN;
         if self.recent.len() >= LOOP_MIN && (repeats || hunts_leaders) {
             let restarts = self.recent.len() as u64;
-            self.last_loop = Some(Loop { since: self.recent[0].at, restarts, until: at });
+            self.last_loop = Some(CrashLoop { since: self.recent[0].at, restarts, until: at });
         }
     }
 
-    pub(super) fn save(&self, now: Stamp) -> Saved {
-        let (mut saved, age) = (Saved::default(), |at| millis(now.since(at)));
+    pub(super) fn save(&self, now: Stamp) -> TrackerFields {
+        let (mut saved, age) = (TrackerFields::default(), |at| millis(now.since(at)));
         let recent = self
             .recent
             .iter()
@@ -194,7 +194,7 @@ impl Restarts {
         saved
     }
 
-    pub(super) fn restore(saved: &Saved, at: HistoryTimes) -> Self {
+    pub(super) fn restore(saved: &TrackerFields, at: HistoryTimes) -> Self {
         let crash = |(age, peer, cost_leader, cost_margin, run)| Crash {
             at: at.ago(age),
             peer,
@@ -202,7 +202,8 @@ impl Restarts {
             cost_leader,
             cost_margin,
         };
-        let last = |(since, restarts, until)| Loop { since: at.ago(since), restarts, until: at.ago(until) };
+        let last =
+            |(since, restarts, until)| CrashLoop { since: at.ago(since), restarts, until: at.ago(until) };
         Self {
             recent: saved.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
             stopped: Self::stops(saved),
@@ -212,7 +213,7 @@ impl Restarts {
         }
     }
 
-    pub(super) fn stops(saved: &Saved) -> VecDeque<Name> {
+    pub(super) fn stops(saved: &TrackerFields) -> VecDeque<Name> {
         saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
     }
 
@@ -225,7 +226,7 @@ impl Restarts {
             _ if retracted == 0 => {}
             // It has more restarts than are remembered, so it stays a loop.
             Some(found) if found.restarts > counted => {
-                self.last_loop = Some(Loop { restarts: found.restarts - retracted, ..found });
+                self.last_loop = Some(CrashLoop { restarts: found.restarts - retracted, ..found });
             }
             Some(_) | None => {
                 self.last_loop = None;
@@ -236,7 +237,7 @@ impl Restarts {
 
     /// Adds the restarts that another watcher has counted.
     pub(super) fn add(&mut self, other: Self, now: Stamp) {
-        other.stopped.iter().for_each(|run| self.excuse(run));
+        other.stopped.iter().for_each(|run| self.explanation(run));
         self.announced.add(other.announced);
         self.retract(&other.stopped);
         for crash in other.recent {
@@ -248,7 +249,7 @@ impl Restarts {
         }
         if let Some(found) = other.last_loop.filter(|found| now.since(found.until) <= LOOP_WINDOW) {
             let own = self.running_loop(now).unwrap_or(found);
-            self.last_loop = Some(Loop {
+            self.last_loop = Some(CrashLoop {
                 since: own.since.min(found.since),
                 restarts: own.restarts.max(found.restarts),
                 until: own.until.max(found.until),

@@ -1,10 +1,10 @@
 //! What one epoch shows of one peer: the input of its trackers.
 
 use super::{Answer, GroupView};
-use crate::epoch::EpochData;
-use crate::name::{Name, PeerId};
-use crate::rules::Rules;
-use crate::wire::{Meta, Reply, Row};
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::Rules;
+use crate::observe::epoch::EpochData;
+use crate::observe::wire::{Meta, Reply, Row};
 
 /// At most this many reporters and routes are listed for one peer. All of them count as evidence.
 pub(super) const REPORTERS_MAX: usize = 64;

@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 
 use super::mesh::MESH_MAX;
 use super::{ClusterView, GroupView, PeerView};
-use crate::name::{Name, PeerId};
-use crate::rules::CHANGE_SHOWN;
-use crate::stamp::Stamp;
+use crate::base::name::{Name, PeerId};
+use crate::base::rules::CHANGE_SHOWN;
+use crate::base::stamp::Stamp;
 
 /// How long a group with a leader may take to create its memory streams again.
 const RECREATED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What one or more members store.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoreUsage {
     /// Replicas of streams.
     pub(crate) streams: u64,
     /// Bytes on disk.
     pub(crate) bytes: u64,
 }
 
-impl Stored {
+impl StoreUsage {
     fn of(peer: &PeerView) -> Option<Self> {
         let usage = &peer.load.as_ref()?.usage;
         Some(Self { streams: usage.streams.get()?, bytes: usage.storage.get().unwrap_or(0) })
@@ -48,33 +48,33 @@ impl Stored {
 
 /// The loss of all streams of a group.
 #[derive(Clone, Debug)]
-pub(crate) struct Loss {
+pub(crate) struct LostStores {
     pub(crate) since: Stamp,
     /// How much was on disk before; `None` if only an alert of an older version tells of the loss.
     pub(crate) bytes: Option<u64>,
     /// The members that came back empty, and what they stored before; `None` if only an alert tells of it.
-    pub(crate) emptied: Option<(Vec<PeerId>, Stored)>,
+    pub(crate) emptied: Option<(Vec<PeerId>, StoreUsage)>,
     /// Whether the group has had streams again for long enough, or with enough in them.
     pub(crate) is_over: bool,
 }
 
-impl Loss {
+impl LostStores {
     /// Whether at least half of what was lost is back.
-    pub(crate) fn is_repaired(&self, stored: Stored) -> bool {
+    pub(crate) fn is_repaired(&self, stored: StoreUsage) -> bool {
         self.bytes.is_some_and(|bytes| stored.bytes >= bytes / 2)
     }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(super) struct MemberStore {
     run: Name,
     /// What it stored last, or before the restart if it `is_emptied`.
-    stored: Stored,
+    stored: StoreUsage,
     /// Whether it was restarted and has had no stream since.
     is_emptied: bool,
 }
 
-impl Member {
+impl MemberStore {
     /// Returns its run, whether it had streams, and whether it has lost them.
     pub(super) fn facts(&self) -> (&Name, bool, bool) {
         (&self.run, self.stored.streams > 0, self.is_emptied)
@@ -82,16 +82,16 @@ impl Member {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Group {
-    members: BTreeMap<PeerId, Member>,
+struct GroupStores {
+    members: BTreeMap<PeerId, MemberStore>,
     /// Since when a quorum of emptied members has had a leader.
     empty_since: Option<Stamp>,
-    loss: Option<Loss>,
+    loss: Option<LostStores>,
 }
 
 /// The stores of all groups, by key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stores(BTreeMap<Name, Group>);
+pub(crate) struct Stores(BTreeMap<Name, GroupStores>);
 
 impl Stores {
     /// Takes in a view.
@@ -106,12 +106,12 @@ impl Stores {
         }
     }
 
-    pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, Member>> {
+    pub(super) fn members(&self, group: &Name) -> Option<&BTreeMap<PeerId, MemberStore>> {
         Some(&self.0.get(group)?.members)
     }
 
     /// Continues with what another watcher knew of these members.
-    pub(super) fn recall(&mut self, group: &Name, members: BTreeMap<PeerId, Member>) {
+    pub(super) fn recall(&mut self, group: &Name, members: BTreeMap<PeerId, MemberStore>) {
         self.0.entry(group.clone()).or_default().members.extend(members);
     }
 
@@ -119,31 +119,31 @@ impl Stores {
     pub(crate) fn resume_loss(&mut self, group: &Name, since: Stamp, bytes: Option<u64>) {
         let loss = &mut self.0.entry(group.clone()).or_default().loss;
         if loss.as_ref().is_none_or(|loss| loss.is_over) {
-            *loss = Some(Loss { since, bytes, emptied: None, is_over: false });
+            *loss = Some(LostStores { since, bytes, emptied: None, is_over: false });
         }
     }
 
     /// Returns the last loss of a group.
-    pub(crate) fn loss(&self, group: &Name) -> Option<&Loss> {
+    pub(crate) fn loss(&self, group: &Name) -> Option<&LostStores> {
         self.0.get(group)?.loss.as_ref()
     }
 }
 
-impl Group {
+impl GroupStores {
     fn follow_members(&mut self, group: &GroupView) {
         // Without a leader, a member that has not started yet may not be among the peers.
         let may_come = !group.led && self.members.len() <= MESH_MAX;
         self.members.retain(|id, _| may_come || group.peer(*id).is_some());
-        for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, Stored::of(peer)?))) {
-            let was_restarted = |last: &&Member| last.is_emptied || last.run != peer.server_id;
+        for (peer, stored) in group.peers.iter().filter_map(|peer| Some((peer, StoreUsage::of(peer)?))) {
+            let was_restarted = |last: &&MemberStore| last.is_emptied || last.run != peer.server_id;
             let before = self.members.get(&peer.id).filter(was_restarted).filter(|_| stored.streams == 0);
             let (is_emptied, stored) = before.map_or((false, stored), |before| (true, before.stored));
-            self.members.insert(peer.id, Member { run: peer.server_id.clone(), stored, is_emptied });
+            self.members.insert(peer.id, MemberStore { run: peer.server_id.clone(), stored, is_emptied });
         }
     }
 
     fn follow_loss(&mut self, group: &GroupView, now: Stamp) {
-        let stored = Stored::of_group(group);
+        let stored = StoreUsage::of_group(group);
         if stored.streams > 0 {
             // Applications create their streams again, without the messages.
             if let Some(loss) = &mut self.loss {
@@ -153,7 +153,7 @@ impl Group {
             return;
         }
         let emptied = || self.members.iter().filter(|(_, member)| member.is_emptied);
-        let before = emptied().map(|(_, member)| member.stored).fold(Stored::default(), Stored::plus);
+        let before = emptied().map(|(_, member)| member.stored).fold(StoreUsage::default(), StoreUsage::plus);
         // Without a leader, a member that is still away may bring the streams back.
         let needed = if group.led { group.quorum } else { group.size };
         let is_empty = before.streams > 0 && needed.is_some_and(|needed| emptied().count() as u64 >= needed);
@@ -165,7 +165,7 @@ impl Group {
             let bytes = running.and_then(|loss| loss.bytes).max(Some(before.bytes));
             let (since, members) = (running.map_or(now, |loss| loss.since), emptied().map(|(id, _)| *id));
             self.loss =
-                Some(Loss { since, bytes, emptied: Some((members.collect(), before)), is_over: false });
+                Some(LostStores { since, bytes, emptied: Some((members.collect(), before)), is_over: false });
         }
     }
 }

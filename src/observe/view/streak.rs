@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::epoch::EpochData;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
 
 /// A condition that has lasted for a while, by our own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,20 +13,20 @@ use std::sync::LazyLock;
 
 pub(crate) use routes::ROUTE_TIMEOUT_MIN;
 
-use super::ages::{HistoryTimes, Saved};
-use crate::rare::StaticDefault;
-use crate::stamp::Stamp;
+use super::ages::{HistoryTimes, TrackerFields};
+use crate::base::rare::StaticDefault;
+use crate::base::stamp::Stamp;
 
 /// The trackers of one peer. For a healthy peer, all of them have their default value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Trackers {
-    pub(super) announcement: announcement::Announcement,
-    pub(super) silence: silence::Silence,
+    pub(super) announcement: announcement::AnnouncementTracker,
+    pub(super) silence: silence::SilenceTracker,
     pub(super) off: jetstream_off::JetStreamOff,
     pub(super) contact: leader_contact::LeaderContact,
-    pub(super) flag: flag::Flag,
-    pub(super) routes: routes::Routes,
-    pub(super) listing: listing::Listing,
+    pub(super) flag: flag::OfflineFlagTracker,
+    pub(super) routes: routes::RouteTracker,
+    pub(super) listing: listing::PeerListTracker,
 }
 
 impl StaticDefault for Trackers {
@@ -50,8 +50,8 @@ impl Trackers {
         self.listing.after_gap();
     }
 
-    pub(super) fn save(&self, now: Stamp) -> Saved {
-        let mut saved = Saved::default();
+    pub(super) fn save(&self, now: Stamp) -> TrackerFields {
+        let mut saved = TrackerFields::default();
         self.announcement.save(&mut saved, now);
         self.silence.save(&mut saved, now);
         self.off.save(&mut saved, now);
@@ -62,7 +62,7 @@ impl Trackers {
         saved
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
         self.announcement.restore(saved, at);
         self.silence.restore(saved, at);
         self.off.restore(saved, at);

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::{Load, Streak, TermLength};
-use crate::epoch::{Counts, Ended};
-use crate::name::{Name, PeerId, printable};
-use crate::rare::{Rare, StaticDefault};
-use crate::rules::{HEARD_LATELY, TOGETHER_MAX};
-use crate::stamp::Stamp;
-use crate::wire::{AnnouncementKind, JetStream, RejectReason, Row};
+use crate::base::name::{Name, PeerId, printable};
+use crate::base::rare::{Rare, StaticDefault};
+use crate::base::rules::{HEARD_LATELY, TOGETHER_MAX};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Counts, Ended};
+use crate::observe::wire::{AnnouncementKind, JetStream, RejectReason, Row};
 
 /// What one epoch and earlier ones show of a whole NATS system.
 #[derive(Clone, Debug)]

@@ -13,10 +13,10 @@ use crate::base::stamp::Stamp;
 
 /// A healthy group has no entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct UnheardPeers(BTreeMap<PeerId, Clock>);
+pub(crate) struct UnheardPeers(BTreeMap<PeerId, UnheardSince>);
 
 #[derive(Clone, Debug)]
-struct Clock {
+struct UnheardSince {
     /// The id of the server's run. A new run starts a new clock.
     run: Name,
     elapsed: Duration,
@@ -45,10 +45,10 @@ impl UnheardPeers {
                 });
                 self.0.insert(
                     peer.id,
-                    Clock { run: peer.server_id.clone(), elapsed, running_at: Some(opened) },
+                    UnheardSince { run: peer.server_id.clone(), elapsed, running_at: Some(opened) },
                 );
             } else if let Some(clock) = clock {
-                self.0.insert(peer.id, Clock { running_at: None, ..clock });
+                self.0.insert(peer.id, UnheardSince { running_at: None, ..clock });
             }
         }
     }

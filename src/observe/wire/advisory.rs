@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::shapes::Object;
 use super::{Reject, lenient, malformed, strict};
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
 
 /// The subjects of the advisories about a server.
 pub const SUBJECTS: &str = "$JS.EVENT.ADVISORY.SERVER.*";
@@ -50,7 +50,7 @@ pub enum AdvisoryKind {
 }
 
 #[derive(Deserialize)]
-struct Spelled<'a> {
+struct AdvisoryJson<'a> {
     #[serde(borrow)]
     server: Cow<'a, str>,
     #[serde(borrow, default)]
@@ -63,7 +63,7 @@ struct Spelled<'a> {
 
 /// The advisory about an election. It identifies the leader only by its peer id.
 #[derive(Deserialize)]
-struct SpelledElection<'a> {
+struct ElectionJson<'a> {
     #[serde(borrow)]
     leader: Cow<'a, str>,
     #[serde(borrow, default)]
@@ -80,7 +80,7 @@ pub fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory,
         return None;
     }
     let read = || {
-        let Object(spelled) = match strict::<Object<Spelled<'_>>>(payload)? {
+        let Object(spelled) = match strict::<Object<AdvisoryJson<'_>>>(payload)? {
             Ok(spelled) => spelled,
             Err(error) => return Err(malformed(&error.to_string(), lenient::Text::of(payload).sender())),
         };
@@ -104,7 +104,7 @@ pub fn decode_advisory(subject: &str, payload: &[u8]) -> Option<Result<Advisory,
 }
 
 fn decode_election(payload: &[u8]) -> Result<Advisory, Reject> {
-    let Object(spelled) = strict::<Object<SpelledElection<'_>>>(payload)?
+    let Object(spelled) = strict::<Object<ElectionJson<'_>>>(payload)?
         .map_err(|error| malformed(&error.to_string(), lenient::Text::of(payload).sender()))?;
     let peer = PeerId::parse(&spelled.leader).filter(PeerId::is_valid);
     let peer = peer.ok_or_else(|| malformed("the advisory names no leader", None))?;

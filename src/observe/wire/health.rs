@@ -11,7 +11,7 @@ use super::fields::{Fields, Flaws};
 use super::lenient::{Envelope, Text};
 use super::shapes::Object;
 use super::{Reject, Server, bounded, json, malformed, strict};
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
 
 /// The name of the meta group among the Raft groups.
 const META_GROUP: &str = "_meta_";
@@ -76,7 +76,7 @@ pub struct RaftPeer {
 
 /// Decodes one reply to `HEALTHZ`.
 pub fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
-    let (server, data) = match strict::<Spelled<'_, Object<HealthData>>>(payload)? {
+    let (server, data) = match strict::<ReplyJson<'_, Object<HealthData>>>(payload)? {
         Ok(json) => json.open()?,
         Err(error) => lenient_health(Text::of(payload).open(&error)?)?,
     };
@@ -94,7 +94,7 @@ pub fn decode_healthz(payload: &[u8]) -> Result<Health, Reject> {
 /// Decodes one reply to `RAFTZ`; `None` from a server that is in no meta group.
 pub fn decode_raftz(payload: &[u8]) -> Result<Option<Raft>, Reject> {
     let (server, group) =
-        match strict::<Spelled<'_, BTreeMap<String, BTreeMap<String, Object<RaftData>>>>>(payload)? {
+        match strict::<ReplyJson<'_, BTreeMap<String, BTreeMap<String, Object<RaftData>>>>>(payload)? {
             Ok(json) => {
                 let (server, accounts) = json.open()?;
                 let mut accounts = accounts.unwrap_or_default().into_values();
@@ -110,7 +110,7 @@ fn lenient_health(envelope: Envelope<'_>) -> Result<(Server, Option<Object<Healt
     let data = fields.object("data", &mut flaws).map(|data| {
         Object(HealthData { status: data.text("status", &mut flaws), error: data.text("error", &mut flaws) })
     });
-    Spelled { server: Object(server), data, error }.open()
+    ReplyJson { server: Object(server), data, error }.open()
 }
 
 /// If an account cannot be read, the meta group may be in it. Its absence is then an error.
@@ -123,7 +123,7 @@ fn lenient_raft(envelope: Envelope<'_>) -> Result<(Server, Option<Object<RaftDat
         || (data.is_none() && fields.has("data"))
         || accounts.iter().any(|(_, groups)| groups.has(META_GROUP));
     let group = group.map(|group| Object(raft_data(&group, &mut flaws)));
-    let (server, group) = Spelled { server: Object(server), data: group, error }.open()?;
+    let (server, group) = ReplyJson { server: Object(server), data: group, error }.open()?;
     if group.is_none() && lost {
         return Err(malformed("the meta group cannot be read", Some(server)));
     }
@@ -157,7 +157,7 @@ fn raft_data(group: &Fields<'_>, flaws: &mut Flaws) -> RaftData {
 }
 
 #[derive(Deserialize)]
-struct Spelled<'a, T> {
+struct ReplyJson<'a, T> {
     #[serde(borrow)]
     server: Object<json::Server<'a>>,
     data: Option<T>,
@@ -165,7 +165,7 @@ struct Spelled<'a, T> {
     error: Option<Object<json::ApiError<'a>>>,
 }
 
-impl<T> Spelled<'_, T> {
+impl<T> ReplyJson<'_, T> {
     fn open(self) -> Result<(Server, Option<T>), Reject> {
         let server = self.server.0.into_server()?;
         match self.error {
@@ -293,7 +293,7 @@ fn last_seen(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::RejectReason;
+    use crate::observe::wire::RejectReason;
 
     const SERVER: &str = r#""server":{"name":"s2","id":"NB","cluster":"c1","ver":"2.15.1","seq":9}"#;
 

@@ -9,8 +9,8 @@ use super::fields::Flaws;
 use super::shapes::{Amount, Bounded, Object};
 use super::statsz::StatszData;
 use super::{JetStream, Meta, Reject, RejectReason, Reply, Row, Usage, UsageField, bounded, malformed};
-use crate::name::{Name, PeerId};
-use crate::stamp::parse_wall_ns;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::parse_wall_ns;
 
 #[derive(Deserialize)]
 pub(super) struct JszReply<'a> {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::fields::{Fields, Flaws};
 use super::shapes::{Bounded, Object};
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
 
 /// A decoded reply to `STATSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +134,7 @@ impl StatszData<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::decode_statsz;
+    use crate::observe::wire::decode_statsz;
 
     #[test]
     fn statsz_tells_each_route_once() {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::json::{JszReply, is_name, seconds};
 use super::{JetStream, Meta, REPLY_BYTES_MAX, Reject, Reply, Row, Usage, UsageField, decode_jsz, strict};
-use crate::name::{Name, PeerId};
+use crate::base::name::{Name, PeerId};
 use token::{after_prefix, ignored_string, integer, natural, number, string};
 
 /// Larger replies are left to the decoder. Leaders of about 2,000 peers send such replies.
@@ -341,7 +341,7 @@ impl Templates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::decode_jsz;
+    use crate::observe::wire::decode_jsz;
 
     const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1","seq":41,"time":"2026-11-23T05:03:30.055Z"},"data":{"messages":7,"now":"2026-11-23T05:03:30.055Z","api":{"total":9,"rate":1.5},"config":{"domain":"d","max_storage":100,"store_dir":"/data"},"meta_cluster":{"name":"c1","leader":"s1","peer":"k2My6qdB","replicas":[{"name":"s2","current":true,"active":706500,"peer":"noC8kOtg","lag":3},{"name":"s3","current":true,"active":-12,"peer":"3ahZoO2Q"}],"cluster_size":3,"quorum_needed":2,"pending":0,"snapshot":{"pending_size":1,"last_time":"2026-11-23T05:03:30.055Z","last_duration":5}},"storage":8,"streams":2}}"#;
 
@@ -501,7 +501,7 @@ mod tests {
             };
             let text = format!("{head}{value}");
             let strict = decode_jsz(text.as_bytes()).unwrap();
-            let lenient = crate::wire::lenient::Text::of(text.as_bytes()).jsz(&error).unwrap();
+            let lenient = crate::observe::wire::lenient::Text::of(text.as_bytes()).jsz(&error).unwrap();
             assert_eq!((&lenient.server, &lenient.jetstream), (&strict.server, &strict.jetstream), "{head}");
             fitted += usize::from(
                 template.read(&text).inspect(|read| assert_eq!(*read, strict, "{head}")).is_some(),

@@ -1,12 +1,12 @@
 //! Why a verdict is unknown, in words, for every part of a report.
 
-use crate::alert::{Alert, State};
 use crate::base::code;
-use crate::check::{self, Finding, Subject, Verdict, by_group};
-use crate::epoch::Ended;
-use crate::event;
-use crate::name::join_some;
-use crate::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
+use crate::base::name::join_some;
+use crate::decide::alert::{Alert, State};
+use crate::decide::check::{self, Finding, Subject, Verdict, by_group};
+use crate::observe::epoch::Ended;
+use crate::observe::view::{Answer, ClusterView, Contact, EpochFacts, GroupView, Part, PeerView, label};
+use crate::publish::event;
 
 /// The largest number of reasons.
 const TOLD_MAX: usize = 16;

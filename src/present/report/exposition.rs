@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use crate::name::printable;
+use crate::base::name::printable;
 
 /// The format of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ fn quality(text: &str) -> u32 {
 
 /// The type of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum MetricType {
     Gauge,
     /// Its name ends with `_total`.
     Counter,
@@ -92,35 +92,35 @@ impl Exposition {
 
     /// Starts a gauge, whose value can rise and fall.
     pub fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(Kind::Gauge, name, help)
+        self.family(MetricType::Gauge, name, help)
     }
 
     /// Starts a counter. `name` ends with `_total`.
     pub fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(Kind::Counter, name, help)
+        self.family(MetricType::Counter, name, help)
     }
 
     /// Starts a series whose labels carry names. `name` ends with `_info`.
     pub fn info(&mut self, name: &'static str, help: &str) -> Family<'_> {
-        self.family(Kind::Info, name, help)
+        self.family(MetricType::Info, name, help)
     }
 
     /// Writes a number of observations and their sum.
     pub fn summary(&mut self, name: &'static str, help: &str, count: u64, sum: f64) {
-        let family = self.family(Kind::Summary, name, help);
+        let family = self.family(MetricType::Summary, name, help);
         family.page.sample(&format!("{name}_count"), &[], count);
         family.page.sample(&format!("{name}_sum"), &[], sum);
     }
 
-    fn family(&mut self, kind: Kind, name: &'static str, help: &str) -> Family<'_> {
+    fn family(&mut self, kind: MetricType, name: &'static str, help: &str) -> Family<'_> {
         let open = self.format == Format::OpenMetrics;
         let (family, kind) = match kind {
-            Kind::Gauge => (name, "gauge"),
-            Kind::Counter if open => (name.strip_suffix("_total").unwrap_or(name), "counter"),
-            Kind::Counter => (name, "counter"),
-            Kind::Info if open => (name.strip_suffix("_info").unwrap_or(name), "info"),
-            Kind::Info => (name, "gauge"),
-            Kind::Summary => (name, "summary"),
+            MetricType::Gauge => (name, "gauge"),
+            MetricType::Counter if open => (name.strip_suffix("_total").unwrap_or(name), "counter"),
+            MetricType::Counter => (name, "counter"),
+            MetricType::Info if open => (name.strip_suffix("_info").unwrap_or(name), "info"),
+            MetricType::Info => (name, "gauge"),
+            MetricType::Summary => (name, "summary"),
         };
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let help = if open { help.replace('"', "\\\"") } else { help };

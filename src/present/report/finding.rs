@@ -3,14 +3,16 @@
 use serde::Serialize;
 
 use super::numbers::PeerNumbers;
-use crate::alert::State;
 use crate::base::code;
-use crate::check::{self, Cause, CauseKind, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict};
-use crate::decide::advice::{Advice, Circumstances};
-use crate::diagnosis::Diagnosis;
-use crate::event;
-use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
-use crate::view::{GroupView, PeerView};
+use crate::decide::advice::{Advice, AdviceContext};
+use crate::decide::alert::State;
+use crate::decide::check::{
+    self, Cause, CauseKind, Finding, Grounds, Impact, Measure, Severity, Subject, Verdict,
+};
+use crate::decide::diagnosis::Diagnosis;
+use crate::observe::view::{GroupView, PeerView};
+use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::publish::event;
 
 /// A finding in words.
 #[derive(Clone, Debug, Serialize)]
@@ -61,22 +63,23 @@ pub struct PeerReport {
 
 impl FindingReport {
     pub(in crate::present) fn new(
-        judged: Judged<'_>,
-        group: &Group<'_>,
+        judged: AssessedFinding<'_>,
+        group: &GroupAssessment<'_>,
         impact: Impact,
         assessment: &Assessment<'_>,
     ) -> Self {
-        let Judged { finding, held, severity, .. } = judged;
-        let Group { view: group, found, .. } = *group;
+        let AssessedFinding { finding, held, severity, .. } = judged;
+        let GroupAssessment { view: group, found, .. } = *group;
         let diagnosis = judged.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
         let assets = assessment.assets.of_group(group.key.as_str()).filter(|_| finding.verdict.is_bad());
         let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
         let (view, losses) = (&assessment.step.view, losses.as_deref());
-        let around = Circumstances { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
-        // Most findings are well, and need no judgement.
-        let judgement = finding.verdict.is_bad().then(|| assessment.judgements.of(finding));
-        let explained = judgement.and_then(|judgement| event::explain_judgement(&judgement, around));
+        let around = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
+        // Most findings are well, and need no check result.
+        let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
+        let explained =
+            check_result.and_then(|check_result| event::explain_check_result(&check_result, around));
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
             Some(own) => match assessment.paged.of(finding) {

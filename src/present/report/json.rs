@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::name::printable;
+use crate::base::name::printable;
 
 /// Returns `value` as JSON, on one line or indented, with a line end.
 ///

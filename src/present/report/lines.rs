@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use super::json;
 use super::style::{Style, Tone};
-use crate::alert::State;
-use crate::event::heartbeat::{ActiveIncident, Status};
-use crate::event::incidents::OtherSender;
-use crate::event::{AlertEvent, Heartbeat, Outgoing};
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
 use crate::present::text::line::{Line, Span};
-use crate::stamp::Stamp;
+use crate::publish::event::heartbeat::{ActiveIncident, Status};
+use crate::publish::event::incidents::OtherSender;
+use crate::publish::event::{AlertEvent, Heartbeat, Outgoing};
 
 /// An event as printed by `replay` and `listen`.
 #[derive(Serialize)]

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use crate::check::{self, Check, Verdict};
-use crate::event::{self, EventGroup};
-use crate::present::assessment::{Group, reasons};
-use crate::view::{Answer, GroupView, PeerView};
-use crate::wire::Row;
+use crate::decide::check::{self, Check, Verdict};
+use crate::observe::view::{Answer, GroupView, PeerView};
+use crate::observe::wire::Row;
+use crate::present::assessment::{GroupAssessment, reasons};
+use crate::publish::event::{self, EventGroup};
 
 /// The numbers of a group: those of events, and counts of its peers with problems.
 #[derive(Clone, Debug, Serialize)]
@@ -27,7 +27,7 @@ pub struct GroupNumbers {
 }
 
 impl GroupNumbers {
-    pub(in crate::present) fn new(assessed: &Group<'_>) -> Self {
+    pub(in crate::present) fn new(assessed: &GroupAssessment<'_>) -> Self {
         let group = assessed.view;
         let silent =
             group.peers.iter().filter(|peer| peer.answer == Answer::None && peer.symptoms.absent_epochs == 0);
@@ -94,7 +94,10 @@ pub struct CheckNumbers {
 
 impl CheckNumbers {
     /// Returns the results of these checks for a group, except META_001, which has numbers of its own.
-    pub(in crate::present) fn of_group(assessed: &Group<'_>, checks: &[&'static Check]) -> Vec<Self> {
+    pub(in crate::present) fn of_group(
+        assessed: &GroupAssessment<'_>,
+        checks: &[&'static Check],
+    ) -> Vec<Self> {
         let group = assessed.view;
         let worst = |check: &Check| {
             let own = assessed.found.iter().filter(|finding| finding.check == check.code);

@@ -5,19 +5,19 @@ use crate::base::code;
 use crate::base::rules::{Basis, Rules};
 use crate::decide::alert::{Alert, State};
 use crate::decide::check::{self, Verdict};
-use crate::decide::open_alert::{Explanation, OpenAlert};
-use crate::present::assessment::{Assessment, Judged};
+use crate::decide::open_alert::{AlertExplanation, OpenAlert};
+use crate::present::assessment::{AssessedFinding, Assessment};
 use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns what the assessed epoch shows of an alert.
-pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> Explanation {
-    let Some((group, judged)) = assessment.of_alert(alert) else { return Explanation::default() };
+pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
+    let Some((group, judged)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } =
         FindingReport::new(judged, group, group.impact(), assessment);
-    let peers = assessment.judgements.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
+    let peers = assessment.check_results.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
     let is_shown = judged.is_about_the_group() && judged.finding.verdict.is_bad();
     let headline = is_shown.then(|| assessment.group_headline(group, judged));
-    Explanation {
+    AlertExplanation {
         summary: Some(summary),
         headline,
         page: assessment.page_summary(alert),
@@ -84,7 +84,7 @@ fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Opt
     let check = check::by_code(&alert.check)
         .filter(|check| (alert.is_critical() || takes_time) && check.is_chosen(rules))?;
     let group = assessment.group(&alert.group.as_str().into());
-    let is_same = |judged: &Judged<'_>| alert.is_about(judged.finding);
+    let is_same = |judged: &AssessedFinding<'_>| alert.is_about(judged.finding);
     let own = group.and_then(|group| {
         Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
     });
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
     use crate::base::name::PeerId;
-    use crate::observe::census::fixture::World;
+    use crate::observe::asset_snapshot::fixture::FakeCluster;
     use crate::pipeline::{Pipeline, Settings};
     use crate::publish::event::Monitor;
 
@@ -150,7 +150,7 @@ mod tests {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
-        let (mut world, mut pipeline) = (World::new(3, &[]), Pipeline::new(settings));
+        let (mut world, mut pipeline) = (FakeCluster::new(3, &[]), Pipeline::new(settings));
         let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
         let outcome = pipeline.run_epoch(&gathered);
         let assessment = Assessment::new(&outcome, pipeline.alert_table());

@@ -10,11 +10,11 @@ use super::exposition::{Exposition, Family, Format, number};
 use super::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
 use super::{CheckReport, FindingReport, Report};
 use crate::base::code;
-use crate::check::{CHECKS, Verdict};
 pub use crate::compat::present::prometheus_page as page;
+use crate::decide::check::{CHECKS, Verdict};
 use crate::decide::impact::AssetReport;
-use crate::present::assets::Assets;
-use crate::wire::Row;
+use crate::observe::wire::Row;
+use crate::present::assets::AssetOverview;
 
 /// Returns the report.
 pub(crate) fn render(Report { check, assets }: Report<'_>) -> String {
@@ -198,7 +198,7 @@ fn of_row<T>(peer: &PeerNumbers, of_leader: T, value: impl Fn(&Row) -> Option<T>
 /// Writes the sums of each group's streams and consumers; `NaN` without an inventory.
 pub(crate) fn of_assets<'a>(
     page: &mut Exposition,
-    assets: &Assets,
+    assets: &AssetOverview,
     groups: impl Iterator<Item = &'a GroupNumbers> + Clone,
 ) {
     for (name, help, value) in ASSET_METRICS {

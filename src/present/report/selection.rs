@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use crate::base::name::{Name, join_some};
 pub use crate::compat::present::only_problems;
 pub use crate::compat::present::remarks::only_groups;
-use crate::name::{Name, join_some};
-use crate::pipeline::{Outcome, Step};
-use crate::view::GroupView;
+use crate::observe::view::GroupView;
+use crate::pipeline::{EpochResult, Step};
 
 /// How many existing names are suggested for a name that does not exist.
 const NEAR_MAX: usize = 5;
@@ -72,7 +72,7 @@ impl ChosenGroups {
     }
 
     /// Returns the part of an outcome that is about the selected groups.
-    pub(crate) fn selected<'a>(&self, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+    pub(crate) fn selected<'a>(&self, outcome: &'a EpochResult) -> Cow<'a, EpochResult> {
         let mut outcome = Cow::Borrowed(outcome);
         if !self.names.is_empty() {
             self.select(outcome.to_mut());
@@ -81,7 +81,7 @@ impl ChosenGroups {
     }
 
     /// Removes all groups that are not selected, and the findings and remarks about them.
-    fn select(&self, Outcome { step, remarks, .. }: &mut Outcome) {
+    fn select(&self, EpochResult { step, remarks, .. }: &mut EpochResult) {
         remarks.select(&step.view, |key| self.contains(key.as_str()));
         remarks.list_in(&mut step.view);
         retain(step, |key| self.contains(key));
@@ -90,7 +90,7 @@ impl ChosenGroups {
 
 /// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
 /// name matches nothing.
-pub(crate) fn select_groups(outcome: &mut Outcome, names: &[String]) -> Result<(), UnknownGroup> {
+pub(crate) fn select_groups(outcome: &mut EpochResult, names: &[String]) -> Result<(), UnknownGroup> {
     if !names.is_empty() {
         let mut chosen = ChosenGroups::new(names);
         chosen.learn(&outcome.step)?;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::base::code;
-use crate::check::{self, Finding, Verdict};
+use crate::base::rules::{CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, LOST_CONTACT_ALONE_FACTOR};
+use crate::base::stamp::Stamp;
+use crate::decide::check::{self, Finding, Verdict};
+use crate::observe::view::{Answer, Contact, Streak};
 use crate::pipeline::Step;
-use crate::rules::{CLAIM_SETTLES_MAX, HEARD_LATELY, LEADERLESS_MIN, LOST_CONTACT_ALONE_FACTOR};
-use crate::stamp::Stamp;
-use crate::view::{Answer, Contact, Streak};
 
 /// A verdict that is still open after this long, and after enough epochs, stays open. A silence counts sooner
 /// than this.
@@ -114,12 +114,12 @@ fn settles(step: &Step, finding: &Finding) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alert::AlertRules;
-    use crate::epoch::{Epoch, EpochInput};
-    use crate::event::Monitor;
-    use crate::name::PeerId;
+    use crate::base::name::PeerId;
+    use crate::base::rules::Rules;
+    use crate::decide::alert::AlertRules;
+    use crate::observe::epoch::{Epoch, EpochInput};
     use crate::pipeline::{Pipeline, Settings};
-    use crate::rules::Rules;
+    use crate::publish::event::Monitor;
 
     fn at(millis: i64) -> Stamp {
         Stamp::new(millis * 1_000_000, millis * 1_000_000)

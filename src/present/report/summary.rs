@@ -1,10 +1,10 @@
 //! The first line of a report: one short sentence. The findings and their reasons follow below it.
 
 use super::finding::FindingReport;
-use crate::check::Verdict;
-use crate::event;
-use crate::name::{shortened, thousands};
-use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
+use crate::base::name::{shortened, thousands};
+use crate::decide::check::Verdict;
+use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::publish::event;
 
 /// The longest summary, in bytes.
 const SUMMARY_MAX: usize = 140;
@@ -56,7 +56,7 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
 fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<String> {
     let group = assessment.groups.iter().find(|group| group.view.key.as_str() == report.group)?;
     let is_reported =
-        |judged: &Judged<'_>| judged.is_about_the_group() && judged.finding.check == report.check;
+        |judged: &AssessedFinding<'_>| judged.is_about_the_group() && judged.finding.check == report.check;
     let judged =
         group.judged().find(is_reported).filter(|_| report.peer.is_none() && report.held.is_none())?;
     Some(assessment.group_headline(group, judged))
@@ -68,10 +68,10 @@ fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
     if groups.len() > event::GROUPS_NAMED_MAX {
         return vec![event::sums(groups.len(), &step.view.epoch)];
     }
-    let fails = |group: &Group<'_>| {
+    let fails = |group: &GroupAssessment<'_>| {
         group.judged().any(|judged| judged.finding.verdict == Verdict::Fault && judged.is_about_the_group())
     };
-    let numbers = |group: &Group<'_>| {
+    let numbers = |group: &GroupAssessment<'_>| {
         let online = if is_brief { event::peers_online_briefly } else { event::peers_online };
         let online = online(group.view, group.impact());
         let numbers = match (assessment.status, &group.view.authority) {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::style::ago;
+use crate::base::name::{join_some, thousands};
 pub use crate::compat::present::peer_state as state;
 use crate::decide::check::{Verdict, Witness};
-use crate::name::{join_some, thousands};
-use crate::view::{Answer, Contact, Opinion, PeerView, Route};
+use crate::observe::view::{Answer, Contact, Opinion, PeerView, Route};
 
 /// How many reporters one line names.
 const NAMED_MAX: usize = 8;

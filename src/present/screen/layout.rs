@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::keys::{Controls, Sort};
 use super::{Size, incidents};
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::present::report::Status;
+use crate::present::report::style::{Tone, ago};
+use crate::present::report::words::no_answer;
+use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 use crate::present::text::line::{Line, filled, whole_parts};
-use crate::report::Status;
-use crate::report::style::{Tone, ago};
-use crate::report::words::no_answer;
-use crate::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
 
 /// The largest number of events.
 const EVENTS_MAX: usize = 12;
@@ -207,10 +207,10 @@ pub(super) fn foot(controls: &Controls, (from, to, of): (usize, usize, usize), c
     let long = format!("q quit  {pause}  s sort: {}  {only}  ↑↓ scroll  ? help", controls.sort.as_str());
     let short = format!("q quit  {pause}  ? help");
     let room = columns.saturating_sub(place.len());
-    let fits = |text: &&String| crate::report::style::width(text) <= room;
+    let fits = |text: &&String| crate::present::report::style::width(text) <= room;
     let keys = [&long, &short].into_iter().find(fits).cloned().unwrap_or_else(|| "q  ?".to_owned());
     let mut line = Line::default();
-    let blank = room.saturating_sub(crate::report::style::width(&keys));
+    let blank = room.saturating_sub(crate::present::report::style::width(&keys));
     line.push(Some(Tone::Faint), &format!("{keys}{:blank$}{place}", ""));
     line.cut(columns)
 }

@@ -6,21 +6,21 @@ use super::{
     EpochStatus, GroupStatus, IncidentStatus, Limits, NOTES_MAX, PeerStatus, PublishingStatus, RecentEvents,
     SystemStatus, Totals, WatcherStatus,
 };
-use crate::alert::{Alert, AlertTable, Identity, State};
 use crate::base::code;
-use crate::check::{self, Verdict};
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::asset_words::counted;
+use crate::decide::check::{self, Verdict};
 use crate::decide::impact::carries_impact;
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{self, Monitor};
-use crate::name::Name;
+use crate::observe::view::PeerView;
 use crate::pipeline::Step;
-use crate::present::assessment::{Assessment, Group, Judged, Status, reasons};
-use crate::present::assets::Assets;
-use crate::report::selection::ChosenGroups;
-use crate::report::{FindingReport, words};
-use crate::stamp::Stamp;
-use crate::view::PeerView;
+use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
+use crate::present::assets::AssetOverview;
+use crate::present::report::selection::ChosenGroups;
+use crate::present::report::{FindingReport, words};
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{self, Monitor};
 
 /// What a status needs besides the result of the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +79,7 @@ impl SystemStatus {
     }
 
     /// Adds to the notes what is affected and what still catches up, without the names that the summary has.
-    pub(crate) fn note_assets(&mut self, assets: &Assets) {
+    pub(crate) fn note_assets(&mut self, assets: &AssetOverview) {
         let named = self
             .incidents
             .first()
@@ -193,8 +193,12 @@ fn groups(assessment: &Assessment<'_>, limits: Limits) -> Vec<GroupStatus> {
 }
 
 /// Returns the status of a group with at most `room` peers.
-pub(in crate::present) fn group_status(assessed: &Group<'_>, room: usize, reporters: usize) -> GroupStatus {
-    let Group { view: group, status, .. } = *assessed;
+pub(in crate::present) fn group_status(
+    assessed: &GroupAssessment<'_>,
+    room: usize,
+    reporters: usize,
+) -> GroupStatus {
+    let GroupAssessment { view: group, status, .. } = *assessed;
     let (impact, peers) = (assessed.impact(), assessed.peers());
     let shown = peers.iter().take(room).map(|(peer, judged)| peer_status(assessed, peer, *judged, reporters));
     GroupStatus {
@@ -218,9 +222,9 @@ pub(in crate::present) fn group_status(assessed: &Group<'_>, room: usize, report
 }
 
 fn peer_status(
-    group: &Group<'_>,
+    group: &GroupAssessment<'_>,
     peer: &PeerView,
-    judged: Option<Judged<'_>>,
+    judged: Option<AssessedFinding<'_>>,
     reporters: usize,
 ) -> PeerStatus {
     let evidence = event::evidence(peer, judged.map(|judged| judged.finding));

@@ -6,9 +6,9 @@
 
 use super::numbers::{GroupSeries, Numbers, ROLES, Seen};
 pub use crate::compat::present::metrics_page as page;
-use crate::report::exposition::{Exposition, Format};
-use crate::report::numbers::GroupNumbers;
-use crate::report::prometheus::{self, EpochNumbers};
+use crate::present::report::exposition::{Exposition, Format};
+use crate::present::report::numbers::GroupNumbers;
+use crate::present::report::prometheus::{self, EpochNumbers};
 
 /// Writes the series of the watcher and of what it sees. `numbers` is `None` before the first connection.
 pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &str) {

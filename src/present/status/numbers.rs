@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Counts, PublishingStatus, Totals};
-use crate::alert::{Alert, State};
-use crate::check::{self, CHECKS, Severity, Subject, Verdict};
-use crate::event::Monitor;
-use crate::name::Name;
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::{Alert, State};
+use crate::decide::check::{self, CHECKS, Severity, Subject, Verdict};
+use crate::observe::view::ClusterView;
 use crate::pipeline::Step;
 use crate::present::assessment::{Assessment, Status};
-use crate::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
-use crate::stamp::Stamp;
-use crate::view::ClusterView;
+use crate::present::report::numbers::{CheckNumbers, GroupNumbers, PeerNumbers};
+use crate::publish::event::Monitor;
 
 /// How many groups have series of their own.
 pub const GROUPS_MAX: usize = 200;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-use crate::alert::{Reason, State};
-use crate::check::Severity;
-use crate::epoch::Counts;
-use crate::event::AlertEvent;
-use crate::view::EpochFacts;
+use crate::decide::alert::{Reason, State};
+use crate::decide::check::Severity;
+use crate::observe::epoch::Counts;
+use crate::observe::view::EpochFacts;
+use crate::publish::event::AlertEvent;
 
 /// How many events are remembered.
 pub const RECENT_MAX: usize = 30;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use crate::stamp::human_duration;
+use crate::base::stamp::human_duration;
 
 /// A watcher whose loop has not run for this long hangs. Normally it runs at least every few seconds.
 pub const STALLED: Duration = Duration::from_secs(30);
 /// A watcher whose last complete epoch is older than this many intervals is not ready.
-pub const INTERVALS: u32 = crate::rules::GAP_INTERVALS;
+pub const INTERVALS: u32 = crate::base::rules::GAP_INTERVALS;
 
 /// What a watcher knows about itself each time its loop runs.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::epoch::{Epoch, EpochInput};
-use crate::pipeline::{Outcome, Pipeline};
+use crate::pipeline::{EpochResult, Pipeline};
 use crate::present::assessment::Assessment;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::Style;
@@ -22,7 +22,7 @@ use crate::support::pipeline;
 struct Observer {
     pipeline: Pipeline,
     epochs: u64,
-    last: Option<Outcome>,
+    last: Option<EpochResult>,
 }
 
 impl Observer {

@@ -1,7 +1,7 @@
 //! A line of the screen: pieces of text with their meaning.
 
 use super::style::{Tone, width, wrapped};
-use crate::name::printable;
+use crate::base::name::printable;
 
 /// A piece of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]

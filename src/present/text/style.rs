@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use unicode_width::UnicodeWidthStr;
 
-use crate::check::Verdict;
+use crate::decide::check::Verdict;
 use crate::present::assessment::Status;
 
 /// Whether text is coloured with escape codes.

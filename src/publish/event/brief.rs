@@ -15,7 +15,7 @@ const STREAMS_NAMED_MAX: usize = 3;
 
 /// The parts of a summary. All texts are printable.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Brief<'a> {
+pub(crate) struct SummaryParts<'a> {
     /// The name of the system for people; empty if it has none.
     pub(crate) system: &'a str,
     /// What has happened.
@@ -27,7 +27,7 @@ pub(crate) struct Brief<'a> {
     pub(crate) peers: Option<&'a str>,
 }
 
-impl Brief<'_> {
+impl SummaryParts<'_> {
     /// Returns the fullest summary that fits. It gives up further streams, then the middle of long names, then
     /// the number of peers, then the name of the first stream, and at last the end of the headline.
     pub(crate) fn line(&self) -> String {
@@ -133,7 +133,7 @@ mod tests {
 
     fn line(system: &str, server: &str, what: &str, impact: &AssetImpact) -> String {
         let (headline, peers) = (&format!("{server} {what}"), Some("2 of 3 peers online"));
-        Brief { system, headline, server: Some(server), impact: Some(impact), peers }.line()
+        SummaryParts { system, headline, server: Some(server), impact: Some(impact), peers }.line()
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::brief::{Brief, down_on_this_side};
-use super::summary::Words;
+use super::brief::{SummaryParts, down_on_this_side};
+use super::summary::EventText;
 use super::truncate::fit;
 use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
-use crate::decide::advice::{self, Circumstances};
+use crate::decide::advice::{self, AdviceContext};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, Check, Finding, Impact, Judgement, Situation};
+use crate::decide::check::{self, Check, CheckResult, Finding, Impact, ProbableCause};
 use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
@@ -36,11 +36,11 @@ pub struct EventContext<'a> {
     pub now: Stamp,
 }
 
-/// Builds the event for a transition, whose finding has this judgement. Returns `None` if the transition does not
+/// Builds the event for a transition, whose finding has this check result. Returns `None` if the transition does not
 /// belong to this epoch. `system_name` is the name that the user gave to the system.
 pub(crate) fn build(
     transition: &Transition,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     assets: &AssetReports,
     system_name: Option<&str>,
     context: &EventContext<'_>,
@@ -63,11 +63,14 @@ pub(crate) fn build(
     let condition = check.about == check::Subject::Condition;
     let over = !alert.is_open();
     let reported = finding.filter(|finding| finding.verdict.is_bad() && !over);
-    let advise = |judgement: &Judgement| {
-        let losses = assets.get(&group.key).zip(judgement.peer).map(|(report, peer)| report.losses(peer));
+    let advise = |check_result: &CheckResult| {
+        let losses = assets.get(&group.key).zip(check_result.peer).map(|(report, peer)| report.losses(peer));
         let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
         let losses = losses.as_deref();
-        advice::for_judgement(judgement, Circumstances { view, group, findings, impact, diagnosis, losses })
+        advice::for_check_result(
+            check_result,
+            AdviceContext { view, group, findings, impact, diagnosis, losses },
+        )
     };
     let mut details = Details::of_assets(transition, peer, assets);
     if may_work_elsewhere(group) {
@@ -75,7 +78,7 @@ pub(crate) fn build(
     }
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
-    let cause = reported.and_then(|finding| finding.situation).map(Situation::topic);
+    let cause = reported.and_then(|finding| finding.probable_cause).map(ProbableCause::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
     let words = words_of(transition, finding, check, group, impact, now);
     let summary = summarize(transition, words, &system_label(system_name, group, peer), peer, &mut details);
@@ -120,7 +123,7 @@ pub(crate) fn build(
 /// a partition only. Whoever looks at this side is told, in one more sentence.
 pub(crate) fn page_summary(
     alert: &Alert,
-    finding: &Judgement,
+    finding: &CheckResult,
     group: &GroupView,
     impact: Impact,
     assets: Option<&AssetImpact>,
@@ -142,12 +145,12 @@ pub(crate) fn page_summary(
 
 fn words_of(
     transition: &Transition,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> Words {
+) -> EventText {
     let Transition { alert, reason, .. } = transition;
     let subject = match alert.identity.peer {
         Some(id) => {
@@ -167,7 +170,7 @@ fn words_of(
 /// Returns the summary, and puts the same in full into the details.
 fn summarize(
     Transition { alert, .. }: &Transition,
-    Words { mut headline, peers, mut description }: Words,
+    EventText { mut headline, peers, mut description }: EventText,
     system: &str,
     peer: Option<&PeerView>,
     details: &mut Details,
@@ -187,7 +190,7 @@ fn summarize(
     }
     details.description = Some(description);
     let (headline, server) = (&printable(&headline), peer.map(PeerView::label));
-    Brief { system, headline, server: server.as_deref(), impact, peers: peers.as_deref() }.line()
+    SummaryParts { system, headline, server: server.as_deref(), impact, peers: peers.as_deref() }.line()
 }
 
 /// Returns what people call the system: its given name or else its cluster, and the group if that has a name.

@@ -1,8 +1,8 @@
-//! A judgement in words, for reports without an alert.
+//! A check result in words, for reports without an alert.
 
 use super::summary;
-use crate::decide::advice::{self, Advice, Circumstances};
-use crate::decide::check::{self, Judgement, Verdict};
+use crate::decide::advice::{self, Advice, AdviceContext};
+use crate::decide::check::{self, CheckResult, Verdict};
 
 /// A finding in words, for reports without an alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,8 +14,8 @@ pub struct Explained {
 }
 
 /// Explains a fault or a suspicion. Returns `None` for any other verdict.
-pub(crate) fn explain_judgement(finding: &Judgement, around: Circumstances<'_>) -> Option<Explained> {
-    let Circumstances { group, diagnosis, .. } = around;
+pub(crate) fn explain_check_result(finding: &CheckResult, around: AdviceContext<'_>) -> Option<Explained> {
+    let AdviceContext { group, diagnosis, .. } = around;
     let name = finding.peer.map(|id| group.label_of(id));
     let check = check::by_code(finding.check)?;
     let headline = match (finding.verdict, name) {
@@ -30,5 +30,5 @@ pub(crate) fn explain_judgement(finding: &Judgement, around: Circumstances<'_>) 
         }
         (Verdict::Clear | Verdict::Gone | Verdict::Unknown, _) => return None,
     };
-    Some(Explained { headline, advice: advice::for_judgement(finding, around) })
+    Some(Explained { headline, advice: advice::for_check_result(finding, around) })
 }

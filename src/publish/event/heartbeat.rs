@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::build::{event_epoch, event_group};
 use super::summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX};
 use super::{AlertEvent, EventEpoch, EventGroup, LIST_MAX, Monitor, NOTES_MAX};
-use crate::alert::{Alert, AlertTable, Identity, State};
 use crate::base::code;
-use crate::check::{self, Finding, Severity, Verdict};
-use crate::name::Name;
-use crate::stamp::millis;
-use crate::view::{ClusterView, GroupView};
+use crate::base::name::Name;
+use crate::base::stamp::millis;
+use crate::decide::alert::{Alert, AlertTable, Identity, State};
+use crate::decide::check::{self, Finding, Severity, Verdict};
+use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use details::{EntryDetails, ListDetails};
 
 /// The overall result of the last epoch.

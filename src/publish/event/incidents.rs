@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{ActiveIncident, Heartbeat, Status};
 use super::{AlertEvent, EventEpoch, LIST_MAX, SEQ_MAX};
-use crate::alert::State;
-use crate::check::Severity;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
 pub(crate) use senders::SavedSystem;
 use senders::System;
 
@@ -73,7 +73,7 @@ const AHEAD_MAX: u64 = 64;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, KnownIncident>,
     /// By their ids. All watchers of versions without system ids count as one system.
     systems: BTreeMap<Option<String>, System>,
     /// Whether it was reported that no heartbeat was ever received.
@@ -87,7 +87,7 @@ pub struct Incidents {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Known {
+struct KnownIncident {
     incident: ActiveIncident,
     /// The seq of the last event received, 0 for none.
     heard: u64,
@@ -95,7 +95,7 @@ struct Known {
     /// The instance that reported it last.
     by: String,
     /// The epoch and time of that report.
-    order: Order,
+    order: MessageOrder,
     /// Whether it became part of another incident, which has ended.
     #[serde(default)]
     ended_as_part: bool,
@@ -104,11 +104,11 @@ struct Known {
     at: Duration,
 }
 
-impl Known {
+impl KnownIncident {
     /// Whether this report was written after a heartbeat that arrives now.
     fn has_overtaken(&self, heartbeat: &Heartbeat, shown: &ActiveIncident, now: Duration) -> bool {
         self.by == heartbeat.monitor.instance
-            && self.order >= Order::of(&heartbeat.epoch, &heartbeat.timestamp)
+            && self.order >= MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp)
             && now.saturating_sub(self.at) <= OVERTAKEN_FOR
             && !self.is_far_ahead_of(shown)
     }
@@ -133,7 +133,7 @@ impl Known {
 /// overdue, are learned again.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct SavedIncidents(Vec<Known>);
+pub struct SavedIncidents(Vec<KnownIncident>);
 
 /// What a received event means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -270,7 +270,7 @@ impl Incidents {
 
     /// Whether the event before this one has not arrived, and no earlier one has shown its incident to be open.
     pub(crate) fn lacks_beginning_of(&self, event: &AlertEvent) -> bool {
-        let Some(Known { incident, heard, .. }) = self.known.get(&event.incident) else {
+        let Some(KnownIncident { incident, heard, .. }) = self.known.get(&event.incident) else {
             return event.seq > 1;
         };
         match incident.state {
@@ -291,7 +291,7 @@ impl Incidents {
         }
         let before = known.map(|known| known.incident.state);
         let (system, by) = (&event.system, &event.monitor.instance);
-        let order = Order::of(&event.epoch, &event.timestamp);
+        let order = MessageOrder::of(&event.epoch, &event.timestamp);
         // This watcher now answers for what the other one reported while the two could not hear each other.
         for merged in &event.merged {
             if let Some(known) = self.known.get_mut(merged) {
@@ -303,7 +303,15 @@ impl Incidents {
         }
         let incident = ActiveIncident::reported_by(event);
         let (system, by) = (system.clone(), by.clone());
-        self.keep(Known { incident, heard: event.seq, system, by, order, ended_as_part: false, at: now });
+        self.keep(KnownIncident {
+            incident,
+            heard: event.seq,
+            system,
+            by,
+            order,
+            ended_as_part: false,
+            at: now,
+        });
         Novelty::News { before }
     }
 
@@ -516,11 +524,12 @@ impl Incidents {
         let mut reported: Vec<_> = heartbeat.active.iter().take(KNOWN_MAX).filter(is_news).cloned().collect();
         if let Some(system) = self.systems.get(&heartbeat.system) {
             let is_ok = heartbeat.status == Status::Ok;
-            let is_calm = |known: &Known| heartbeat.calm && known.incident.severity == Severity::Critical;
-            let is_missing = |known: &Known| {
+            let is_calm =
+                |known: &KnownIncident| heartbeat.calm && known.incident.severity == Severity::Critical;
+            let is_missing = |known: &KnownIncident| {
                 lists_nothing_about(heartbeat, &known.incident) && system.would_list(instance, &known.by, now)
             };
-            let may_end = |known: &&Known| {
+            let may_end = |known: &&KnownIncident| {
                 known.incident.state != State::Resolved
                     && (is_ok || is_calm(known) || known.ended_as_part || is_missing(known))
                     && !heartbeat.active.iter().any(|one| one.incident == known.incident.incident)
@@ -550,7 +559,7 @@ impl Incidents {
 
     /// Makes this watcher the latest source for the incidents that it lists.
     fn refresh(&mut self, heartbeat: &Heartbeat, now: Duration) {
-        let order = Order::of(&heartbeat.epoch, &heartbeat.timestamp);
+        let order = MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp);
         for incident in heartbeat.active.iter().take(KNOWN_MAX) {
             let counts = self.outweighs(heartbeat, incident, now);
             let known = self.known.get_mut(&incident.incident);
@@ -568,12 +577,12 @@ impl Incidents {
         let known = self.known.get(&incident.incident);
         let before = known.map(|known| known.incident.state);
         let heard = known.map_or(0, |known| known.heard_of(&incident));
-        self.keep(Known {
+        self.keep(KnownIncident {
             incident: incident.clone(),
             heard,
             system: heartbeat.system.clone(),
             by: heartbeat.monitor.instance.clone(),
-            order: Order::of(&heartbeat.epoch, &heartbeat.timestamp),
+            order: MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp),
             ended_as_part: false,
             at: now,
         });
@@ -596,11 +605,12 @@ impl Incidents {
         Some(OtherSender::System { system, other })
     }
 
-    fn keep(&mut self, known: Known) {
+    fn keep(&mut self, known: KnownIncident) {
         self.known.insert(known.incident.incident.clone(), known);
         if self.known.len() > KNOWN_MAX {
-            let age =
-                |known: &Known| (known.incident.state != State::Resolved, known.incident.severity, known.at);
+            let age = |known: &KnownIncident| {
+                (known.incident.state != State::Resolved, known.incident.severity, known.at)
+            };
             let oldest = self.known.iter().min_by_key(|(_, known)| age(known));
             if let Some(id) = oldest.map(|(id, _)| id.clone()) {
                 self.known.remove(&id);
@@ -621,9 +631,9 @@ fn lists_nothing_about(heartbeat: &Heartbeat, incident: &ActiveIncident) -> bool
 /// Tells which of two messages of the same watcher was written later: by the epoch number, which grows even
 /// if its clock is changed, then by the time. Messages of different watchers cannot be compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Order(u64, String);
+struct MessageOrder(u64, String);
 
-impl Order {
+impl MessageOrder {
     fn of(epoch: &EventEpoch, timestamp: &str) -> Self {
         let number = epoch.id.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
         Self(number.unwrap_or(0), timestamp.to_owned())

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::{AlertEvent, Details, Extended};
-use crate::alert::Reason;
+use crate::decide::alert::Reason;
 
 /// `State` and `Severity` stay closed: a reader cannot act without understanding them.
 const OPEN_LISTS: [&str; 5] = ["CauseKind", "DiagnosisKind", "Grounds", "Reason", "Unit"];

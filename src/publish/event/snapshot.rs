@@ -6,12 +6,12 @@ use serde::Serialize;
 
 use super::build::{event_epoch, opinion};
 use super::{EventEpoch, Monitor};
-use crate::alert::AlertTable;
-use crate::check::{self, CauseKind, Finding, Measure, Severity, Verdict};
-use crate::epoch::Counts;
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::view::{Answer, ClusterView, GroupView, Part, PeerView};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::AlertTable;
+use crate::decide::check::{self, CauseKind, Finding, Measure, Severity, Verdict};
+use crate::observe::epoch::Counts;
+use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView};
 
 /// A view, ready to be printed. Unknown values are `null`.
 #[derive(Clone, Debug, Serialize)]

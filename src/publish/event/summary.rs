@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::alert::{Alert, Reason, State};
 use crate::base::code;
-use crate::check::unreachable::{absentees, may_work_elsewhere};
-use crate::check::{CauseKind, Check, Grounds, Impact, Judgement, Situation, Witness, offline};
-use crate::diagnosis::{Diagnosis, DiagnosisKind};
-use crate::name::{join_some, thousands};
-use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, EpochFacts, GroupView, PeerView, Run};
+use crate::base::name::{join_some, thousands};
+use crate::base::stamp::{Stamp, human_duration};
+use crate::decide::alert::{Alert, Reason, State};
+use crate::decide::check::unreachable::{absentees, may_work_elsewhere};
+use crate::decide::check::{CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Witness, offline};
+use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
+use crate::observe::view::{Answer, EpochFacts, GroupView, PeerView, Run};
 
 /// How many answers of servers a description quotes ...
 const QUOTED_MAX: usize = 2;
@@ -17,7 +17,7 @@ const QUOTED_MAX: usize = 2;
 const QUOTED_BYTES_MAX: usize = 400;
 
 /// What an event says.
-pub(super) struct Words {
+pub(super) struct EventText {
     /// What has happened, for the summary. It does not name the group.
     pub(super) headline: String,
     /// How many peers are online, for the summary.
@@ -26,7 +26,7 @@ pub(super) struct Words {
     pub(super) description: String,
 }
 
-impl Words {
+impl EventText {
     fn plain(headline: String) -> Self {
         Self { description: headline.clone(), headline, peers: None }
     }
@@ -38,7 +38,7 @@ impl Words {
 }
 
 /// Returns the words for an alert that ends without evidence; `None` for any other reason.
-pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<Words> {
+pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<EventText> {
     let (headline, description) = if reason == Reason::Forgotten {
         let gone = format!("no server reports {subject} any more");
         (format!("{gone}: closed, not confirmed"), format!("{gone}: its alert is closed"))
@@ -51,7 +51,7 @@ pub(super) fn of_unconfirmed_end(reason: Reason, subject: &str) -> Option<Words>
     } else {
         return None;
     };
-    Some(Words { headline, peers: None, description: description + " without a confirmed recovery" })
+    Some(EventText { headline, peers: None, description: description + " without a confirmed recovery" })
 }
 
 /// Whether the peer was down during its alert, even if that never got beyond a suspicion.
@@ -64,12 +64,12 @@ fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     name: &str,
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> Words {
+) -> EventText {
     let duration = human_duration(now.since(alert.since));
     let headline = match alert.state {
         State::Firing => {
@@ -93,10 +93,10 @@ pub(super) fn of_peer(
             let confirmed = if is_confirmed { ", now reported by the servers too" } else { "" };
             // A leader that cannot write may stop listing its peers. It still answers, so that number would mislead.
             let cannot_write =
-                finding.is_some_and(|finding| finding.situation == Some(Situation::CannotWrite));
+                finding.is_some_and(|finding| finding.probable_cause == Some(ProbableCause::CannotWrite));
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
-            return Words::with_peers(headline, &(in_full + confirmed), group, impact);
+            return EventText::with_peers(headline, &(in_full + confirmed), group, impact);
         }
         State::Suspected => suspected(name, finding),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
@@ -108,25 +108,25 @@ pub(super) fn of_peer(
             None => format!("{name} is back after {duration}"),
         },
     };
-    Words::with_peers(headline.clone(), &headline, group, impact)
+    EventText::with_peers(headline.clone(), &headline, group, impact)
 }
 
 /// Returns the words of an event about a whole group.
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
     now: Stamp,
-) -> Words {
+) -> EventText {
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
         let headline = group_words(check, group, finding, diagnosis).0;
         let is_short = finding.and_then(|finding| finding.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group).filter(|_| is_short);
-        return Words {
+        return EventText {
             peers: peers_answering(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
             description: group_fault(check, group, finding, diagnosis),
@@ -141,7 +141,7 @@ pub(super) fn of_group(
         (code::META_006, _) => format!("{of} works again after {duration}{leader}"),
         _ => format!("{} again after {duration}{leader}", well(check, of)),
     };
-    Words::with_peers(
+    EventText::with_peers(
         end("the meta group", ""),
         &end(&format!("meta group {}", group.key), &leader),
         group,
@@ -154,13 +154,13 @@ pub(super) fn of_group(
 pub(super) fn of_condition(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     check: &Check,
     subject: &str,
     now: Stamp,
-) -> Words {
+) -> EventText {
     let duration = human_duration(now.since(alert.since));
-    Words::plain(match (alert.state, reason) {
+    EventText::plain(match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
         (State::Resolved, _) => {
             let words = finding.and_then(|finding| finding.problem.words.clone());
@@ -174,7 +174,7 @@ pub(super) fn of_condition(
 }
 
 /// Returns what is wrong, in the words of the check.
-pub(super) fn condition(check: &Check, subject: &str, finding: Option<&Judgement>) -> String {
+pub(super) fn condition(check: &Check, subject: &str, finding: Option<&CheckResult>) -> String {
     let words = finding.and_then(|finding| finding.problem.words.clone());
     words.unwrap_or_else(|| format!("{subject}: {}, unchanged", check.title))
 }
@@ -200,12 +200,12 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
 }
 
 /// Whether the peer will probably never come back. That shows with time, long after the servers reported it.
-fn is_gone_for_good(finding: Option<&Judgement>) -> bool {
+fn is_gone_for_good(finding: Option<&CheckResult>) -> bool {
     matches!(finding.and_then(|finding| finding.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
 
 /// Returns a headline such as `s3 may be offline (it does not answer)`.
-pub(super) fn suspected(name: &str, finding: Option<&Judgement>) -> String {
+pub(super) fn suspected(name: &str, finding: Option<&CheckResult>) -> String {
     if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
         return words;
     }
@@ -238,7 +238,7 @@ fn is_new(diagnosis: &[Diagnosis]) -> bool {
 pub(super) fn group_fault(
     check: &str,
     group: &GroupView,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
     let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
@@ -251,7 +251,7 @@ pub(super) fn group_fault(
 pub(crate) fn group_headline(
     check: &str,
     group: &GroupView,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
     let separator = if check == code::META_002 { ":" } else { "" };
@@ -262,11 +262,11 @@ pub(crate) fn group_headline(
 fn group_words(
     check: &str,
     group: &GroupView,
-    finding: Option<&Judgement>,
+    finding: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> (&'static str, &'static str) {
-    use Situation::Plain;
-    match finding.and_then(|finding| finding.situation) {
+    use ProbableCause::Plain;
+    match finding.and_then(|finding| finding.probable_cause) {
         _ if check == code::META_002 => {
             ("the peers do not agree on the meta leader", "its members do not agree on the leader")
         }
@@ -291,7 +291,7 @@ fn group_words(
             "only one peer is left, JetStream API down",
             "is down to one member, the JetStream API does not work",
         ),
-        Some(Plain(CauseKind::TooFewMembers) | Situation::GroupOutOfSight)
+        Some(Plain(CauseKind::TooFewMembers) | ProbableCause::GroupOutOfSight)
             if is_new(diagnosis) && !group.had_list =>
         {
             (
@@ -299,15 +299,15 @@ fn group_words(
                 "has not elected a leader yet, the JetStream API does not work",
             )
         }
-        Some(Situation::GroupOutOfSight) => (
+        Some(ProbableCause::GroupOutOfSight) => (
             "quorum lost, or metawatch's server is cut off",
             "is out of sight: metawatch's server has no routes and may be the one that is cut off",
         ),
-        Some(Situation::MajorityUnreachable) => (
+        Some(ProbableCause::MajorityUnreachable) => (
             "quorum lost, JetStream API down",
             "has lost its quorum, or metawatch's server is cut off; the JetStream API is down here",
         ),
-        Some(Situation::LeaderOverloaded) => (
+        Some(ProbableCause::LeaderOverloaded) => (
             "the meta leader is probably overloaded",
             "has a leader that does not answer in time and is probably overloaded",
         ),
@@ -445,7 +445,7 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     (online, Some(left))
 }
 
-fn why_suspected(finding: &Judgement) -> &'static str {
+fn why_suspected(finding: &CheckResult) -> &'static str {
     let says = |witness| finding.problem.witnesses.contains(&witness);
     match () {
         () if says(Witness::Disabled) => "it answers that its JetStream is off",
@@ -460,8 +460,8 @@ fn why_suspected(finding: &Judgement) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{Cause, Finding, Problem, Severity, Verdict};
-    use crate::name::Name;
+    use crate::base::name::Name;
+    use crate::decide::check::{Cause, Finding, Problem, Severity, Verdict};
 
     #[test]
     fn a_new_group_has_not_lost_its_quorum() {

@@ -118,7 +118,7 @@ fn cut(event: &mut AlertEvent) -> Option<&'static str> {
     };
     let because = event.cause.as_mut().map_or(&mut nothing, |cause| &mut cause.because);
     // From the most to the least important: of equally long lists, the last one is taken.
-    let mut lists: [(&'static str, &mut dyn List); 8] = [
+    let mut lists: [(&'static str, &mut dyn TruncatableField); 8] = [
         ("because", because),
         ("diagnosis", &mut event.diagnosis),
         ("advice", &mut event.advice),
@@ -133,13 +133,13 @@ fn cut(event: &mut AlertEvent) -> Option<&'static str> {
 }
 
 /// A list or a map of an event.
-pub(super) trait List {
+pub(super) trait TruncatableField {
     fn entries(&self) -> usize;
     /// Removes the last entry. Returns whether there was one.
     fn drop_last(&mut self) -> bool;
 }
 
-impl<T> List for Vec<T> {
+impl<T> TruncatableField for Vec<T> {
     fn entries(&self) -> usize {
         self.len()
     }
@@ -149,7 +149,7 @@ impl<T> List for Vec<T> {
     }
 }
 
-impl List for BTreeMap<String, String> {
+impl TruncatableField for BTreeMap<String, String> {
     fn entries(&self) -> usize {
         self.len()
     }
@@ -162,7 +162,7 @@ impl List for BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::Diagnosis;
+    use crate::decide::diagnosis::Diagnosis;
 
     /// A real event with as much content as possible, from servers whose names have this many bytes.
     fn wordy(name_bytes: usize) -> AlertEvent {

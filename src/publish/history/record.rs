@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::alert::{Alert, State};
 use crate::base::code;
-use crate::check::{CauseKind, Severity, Situation, by_code};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::alert::{Alert, State};
+use crate::decide::check::{CauseKind, ProbableCause, Severity, by_code};
 use crate::decide::impact::AssetImpact;
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{Details, LIST_MAX, Outgoing};
-use crate::stamp::{Stamp, parse_wall_ns};
-use causes::Causes;
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{Details, LIST_MAX, Outgoing};
+use causes::CauseHistory;
 
 /// An incident. Its times are RFC 3339, UTC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct IncidentRecord {
     pub(crate) incident: String,
     pub(crate) check: String,
     pub(crate) group: String,
@@ -38,7 +38,7 @@ pub(crate) struct Record {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) end_unknown: bool,
     /// Its last outages.
-    pub(crate) periods: Vec<Period>,
+    pub(crate) periods: Vec<OutagePeriod>,
     pub(crate) flaps: u32,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) merged: BTreeSet<String>,
@@ -52,8 +52,8 @@ pub(crate) struct Record {
     #[serde(flatten)]
     pub(crate) worst: Description,
     /// The causes of the outage of a peer, until its end shows which one describes it.
-    #[serde(default, skip_serializing_if = "Causes::is_empty")]
-    causes: Causes,
+    #[serde(default, skip_serializing_if = "CauseHistory::is_empty")]
+    causes: CauseHistory,
 
     /// The largest impact, without names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,7 +105,7 @@ impl Description {
 
 /// One outage: a time in which an incident was open. In a crash loop, the alert stays open between them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Period {
+pub(crate) struct OutagePeriod {
     /// How often the incident had been reopened.
     flap: u32,
     /// The seq of its first event.
@@ -125,7 +125,7 @@ pub(crate) struct Period {
     worst: Option<Description>,
 }
 
-impl Period {
+impl OutagePeriod {
     fn has_returned_before(&self, next: &Self) -> bool {
         self.returned_seq.is_some_and(|seq| seq < next.first_seq)
     }
@@ -135,7 +135,7 @@ impl Period {
     }
 }
 
-impl Record {
+impl IncidentRecord {
     /// Returns what one event tells of its incident.
     pub(super) fn of(outgoing: &Outgoing) -> Self {
         let event = &outgoing.event;
@@ -160,13 +160,13 @@ impl Record {
             fired: state == State::Firing || severity == Severity::Critical,
             cause: word(&json["cause"]["kind"])
                 .filter(|cause| cause != "unknown")
-                .or_else(|| word(&json["rule"]).filter(|rule| rule == Situation::CANNOT_WRITE)),
+                .or_else(|| word(&json["rule"]).filter(|rule| rule == ProbableCause::CANNOT_WRITE)),
             rule: word(&json["rule"]),
             summary: event.summary.clone(),
             answering,
         };
         let causes = (check == code::META_001 && worst.shows_a_fault())
-            .then(|| Causes::one(event.timestamp.clone(), worst.clone()));
+            .then(|| CauseHistory::one(event.timestamp.clone(), worst.clone()));
         Self {
             incident,
             check,
@@ -174,7 +174,7 @@ impl Record {
             peer,
             name,
             duration_ms: duration_ms(&since, ended.as_deref()),
-            periods: vec![Period {
+            periods: vec![OutagePeriod {
                 flap: event.flaps,
                 first_seq: seq,
                 returned_seq: runs_again.then_some(seq),
@@ -210,7 +210,7 @@ impl Record {
             group,
             peer,
             name,
-            periods: vec![Period {
+            periods: vec![OutagePeriod {
                 flap: alert.flaps,
                 first_seq: seq,
                 returned_seq: None,
@@ -239,7 +239,7 @@ impl Record {
                 summary: format!("{title}; the details were lost with the history"),
                 answering: None,
             },
-            causes: Causes::default(),
+            causes: CauseHistory::default(),
             impact: None,
             events: BTreeMap::new(),
         }
@@ -279,7 +279,7 @@ impl Record {
     }
 
     /// Adds the causes of another copy. If the last outage is over, one of them describes it from now on.
-    fn choose_cause(&mut self, others: Causes) {
+    fn choose_cause(&mut self, others: CauseHistory) {
         let Some(last) = self.periods.last_mut() else { return };
         self.causes.join(others, last.first_seq);
         let Some(ended) = &last.ended else { return };
@@ -294,13 +294,13 @@ impl Record {
 
     /// Returns it without what only watchers need.
     pub(super) fn published(&self) -> Self {
-        let mut record = Self { causes: Causes::default(), ..self.clone() };
+        let mut record = Self { causes: CauseHistory::default(), ..self.clone() };
         record.events.retain(|seq, _| [self.worst.described_by, self.seq].contains(seq));
         record
     }
 
     /// Returns its periods, each with its own description.
-    pub(crate) fn described_periods(&self) -> impl Iterator<Item = (&Period, &Description)> {
+    pub(crate) fn described_periods(&self) -> impl Iterator<Item = (&OutagePeriod, &Description)> {
         self.periods.iter().map(|period| (period, period.worst.as_ref().unwrap_or(&self.worst)))
     }
 
@@ -320,10 +320,10 @@ impl Record {
     }
 }
 
-fn joined_periods(one: &Record, other: &Record) -> Vec<Period> {
+fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePeriod> {
     let mut all: Vec<_> = one.described_periods().chain(other.described_periods()).collect();
     all.sort_by_key(|(period, _)| (period.flap, period.first_seq));
-    let mut joined: Vec<(Period, &Description)> = Vec::new();
+    let mut joined: Vec<(OutagePeriod, &Description)> = Vec::new();
     for (period, worst) in all {
         let mut period = period.clone();
         let silent_since = period.silent_since.take();
@@ -343,7 +343,7 @@ fn joined_periods(one: &Record, other: &Record) -> Vec<Period> {
     }
     let count = joined.len();
     let last = joined.into_iter().skip(count.saturating_sub(LIST_MAX));
-    last.map(|(period, worst)| Period { worst: (count > 1).then(|| worst.clone()), ..period }).collect()
+    last.map(|(period, worst)| OutagePeriod { worst: (count > 1).then(|| worst.clone()), ..period }).collect()
 }
 
 fn duration_ms(since: &str, ended: Option<&str>) -> Option<u64> {

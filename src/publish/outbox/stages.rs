@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// The stage of an event on its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

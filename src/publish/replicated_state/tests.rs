@@ -1,5 +1,5 @@
 use super::*;
-use crate::check::Verdict;
+use crate::decide::check::Verdict;
 
 const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
 
@@ -158,6 +158,6 @@ fn details_survive_a_takeover_and_a_small_max_payload() {
     let mut taken = state.read("metawatch", now()).waiting.remove(0);
     assert_eq!(taken, sent);
     assert_eq!(taken.sent_headers().count(), outgoing().headers.len());
-    assert_eq!(crate::event::fit_to(&mut taken, 1_400), crate::event::Fit::Shortened);
+    assert_eq!(crate::publish::event::fit_to(&mut taken, 1_400), crate::publish::event::Fit::Shortened);
     assert_eq!(serde_json::to_value(taken.critical_copy().unwrap().document()).unwrap()["rule"], "crashed");
 }

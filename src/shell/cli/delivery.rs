@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::shell::config::{ConnectFlags, Secret, some_server};
-use crate::shell::publish::Mode;
+use crate::shell::nats::config::{ConnectFlags, Secret, some_server};
+use crate::shell::nats::publish::Mode;
 
 const HEADING: &str = "Where alerts go";
 

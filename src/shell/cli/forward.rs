@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::values;
-use crate::forward::ForwardRules;
-use crate::shell::config::Secret;
+use crate::shell::files::state_file::StateLocation;
 use crate::shell::forward::ForwardOptions;
-use crate::shell::state_file::StateLocation;
+use crate::shell::nats::config::Secret;
+use crate::tools::forward::ForwardRules;
 
 /// The flags of `metawatch forward`.
 #[derive(Clone, Debug, Args)]
@@ -52,7 +52,7 @@ pub struct ForwardFlags {
     pub test: bool,
     /// First part of the subjects of alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
-    #[arg(value_name = "SUBJECT", default_value = crate::event::PREFIX, value_parser = values::prefix)]
+    #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     pub prefix: String,
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::values;
-use crate::check::CHECKS;
-use crate::rules::Limits;
+use crate::base::rules::Limits;
+use crate::decide::check::CHECKS;
 
 /// Which checks, and their limits.
 #[derive(Clone, Debug, Args)]
@@ -111,7 +111,7 @@ impl LimitFlags {
         if self.checks == [Chosen::Usual] {
             return None;
         }
-        let is_chosen = |check: &&crate::check::Check| {
+        let is_chosen = |check: &&crate::decide::check::Check| {
             self.checks.iter().any(|chosen| match chosen {
                 Chosen::One(code) => *code == check.code,
                 Chosen::Usual => check.usual,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::name::is_subject;
+use crate::base::name::is_subject;
 
 pub(crate) fn between(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text)

@@ -6,21 +6,21 @@ use futures_util::future::OptionFuture;
 use tokio::time::timeout;
 
 use super::health::HealthChecks;
-use super::look::{AssetFlags, Depth, adopt_causes, assets, observe_and_then, with_connection};
-use super::place::Place;
+use super::invocation::Invocation;
+use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
 use super::settings::rules;
 use crate::decide::check::ASSETS_BROKEN;
 use crate::decide::open_alert::OpenAlert;
 use crate::pipeline::Step;
 use crate::present::assessment::Assessment;
-use crate::present::assets::Assets;
+use crate::present::assets::AssetOverview;
 use crate::present::report::style::folded;
 use crate::present::report::{CheckReport, Report, Status, json, nagios, prometheus, selection, text};
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
 use crate::shell::nats::ask_watcher::{NoAnswer, open_alerts};
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
 #[derive(Debug, clap::Args)]
@@ -35,14 +35,14 @@ pub(crate) struct CheckArgs {
     pub(crate) assets: AssetFlags,
 }
 
-pub(super) fn run(args: &CheckArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn run(args: &CheckArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let flags = &args.flags;
     let usual =
         if out.is_terminal() && flags.outfile.is_none() { CheckFormat::Text } else { CheckFormat::Nagios };
     let format = flags.format.unwrap_or(usual);
-    let (report, assets, failure) = match check_report(args, format, place) {
+    let (report, assets, failure) = match check_report(args, format, invocation) {
         Ok((report, assets)) => (report, assets, None),
-        Err(failure) => (CheckReport::failed(&failure.to_string()), Assets::default(), Some(failure)),
+        Err(failure) => (CheckReport::failed(&failure.to_string()), AssetOverview::default(), Some(failure)),
     };
     // Scraped metrics must have the same series every time.
     let whole = !flags.selection.problems || format == CheckFormat::Prometheus;
@@ -81,16 +81,16 @@ pub(super) fn run(args: &CheckArgs, place: &Place<'_>, out: &mut Out) -> Result<
 fn check_report(
     args: &CheckArgs,
     format: CheckFormat,
-    place: &Place<'_>,
-) -> Result<(CheckReport, Assets), Failure> {
+    invocation: &Invocation<'_>,
+) -> Result<(CheckReport, AssetOverview), Failure> {
     let only_problems = matches!(format, CheckFormat::Nagios | CheckFormat::Text);
     let (clock, flags, deadline) = (Clock::new(), &args.flags, args.deadline);
-    let (began, depth) = (clock.now(), Depth::Verdict(deadline));
+    let (began, depth) = (clock.now(), PollDepth::Verdict(deadline));
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let groups = &flags.selection.groups;
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
     let (mut asked, mut health) = (Ok(Vec::new()), HealthChecks::default());
-    let ask = async |link: &Roamer, step: &Step| {
+    let ask = async |link: &FailoverHandle, step: &Step| {
         let alerts = timeout(left().unwrap_or(Duration::MAX), open_alerts(link, args.assets.prefix()));
         let checks =
             OptionFuture::from(is_about_assets.then(|| HealthChecks::ask(link, step, groups, left())));
@@ -98,7 +98,7 @@ fn check_report(
         (asked, health) = (alerts.unwrap_or(Err(NoAnswer::TimedOut)), checks.unwrap_or_default());
     };
     let (mut observation, connection) =
-        observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
+        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, ask)?;
     selection::select_groups(&mut observation.outcome, groups)?;
     let alerts = adopt_causes(&mut observation.outcome, asked, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.outcome, &observation.alerts).status == Status::Ok

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use clap_complete::Shell;
 
 use super::command_line;
-use crate::shell::config::Env;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::report::{self, Out};
+use crate::shell::nats::config::Env;
+use crate::shell::terminal::report::{self, Out};
 
 /// Returns the completion script for a shell.
 pub(super) fn completions(shell: Shell) -> String {

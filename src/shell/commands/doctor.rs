@@ -1,17 +1,18 @@
 //! `metawatch doctor`: prints the findings.
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::run::{WatcherFlags, run_options};
 use super::runtime::{block_on, stop_signal};
 use crate::present::report::json;
 use crate::shell::cli::{DoctorFlags, DoctorFormat};
 use crate::shell::daemon::RunOptions;
+use crate::shell::doctor;
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect;
 use crate::shell::nats::publish::Mode;
 use crate::shell::terminal::report::Out;
-use crate::shell::{connect, doctor};
-use crate::tools::doctor::remedy::Remedy;
+use crate::tools::doctor::remedy::PermissionFix;
 use crate::tools::doctor::text::{self, Users};
 use crate::tools::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 
@@ -27,9 +28,9 @@ pub(crate) struct DoctorArgs {
 }
 
 /// Prints each finding as soon as it is known; as JSON, all of them at the end.
-pub(super) fn examine(args: &DoctorArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let flags = &args.flags;
-    let (config, options) = run_options(&flags.run, place)?;
+    let (config, options) = run_options(&flags.run, invocation)?;
     let (style, format) = (out.style(), flags.format);
     let mut items = Vec::new();
     let mut broken = None;
@@ -93,8 +94,8 @@ fn remedies(
             let grants =
                 report.items.iter().filter(|item| item.is_about(connection)).flat_map(|item| &item.add);
             let refused = grants.map(|grant| grant.operation).collect();
-            text +=
-                &Remedy { connection, needed: &rights, refused, info: infos.get(&connection) }.text(&users);
+            text += &PermissionFix { connection, needed: &rights, refused, info: infos.get(&connection) }
+                .text(&users);
         }
     }
     Ok(text)

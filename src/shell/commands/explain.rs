@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::base::name::printable;
-use crate::present::runbook::{Entry, entries};
+use crate::present::runbook::{RunbookEntry, entries};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
 
@@ -39,10 +39,10 @@ pub(super) fn run(args: ExplainArgs, out: &mut Out) -> Result<u8, Failure> {
 
 fn list() -> String {
     let width = entries().map(|entry| entry.code.len()).max().unwrap_or(0);
-    entries().map(|Entry { code, title, .. }| format!("{code:width$}  {title}\n")).collect()
+    entries().map(|RunbookEntry { code, title, .. }| format!("{code:width$}  {title}\n")).collect()
 }
 
-fn find(code: &str) -> Result<Entry, Failure> {
+fn find(code: &str) -> Result<RunbookEntry, Failure> {
     entries().find(|entry| entry.code.eq_ignore_ascii_case(code)).ok_or_else(|| {
         let cause = code.to_lowercase();
         let hint = match entries().find(|entry| entry.causes().any(|own| own == cause)) {
@@ -53,7 +53,7 @@ fn find(code: &str) -> Result<Entry, Failure> {
     })
 }
 
-fn unknown_cause(entry: Entry, cause: &str) -> Failure {
+fn unknown_cause(entry: RunbookEntry, cause: &str) -> Failure {
     let hint = match listed(entry.causes()) {
         causes if causes.is_empty() => format!("leave it out: metawatch explain {}", entry.code),
         causes => format!("leave it out, or give one of {causes}"),

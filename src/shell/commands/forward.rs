@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::runtime::{block_on, stop_signal};
 use crate::shell::cli::ForwardFlags;
 use crate::shell::failure::{Failure, FailureKind};
@@ -42,7 +42,7 @@ pub(crate) struct ReceiverFlags {
 /// Posts alerts to receivers until SIGINT or SIGTERM.
 pub(super) fn run(
     ForwardArgs { flags, receivers }: ForwardArgs,
-    place: &Place<'_>,
+    invocation: &Invocation<'_>,
     out: &mut Out,
 ) -> Result<u8, Failure> {
     let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template, only_critical } = receivers;
@@ -56,9 +56,9 @@ pub(super) fn run(
         only_critical,
     };
     if is_test {
-        return test_receivers(&config, place.env, out);
+        return test_receivers(&config, invocation.env, out);
     }
-    block_on(forward::run(&place.config()?, &config, place.env, stop_signal())).map(|()| 0)
+    block_on(forward::run(&invocation.config()?, &config, invocation.env, stop_signal())).map(|()| 0)
 }
 
 /// Posts a test alert to every receiver, and prints whether they accept it. Returns the exit code.

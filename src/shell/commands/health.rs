@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use crate::decide::asset_words::unchecked_in_words;
-use crate::observe::census::{AccountNames, HealthCheck, Target};
+use crate::observe::asset_snapshot::{AccountNames, HealthCheck, TargetServer};
 use crate::observe::inventory::is_too_large;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{Outcome, Step};
+use crate::pipeline::{EpochResult, Step};
 use crate::present::report::selection::ChosenGroups;
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::health;
 
 /// How long a server may take for its health check.
@@ -17,17 +17,22 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The health check of each server, or why there is none.
 #[derive(Default)]
-pub(super) struct HealthChecks(Vec<(Target, Result<HealthCheck, String>)>);
+pub(super) struct HealthChecks(Vec<(TargetServer, Result<HealthCheck, String>)>);
 
 impl HealthChecks {
     /// Asks the members of the groups with these names, in the time that is `left`.
-    pub(super) async fn ask(link: &Roamer, step: &Step, names: &[String], left: Option<Duration>) -> Self {
+    pub(super) async fn ask(
+        link: &FailoverHandle,
+        step: &Step,
+        names: &[String],
+        left: Option<Duration>,
+    ) -> Self {
         let mut chosen = ChosenGroups::new(names);
         if is_too_large(&step.view) || chosen.learn(step).is_err() {
             return Self::default();
         }
         let groups = step.view.groups.iter().filter(|group| chosen.contains(group.key.as_str()));
-        let targets: Vec<Target> = groups.flat_map(Target::all_of).collect();
+        let targets: Vec<TargetServer> = groups.flat_map(TargetServer::all_of).collect();
         let checks = health::of_each(&targets, |target| health::lasting(link, target, TIMEOUT));
         let checks = tokio::time::timeout(left.unwrap_or(Duration::MAX), checks).await;
         let checks =
@@ -40,7 +45,7 @@ impl HealthChecks {
     }
 
     /// Adds a note about the servers that hold streams and did not check them.
-    pub(super) fn note_unchecked(&self, outcome: &mut Outcome) {
+    pub(super) fn note_unchecked(&self, outcome: &mut EpochResult) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
         let unchecked = with_streams
@@ -51,7 +56,11 @@ impl HealthChecks {
     }
 
     /// Adds a warning for each server with a complaint that no list of its streams could settle.
-    pub(super) fn warn_of_unlisted(&self, outcome: &mut Outcome, is_listed: impl Fn(&Target) -> bool) {
+    pub(super) fn warn_of_unlisted(
+        &self,
+        outcome: &mut EpochResult,
+        is_listed: impl Fn(&TargetServer) -> bool,
+    ) {
         for (target, check) in self.0.iter().filter(|(target, _)| !is_listed(target)) {
             let Some(key) = check.iter().flat_map(|check| check.complaints.keys()).next() else { continue };
             let (name, asset) = (&target.name, key.label(&AccountNames::new()));

@@ -5,13 +5,15 @@ use std::time::Duration;
 use async_nats::RequestErrorKind;
 use clap::Args;
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::runtime::block_on;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::present::report::json;
 use crate::publish::event::LIST_MAX;
-use crate::publish::history::{Description, Excerpt, NoMoment, Query, Record, since_ns};
+use crate::publish::history::{
+    Description, HistoryQuery, HistoryReply, IncidentRecord, InvalidTime, since_ns,
+};
 use crate::shell::cli::{LineFormat, values};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
@@ -44,13 +46,13 @@ pub(crate) struct HistoryArgs {
     prefix: String,
 }
 
-fn since(text: &str) -> Result<String, NoMoment> {
+fn since(text: &str) -> Result<String, InvalidTime> {
     since_ns(text, Stamp::new(0, 0)).map(|_| text.to_owned())
 }
 
-pub(super) fn run(args: HistoryArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let HistoryArgs { since, format, prefix } = args;
-    let excerpt = block_on(ask(&place.config()?, &prefix, &Query { since, events: false }))?;
+    let excerpt = block_on(ask(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
     if excerpt.left_out > 0 {
         let count = excerpt.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
@@ -65,7 +67,7 @@ pub(super) fn run(args: HistoryArgs, place: &Place<'_>, out: &mut Out) -> Result
     out.write(&text).map(|()| 0)
 }
 
-async fn ask(config: &ConnectConfig, prefix: &str, query: &Query) -> Result<Excerpt, Failure> {
+async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Result<HistoryReply, Failure> {
     let mut link = connect(config, Retry::Once).await?;
     let (subject, body) = request(prefix, query);
     let mut why = String::new();
@@ -104,7 +106,7 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &Query) -> Result<Exce
     Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
 }
 
-fn paragraph(record: &Record) -> String {
+fn paragraph(record: &IncidentRecord) -> String {
     let subject = if record.peer.is_some() { record.name.clone() } else { format!("group {}", record.group) };
     let mut lines = Vec::new();
     let mut periods = record.described_periods().peekable();

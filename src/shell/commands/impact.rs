@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor};
 use crate::base::rules::Rules;
@@ -13,7 +13,7 @@ use crate::present::report::{json, selection};
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::inventory;
-use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
+use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
 use crate::tools::asset_reports::ImpactList;
 
@@ -26,7 +26,7 @@ What only offline servers hold is known only to a running watcher, which this
 command asks. Without one it says \"at least\".";
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub(super) enum Format {
+pub(super) enum ImpactFormat {
     /// For people
     #[default]
     Text,
@@ -38,7 +38,7 @@ pub(super) enum Format {
 pub(crate) struct ImpactArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    format: Format,
+    format: ImpactFormat,
     /// Only this meta group: a domain, or default; can be repeated
     #[arg(long, value_name = "DOMAIN")]
     group: Vec<String>,
@@ -48,18 +48,18 @@ pub(crate) struct ImpactArgs {
     prefix: String,
 }
 
-pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
-    let config = place.config()?;
+pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
+    let config = invocation.config()?;
     let (monitor, prefix) = (monitor(config.name.clone(), instance()), flags.prefix.clone());
     let settings = Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix };
     let mut progress = |message: &str| {
-        if !place.quiet {
+        if !invocation.quiet {
             report::note(message);
         }
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let Looked { seen: Observed { mut outcome, alerts, .. }, connection, .. } =
+        let ObservationResult { seen: FullObservation { mut outcome, alerts, .. }, connection, .. } =
             one_shot::observe_within(&config, settings, how, None).await?;
         selection::select_groups(&mut outcome, &flags.group)?;
         let step = outcome.step;
@@ -67,7 +67,7 @@ pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Resul
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
-        let reports = inventory::look(&connection, &flags.prefix, &step, &alerts).await;
+        let reports = inventory::current_reports(&connection, &flags.prefix, &step, &alerts).await;
         if reports.is_empty() {
             let message = "no member of a meta group has listed its streams";
             return Err(Failure::new(FailureKind::NoReply, message, "`metawatch view` shows who answers"));
@@ -75,8 +75,8 @@ pub(super) fn run(flags: &ImpactArgs, place: &Place<'_>, out: &mut Out) -> Resul
         Ok(ImpactList::new(&step.view, &reports))
     })?;
     out.write(&match flags.format {
-        Format::Text => list.text(),
-        Format::Json => json::document(&list, out.is_terminal())?,
+        ImpactFormat::Text => list.text(),
+        ImpactFormat::Json => json::document(&list, out.is_terminal())?,
     })?;
     Ok(0)
 }

@@ -3,13 +3,13 @@
 use tokio::sync::Notify;
 
 use super::runtime::{block_on, stop_signal};
+use crate::present::report::{json, lines};
 use crate::publish::event::heartbeat::ListDetails;
-use crate::report::{json, lines};
 use crate::shell::cli::{LineFormat, ListenFlags};
-use crate::shell::config::ConnectConfig;
 use crate::shell::failure::Failure;
-use crate::shell::listen::{self, ListenEnd, ListenEvent, ListenOptions};
-use crate::shell::report::{self, Out};
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::listen::{self, ListenEnd, ListenEvent, ListenOptions};
+use crate::shell::terminal::report::{self, Out};
 
 /// Prints what watchers publish, until SIGINT or SIGTERM, until enough was received, or until nobody reads
 /// any more. Returns the exit code.

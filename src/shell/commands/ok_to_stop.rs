@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::impact::Format;
-use super::place::Place;
+use super::impact::ImpactFormat;
+use super::invocation::Invocation;
 use super::runtime::block_on;
-use crate::decide::stop_gate::{Ruling, Stop};
+use crate::decide::stop_gate::{GateDecision, StopRequest};
 use crate::present::report::json;
 use crate::shell::cli::values;
 use crate::shell::failure::Failure;
@@ -65,35 +65,35 @@ pub(crate) struct StopArgs {
     prefix: String,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    format: Format,
+    format: ImpactFormat,
 }
 
 fn wait(text: &str) -> Result<Duration, String> {
     values::between(text, Duration::ZERO, Duration::from_secs(7 * 86_400))
 }
 
-pub(super) fn run(args: StopArgs, place: &Place<'_>, out: &mut Out) -> Result<u8, Failure> {
+pub(super) fn run(args: StopArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let StopArgs { names, any, strict, keep_messages, ignore, wait, group, prefix, format } = args;
-    let stop = Stop { servers: names, any, group, strict, keep_messages, ignore };
+    let stop = StopRequest { servers: names, any, group, strict, keep_messages, ignore };
     let mut said = String::new();
-    let progress = |ruling: &Ruling| {
-        let line = StopReport::new(&stop, ruling).progress();
-        if !place.quiet && line != said {
+    let progress = |decision: &GateDecision| {
+        let line = StopReport::new(&stop, decision).progress();
+        if !invocation.quiet && line != said {
             report::note(&format!("waiting: {line}"));
             said = line;
         }
     };
     let asked = block_on(async {
-        stop_gate::ask(&place.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
+        stop_gate::ask(&invocation.config()?, &stop, &prefix, wait.unwrap_or_default(), progress).await
     });
-    let (ruling, failure) = match asked {
-        Ok(ruling) => (ruling, None),
-        Err(failure) => (Ruling::cannot_tell(failure.to_string()), Some(failure)),
+    let (decision, failure) = match asked {
+        Ok(decision) => (decision, None),
+        Err(failure) => (GateDecision::cannot_tell(failure.to_string()), Some(failure)),
     };
-    let answer = StopReport::new(&stop, &ruling);
+    let answer = StopReport::new(&stop, &decision);
     out.write(&match format {
-        Format::Text => answer.text(),
-        Format::Json => json::document(&answer, out.is_terminal())?,
+        ImpactFormat::Text => answer.text(),
+        ImpactFormat::Json => json::document(&answer, out.is_terminal())?,
     })?;
     out.flush()?;
     failure.iter().for_each(report::hint);

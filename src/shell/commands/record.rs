@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::shell::record::Rotation;
+use crate::shell::files::record::Rotation;
 
 /// Each of the two files has to hold an epoch.
 const BYTES_MIN: f64 = 20_000.0;

@@ -1,6 +1,6 @@
 //! `metawatch replay`.
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::planned::PlannedFlags;
 use super::settings::{life, monitor, rules};
 use crate::pipeline::Settings;
@@ -21,20 +21,20 @@ pub(crate) struct ReplayArgs {
 
 pub(super) fn run(
     ReplayArgs { flags, planned }: &ReplayArgs,
-    place: &Place<'_>,
+    invocation: &Invocation<'_>,
     out: &mut Out,
 ) -> Result<(), Failure> {
     let settings = Settings {
         rules: rules(&flags.rules),
         life: life(&flags.life),
-        monitor: monitor(place.name(), "replay"),
+        monitor: monitor(invocation.name(), "replay"),
         prefix: flags.life.prefix.clone(),
     };
     let mut printer = Printer { out, format: flags.format };
     let config = ReplayConfig { settings, interval: flags.interval, planned_grace: planned.grace() };
     let done = config.replay(&flags.file, &mut printer)?;
     out.flush()?;
-    if !place.quiet && !out.is_closed() {
+    if !invocation.quiet && !out.is_closed() {
         let count =
             |count: u64, one: &str| if count == 1 { format!("1 {one}") } else { format!("{count} {one}s") };
         report::note(&format!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::planned::PlannedFlags;
 use super::record::RecordFlags;
 use super::runtime::{block_on, stop_signal};
@@ -51,8 +51,8 @@ fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
 }
 
 /// Watches until SIGINT or SIGTERM.
-pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, place: &Place<'_>) -> Result<(), Failure> {
-    let (config, options) = run_options(flags, place)?;
+pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let (config, options) = run_options(flags, invocation)?;
     block_on(async {
         let run = RunConfig {
             options,
@@ -70,9 +70,9 @@ pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, place: &Place<'_>) -> Re
 /// Converts the flags of `metawatch run` into options.
 pub(super) fn run_options(
     flags: &RunFlags,
-    place: &Place<'_>,
+    invocation: &Invocation<'_>,
 ) -> Result<(ConnectConfig, RunOptions), Failure> {
-    let config = place.config()?;
+    let config = invocation.config()?;
     let settings = Settings {
         rules: Rules { interval: flags.interval, ..rules(&flags.rules) },
         life: life(&flags.life),
@@ -81,11 +81,12 @@ pub(super) fn run_options(
     };
     let state = match &flags.state {
         Some(file) => StateLocation::named(file),
-        None => StateLocation::usual(place.env, &config, &settings.prefix),
+        None => StateLocation::usual(invocation.env, &config, &settings.prefix),
     };
-    let alerts = flags.delivery.connection().map(|given| config.for_alerts(&given, place.env)).transpose()?;
+    let alerts =
+        flags.delivery.connection().map(|given| config.for_alerts(&given, invocation.env)).transpose()?;
     let (mode, record) = (flags.delivery.mode(), flags.record.clone());
     let system = flags.system.clone();
-    let (page, notify) = (flags.page(), NotifyOptions::of(place.env));
+    let (page, notify) = (flags.page(), NotifyOptions::of(invocation.env));
     Ok((config, RunOptions { settings, system, state, alerts, mode, record, page, notify }))
 }

@@ -2,10 +2,10 @@
 
 use std::hash::BuildHasher;
 
-use crate::alert::AlertRules;
-use crate::event::{Monitor, PREFIX};
+use crate::base::rules::Rules;
+use crate::decide::alert::AlertRules;
 use crate::pipeline::Settings;
-use crate::rules::Rules;
+use crate::publish::event::{Monitor, PREFIX};
 use crate::shell::cli::{LifeFlags, RuleFlags};
 
 pub(super) fn monitor(name: String, instance: impl Into<String>) -> Monitor {

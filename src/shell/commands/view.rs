@@ -1,7 +1,7 @@
 //! `metawatch view`.
 
-use super::look::{AssetFlags, Depth, adopt_causes, assets, observe_and_then, with_connection};
-use super::place::Place;
+use super::invocation::Invocation;
+use super::observe::{AssetFlags, PollDepth, adopt_causes, assets, observe_and_then, with_connection};
 use super::runtime::{block_on, leave_signal};
 use super::settings::{instance, monitor, one_shot_settings, rules};
 use crate::pipeline::{Settings, Step};
@@ -16,7 +16,7 @@ use crate::shell::cli::{ViewFlags, ViewFormat};
 use crate::shell::failure::Failure;
 use crate::shell::nats::ask_watcher::open_alerts;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::Out;
 use crate::shell::terminal::watch::{self, Observer};
 
@@ -28,19 +28,20 @@ pub(crate) struct ViewArgs {
     pub(crate) assets: AssetFlags,
 }
 
-pub(super) fn run(args: &ViewArgs, place: &Place<'_>, out: &mut Out) -> Result<(), Failure> {
+pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<(), Failure> {
     let flags = &args.flags;
     if flags.watch {
-        let config = place.config()?;
+        let config = invocation.config()?;
         let mut settings = one_shot_settings(&flags.rules, monitor(config.name.clone(), instance()));
         settings.rules.interval = flags.interval;
         settings.prefix = args.assets.prefix().to_owned();
         return watch(&config, settings, &args.assets, flags, out);
     }
-    let depth = if flags.once { Depth::Once } else { Depth::Verdict(None) };
+    let depth = if flags.once { PollDepth::Once } else { PollDepth::Verdict(None) };
     let mut asked = Ok(Vec::new());
-    let ask = async |link: &Roamer, _: &Step| asked = open_alerts(link, args.assets.prefix()).await;
-    let (mut seen, connection) = observe_and_then(flags.from.as_deref(), &flags.rules, place, depth, ask)?;
+    let ask = async |link: &FailoverHandle, _: &Step| asked = open_alerts(link, args.assets.prefix()).await;
+    let (mut seen, connection) =
+        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, ask)?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
     selection::select_groups(&mut seen.outcome, groups)?;
     let alerts = adopt_causes(&mut seen.outcome, asked, groups, &rules);

@@ -12,7 +12,7 @@ use crate::shell::clock::Clock;
 use crate::shell::files::record::Recorder;
 use crate::shell::nats::collect::{Access, Collector, WakeReason};
 use crate::shell::nats::connect::LinkEvent;
-use crate::shell::nats::poller::{Polled, Poller};
+use crate::shell::nats::poller::{PollResult, Poller};
 use crate::watcher::daemon::{EpochEnd, LossKind};
 
 /// The longest single wait between two epochs. After it, the task just waits again.
@@ -38,14 +38,14 @@ pub(super) enum EpochReport {
 
 /// What the task works with. It is returned when the task ends.
 #[derive(Debug)]
-pub(super) struct Epochs {
+pub(super) struct EpochTask {
     pub(super) poller: Poller,
     pub(super) recorder: Option<Recorder>,
     pub(super) clock: Clock,
     pub(super) inbox_prefix: String,
 }
 
-impl Epochs {
+impl EpochTask {
     /// Starts the task. Returns it with the channels for its plans and its reports. It ends when the first is closed.
     pub(super) fn start(self) -> (JoinHandle<Self>, mpsc::Sender<Plan>, mpsc::Receiver<EpochReport>) {
         let (plans, planned) = mpsc::channel(1);
@@ -66,7 +66,7 @@ impl Epochs {
                     let Some(plan) = plan else { return self };
                     urgent = false;
                     let span = tracing::debug_span!("epoch", number = plan.number);
-                    let Polled { gathered, trouble } = tokio::select! {
+                    let PollResult { gathered, trouble } = tokio::select! {
                         polled = self.poller.run(plan).instrument(span) => polled,
                         // Only one plan is sent at a time, so this means that the channel was closed: the
                         // daemon has stopped.

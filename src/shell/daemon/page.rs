@@ -7,20 +7,20 @@ use std::time::Duration;
 use async_nats::Client;
 use tokio::task::JoinSet;
 
-use crate::daemon::Daemon;
-use crate::election::Role;
+use crate::base::stamp::Stamp;
 use crate::present::assessment::Assessment;
-use crate::present::assets::Assets;
-use crate::present::served::{More, Relayed, Served, critical_peers};
-use crate::publish::history::Query;
+use crate::present::assets::AssetOverview;
+use crate::present::served::{ExtraStatusFields, RelayedStatus, StatusDocument, critical_peers};
+use crate::present::status::Limits;
+use crate::publish::history::HistoryQuery;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
 use crate::shell::nats::admin::is_admin;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::Roamer;
-use crate::shell::peer_channel::Roster;
-use crate::stamp::Stamp;
-use crate::status::Limits;
+use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::nats::peer_channel::Roster;
+use crate::watcher::daemon::Daemon;
+use crate::watcher::election::Role;
 
 /// The loop runs at least this often, so that health checks can detect that it hangs. While this watcher
 /// collects no epochs, the page is updated as often.
@@ -35,35 +35,35 @@ const RELAYED_FOR: Duration = Duration::from_secs(10);
 
 /// The page of one watcher. Without an HTTP server, it is made only for reserves that ask for it.
 #[derive(Debug, Default)]
-pub(super) struct Page {
+pub(super) struct StatusPage {
     server: Option<HttpServer>,
     /// When the page was last updated.
     shown: Option<Stamp>,
-    asking: JoinSet<Option<Relayed>>,
+    asking: JoinSet<Option<RelayedStatus>>,
     /// The page of the active watcher, and when it came.
-    relayed: Option<(Stamp, Arc<Relayed>)>,
+    relayed: Option<(Stamp, Arc<RelayedStatus>)>,
     /// The observing connection, whose server the suggested commands name.
-    link: Option<(ConnectConfig, Roamer)>,
+    link: Option<(ConnectConfig, FailoverHandle)>,
     /// Finds out whether the login of this watcher may run the suggested commands.
     is_admin: JoinSet<bool>,
 }
 
-impl Page {
+impl StatusPage {
     pub(super) fn start(options: Option<HttpOptions>) -> Result<Self, Failure> {
         Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
     }
 
-    pub(super) fn advise_through(&mut self, config: &ConnectConfig, roamer: Roamer) {
+    pub(super) fn advise_through(&mut self, config: &ConnectConfig, failover_handle: FailoverHandle) {
         let config = config.for_the_public();
         if self.server.is_some() && config.has_login() {
-            let roamer = roamer.clone();
+            let failover_handle = failover_handle.clone();
             // On the observing connection, a refusal would be logged as a missing permission.
             self.is_admin.spawn(async move {
-                let Ok(link) = roamer.beside("page").await else { return false };
+                let Ok(link) = failover_handle.beside("page").await else { return false };
                 is_admin(&link.client).await
             });
         }
-        self.link = Some((config, roamer));
+        self.link = Some((config, failover_handle));
     }
 
     /// Updates the page when there is `news`. While this watcher collects no epochs, it does so every
@@ -105,7 +105,7 @@ impl Page {
             });
         }
         self.relayed.take_if(|(came, _)| served.status.is_some() || now.since(*came) > RELAYED_FOR + rest);
-        server.serve(Served {
+        server.serve(StatusDocument {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
             critical: critical_peers(daemon.pipeline().alert_table()),
@@ -115,20 +115,28 @@ impl Page {
 }
 
 /// Returns the status that this watcher knows from its own epochs.
-fn own(daemon: &Daemon, roster: &Roster, link: Option<&(ConnectConfig, Roamer)>, now: Stamp) -> Served {
-    let Some(outcome) = daemon.current_outcome(now) else { return Served::default() };
-    let assets = Assets::new(&outcome.assets, &outcome.step.view);
+fn own(
+    daemon: &Daemon,
+    roster: &Roster,
+    link: Option<&(ConnectConfig, FailoverHandle)>,
+    now: Stamp,
+) -> StatusDocument {
+    let Some(outcome) = daemon.current_outcome(now) else { return StatusDocument::default() };
+    let assets = AssetOverview::new(&outcome.assets, &outcome.step.view);
     let assessment = Assessment::new(outcome, daemon.pipeline().alert_table()).with_assets(&assets);
-    let login = link.map(|(config, roamer)| config.advice_flags(roamer.address().as_ref(), config.is_admin));
+    let login = link.map(|(config, failover_handle)| {
+        config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
+    });
     let mut status = daemon.status_of(&assessment, &login.unwrap_or_default(), Limits::PAGE);
     let prefix = &daemon.pipeline().settings().prefix;
     status.add_own_flags(&link.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
     let (since, bytes) = HISTORY;
-    let history =
-        daemon.history(&Query { since: Some(since.to_owned()), ..Query::default() }, bytes, now).ok();
-    Served {
+    let history = daemon
+        .history(&HistoryQuery { since: Some(since.to_owned()), ..HistoryQuery::default() }, bytes, now)
+        .ok();
+    StatusDocument {
         status: Some(status),
-        more: More { assets, history, watchers: roster.watchers() },
-        ..Served::default()
+        more: ExtraStatusFields { assets, history, watchers: roster.watchers() },
+        ..StatusDocument::default()
     }
 }

@@ -3,7 +3,7 @@
 use async_nats::{Client, ConnectOptions};
 use serde_json::{Value, json};
 
-use super::LOOK;
+use super::POLL_INTERVAL;
 use super::cluster::NAMES;
 
 pub(super) const DESCRIPTION: &str =
@@ -12,7 +12,7 @@ pub(super) const DESCRIPTION: &str =
 /// Creates the streams. Tries until it works, because a new cluster cannot place them at once.
 pub(super) async fn create(urls: &str) {
     while attempt(urls).await.is_none() {
-        tokio::time::sleep(LOOK / 4).await;
+        tokio::time::sleep(POLL_INTERVAL / 4).await;
     }
 }
 

@@ -5,21 +5,21 @@ use futures_util::stream::{SelectAll, select_all};
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::doctor::watchers::Watchers;
 use crate::publish::event::Heartbeat;
+use crate::tools::doctor::watchers::Watchers;
 
 /// The most messages that are read in total.
 const HEARD_MAX: usize = 10_000;
 
 /// The subscriptions to the messages of other watchers.
-pub(super) struct Others {
+pub(super) struct WatcherSubscriptions {
     subscribers: SelectAll<Subscriber>,
     pub(super) watchers: Watchers,
     /// The system that the last heartbeat named.
     pub(super) system: Option<String>,
 }
 
-impl Others {
+impl WatcherSubscriptions {
     /// Listens on the watching connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
         let words = client.subscribe(format!("{prefix}.watcher.*")).await;

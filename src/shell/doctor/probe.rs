@@ -7,20 +7,20 @@ use async_nats::{Client, Message, StatusCode, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
-use crate::doctor::judge::{Reach, reached};
-use crate::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
-use crate::doctor::user_info::{USER_INFO, UserInfo};
-use crate::doctor::{Item, Operation};
+use crate::base::stamp::Stamp;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
-use crate::shell::connect::{Link, LinkEvent};
-use crate::shell::publish::header_map;
-use crate::stamp::Stamp;
+use crate::shell::nats::connect::{Link, LinkEvent};
+use crate::shell::nats::publish::header_map;
+use crate::tools::doctor::judge::{Reach, reached};
+use crate::tools::doctor::rights::{Right, SHIPPED_INBOX, Tried, knows_traces, trace_only};
+use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
+use crate::tools::doctor::{Item, Operation};
 
 /// The longest wait for a reply.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a refusal if no reply can arrive.
-const DEAF_PATIENCE: Duration = Duration::from_millis(500);
+const DEAF_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest wait for further replies after the last one.
 const QUIET: Duration = Duration::from_millis(300);
 /// How long to wait for refusals after a reply. They were sent before it, but may arrive later over another
@@ -31,7 +31,7 @@ const ANSWERS_MAX: usize = 10_000;
 
 /// How many replies to expect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum ExpectedReplies {
     One,
     /// From all servers: until no more arrive.
     All,
@@ -124,15 +124,15 @@ impl Probe {
     }
 
     /// Sends a request and waits for the replies.
-    pub(super) async fn ask(&mut self, subject: &str, payload: &str, wanted: Wanted) -> Answers {
+    pub(super) async fn ask(&mut self, subject: &str, payload: &str, wanted: ExpectedReplies) -> Answers {
         let number = self.send(subject, payload, &[]).await;
-        let until = self.until(self.patience());
+        let until = self.until(self.timeout());
         let mut quiet_at = until;
         loop {
             let refused = self.refused.contains(&(Operation::Publish, subject.to_owned()));
             let heard = self.heard.entry(number).or_default();
             heard.refused |= refused;
-            if heard.is_over() || (wanted == Wanted::One && !heard.came.is_empty()) {
+            if heard.is_over() || (wanted == ExpectedReplies::One && !heard.came.is_empty()) {
                 break;
             }
             let before = heard.came.len();
@@ -290,7 +290,7 @@ impl Probe {
             key.1 = format!("{USER_INFO}.doctor.{}", self.number + 1);
         }
         let number = self.send(&key.1, "", &[]).await;
-        let until = self.until(self.patience());
+        let until = self.until(self.timeout());
         let is_answered = |heard: &Answers| heard.is_over() || !heard.came.is_empty();
         while !self.refused.contains(&key) && !self.heard.get(&number).is_some_and(is_answered) {
             // The refusal of the inbox comes before this request is handled. No reply will follow.
@@ -353,8 +353,8 @@ impl Probe {
         }
     }
 
-    fn patience(&self) -> Duration {
-        if self.is_deaf { DEAF_PATIENCE } else { PATIENCE }
+    fn timeout(&self) -> Duration {
+        if self.is_deaf { DEAF_TIMEOUT } else { TIMEOUT }
     }
 
     fn until(&self, duration: Duration) -> Instant {

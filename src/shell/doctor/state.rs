@@ -1,8 +1,8 @@
 //! Checks whether the state file can be used.
 
-use crate::doctor::{Item, Outcome};
-use crate::name::printable;
-use crate::shell::state_file::{StateLocation, Usable, usable};
+use crate::base::name::printable;
+use crate::shell::files::state_file::{StateLocation, Usable, usable};
+use crate::tools::doctor::{Item, Outcome};
 
 /// Returns the finding. Gives up on a disk that does not answer.
 pub(super) async fn item(location: &StateLocation) -> Item {

@@ -8,8 +8,8 @@ use zip::ZipArchive;
 
 use super::unpack::{check_ratio, unreadable};
 use super::values::{VALUE_BYTES_MAX, without_accounts};
-use crate::epoch::BYTES_MAX;
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::observe::epoch::BYTES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 
 const ARCHIVE_BYTES_MAX: u64 = 120 << 20;

@@ -8,14 +8,14 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::check::{Subject, Verdict};
-use crate::name::{Name, join_some};
-use crate::observe::view::{Answer, RemarkKind, Scope, label};
-use crate::pipeline::{Outcome, Step};
-use crate::rules::HEARD_LATELY;
+use crate::base::name::{Name, join_some};
+use crate::base::rules::HEARD_LATELY;
+use crate::base::stamp::parse_wall_ns;
+use crate::decide::check::{Subject, Verdict};
+use crate::observe::view::{Answer, RemarkKind, RemarkScope, label};
+use crate::observe::wire::{JetStream, Reply, Row, decode_jsz};
+use crate::pipeline::{EpochResult, Step};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::stamp::parse_wall_ns;
-use crate::wire::{JetStream, Reply, Row, decode_jsz};
 
 /// Answers that are this much older than the latest one belong to an earlier look, in nanoseconds.
 const ONE_LOOK_NS: i64 = 60_000_000_000;
@@ -95,14 +95,14 @@ impl<'a> Report<'a> {
 }
 
 /// The latest answers in a file.
-pub(super) struct Look {
+pub(super) struct LatestAnswers {
     /// Those of leaders, as replies.
     pub(super) leaders: Vec<Box<RawValue>>,
     /// The members that follow none of these leaders, in words, by domain.
     dissenters: BTreeMap<Name, String>,
 }
 
-impl Look {
+impl LatestAnswers {
     pub(super) fn new(answers: &[Box<RawValue>], name: &str) -> Result<Self, Failure> {
         let mut reports: Vec<_> = answers.iter().filter_map(|answer| Report::read(answer)).collect();
         reports.sort_by_cached_key(Report::time);
@@ -136,7 +136,7 @@ impl Look {
 
     /// Takes back what the pipeline concludes from the silence of the followers, because nobody has asked them.
     /// The leader's fresh contact stands in for an answer.
-    pub(super) fn correct(&self, outcome: &mut Outcome) {
+    pub(super) fn correct(&self, outcome: &mut EpochResult) {
         let Step { view, findings, heartbeat, .. } = &mut outcome.step;
         let is_heard = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         findings.retain_mut(|finding| {
@@ -153,10 +153,10 @@ impl Look {
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
         let limits = "/jsz shows only the leader's view at one moment: not whether the other servers answer, their \
                       load or their routes";
-        outcome.remarks.add(RemarkKind::Caveat, Scope::System, limits.to_owned());
+        outcome.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
         for (domain, dissenters) in &self.dissenters {
             let warning = format!("the file also holds the /jsz of {dissenters}");
-            outcome.remarks.add(RemarkKind::Warning, Scope::Domain(domain.clone()), warning);
+            outcome.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
         }
         outcome.remarks.list_in(&mut outcome.step.view);
     }

@@ -2,30 +2,30 @@
 
 use std::path::Path;
 
-use super::reader::{Played, Purpose, Reader};
+use super::reader::{InputReader, PlaybackResult, Purpose};
 use super::replay::ReplaySink;
 pub use crate::compat::present::shell::observe_file as observe;
 use crate::pipeline::Settings;
 use crate::publish::event::Outgoing;
 use crate::shell::failure::Failure;
-use crate::shell::one_shot::Observed;
+use crate::shell::one_shot::FullObservation;
 
 /// Runs everything in `path` through the pipeline. What cannot be read is reported to `complain`.
 pub(crate) fn read(
     path: &Path,
     settings: Settings,
     complain: &mut dyn FnMut(&str),
-) -> Result<Observed, Failure> {
-    let Played { outcome, player, counts } =
-        Reader::new(path, Purpose::Verdict, settings, None, &mut Complaints(complain)).read()?;
+) -> Result<FullObservation, Failure> {
+    let PlaybackResult { outcome, player, counts } =
+        InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(complain)).read()?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
-    Ok(Observed { outcome, alerts: player.pipeline().alert_table().clone(), epochs })
+    Ok(FullObservation { outcome, alerts: player.pipeline().alert_table().clone(), epochs })
 }
 
 /// Passes on the unreadable lines, and drops the events.
-struct Complaints<'a>(&'a mut dyn FnMut(&str));
+struct UnreadableLineSink<'a>(&'a mut dyn FnMut(&str));
 
-impl ReplaySink for Complaints<'_> {
+impl ReplaySink for UnreadableLineSink<'_> {
     fn event(&mut self, _: &Outgoing) -> Result<bool, Failure> {
         Ok(true)
     }

@@ -12,19 +12,19 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use super::archive;
-use super::monitoring_port::Look;
-use super::unpack::{self, Content, unreadable};
-use super::values::{VALUE_BYTES_MAX, Window, without_accounts};
-use crate::check::Verdict;
-use crate::event::Outgoing;
+use super::monitoring_port::LatestAnswers;
+use super::unpack::{self, FileContent, unreadable};
+use super::values::{ReadBuffer, VALUE_BYTES_MAX, without_accounts};
+use crate::decide::check::Verdict;
 use crate::observe::view::RemarkKind;
-use crate::pipeline::{Outcome, Settings};
-use crate::recording::items::{Found, NO_VALUE, NoItem, item_of};
-use crate::recording::{
-    self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
-};
+use crate::pipeline::{EpochResult, Settings};
+use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::tools::recording::items::{InvalidItem, JsonObject, NO_VALUE, item_of};
+use crate::tools::recording::{
+    self, BadLine, BadLines, ENTRIES_MAX, Item, Player, RecordedEpoch, RecordedEpochs, SAMPLED_EPOCHS,
+};
 
 /// The most bytes of bare replies.
 const HELD_BYTES_MAX: usize = 128 << 20;
@@ -67,13 +67,13 @@ pub(super) enum Purpose {
 }
 
 /// The state after the last epoch of a file.
-pub(super) struct Played {
-    pub(super) outcome: Outcome,
+pub(super) struct PlaybackResult {
+    pub(super) outcome: EpochResult,
     pub(super) player: Player,
     pub(super) counts: Replayed,
 }
 
-pub(super) struct Reader<'a> {
+pub(super) struct InputReader<'a> {
     path: &'a Path,
     name: String,
     purpose: Purpose,
@@ -90,14 +90,14 @@ pub(super) struct Reader<'a> {
     port_answers: Vec<Box<RawValue>>,
     held_bytes: usize,
     player: Option<Player>,
-    last: Option<Outcome>,
+    last: Option<EpochResult>,
     events: u64,
     bad_lines: BadLines,
     /// The line of a broken value after which nothing was of use.
     broken_end: Option<u64>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> InputReader<'a> {
     /// `interval` takes precedence over the recorded one.
     pub(super) fn new(
         path: &'a Path,
@@ -128,12 +128,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn read(mut self) -> Result<Played, Failure> {
+    pub(super) fn read(mut self) -> Result<PlaybackResult, Failure> {
         match unpack::open(self.path, &self.name)? {
-            Content::Text(text) => self.read_text(text)?,
-            Content::Zip(zip) => self.play_together(&archive::replies(zip, &self.name)?)?,
+            FileContent::Text(text) => self.read_text(text)?,
+            FileContent::Zip(zip) => self.play_together(&archive::replies(zip, &self.name)?)?,
         }
-        let look = self.play_port_answers()?;
+        let answers = self.play_port_answers()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
         let Some((mut outcome, player)) = self.last.take().zip(self.player.take()) else {
             return Err(self.refused("contains no epoch and no reply that can be read"));
@@ -143,8 +143,8 @@ impl<'a> Reader<'a> {
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
-        match look {
-            Some(look) => look.correct(&mut outcome),
+        match answers {
+            Some(answers) => answers.correct(&mut outcome),
             None if player.epochs() == 1 && is_open => {
                 outcome.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
             }
@@ -159,11 +159,11 @@ impl<'a> Reader<'a> {
         }
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
-        Ok(Played { outcome, player, counts })
+        Ok(PlaybackResult { outcome, player, counts })
     }
 
     fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
-        let mut window = Window::new(text);
+        let mut window = ReadBuffer::new(text);
         let (mut useful_line, mut useless_values) = (1_u64, 0_u64);
         while !window.is_last && !self.is_closed {
             if !window.grow().map_err(|error| unreadable(&self.name, &error))? {
@@ -195,7 +195,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Plays, holds or reports a value. Returns whether it was of use.
-    fn take(&mut self, found: Found<'_>) -> Result<bool, Failure> {
+    fn take(&mut self, found: JsonObject<'_>) -> Result<bool, Failure> {
         let bad = match found {
             Ok((line, value)) => self.take_value(line, value)?.map(|detail| BadLine { line, detail }),
             Err(bad) => {
@@ -226,13 +226,13 @@ impl<'a> Reader<'a> {
                 }
                 self.hold(without_accounts(value));
             }
-            Err(NoItem::OfMonitoringPort) if self.is_recording.is_none() => {
+            Err(InvalidItem::OfMonitoringPort) if self.is_recording.is_none() => {
                 let answer = without_accounts(value);
                 self.held_bytes += answer.get().len();
                 self.port_answers.push(answer);
             }
             // Skipping it would judge the system by older epochs.
-            Err(newer @ NoItem::Newer(_)) => {
+            Err(newer @ InvalidItem::Newer(_)) => {
                 let message = format!("{}, line {line}: {newer}", self.name);
                 return Err(Failure::new(
                     FailureKind::Input,
@@ -274,18 +274,18 @@ impl<'a> Reader<'a> {
         epochs.iter().try_for_each(|epoch| self.play(epoch))
     }
 
-    fn play_port_answers(&mut self) -> Result<Option<Look>, Failure> {
+    fn play_port_answers(&mut self) -> Result<Option<LatestAnswers>, Failure> {
         if self.port_answers.is_empty() {
             return Ok(None);
         }
         if self.player.is_some() {
-            self.complain(NoItem::OfMonitoringPort);
+            self.complain(InvalidItem::OfMonitoringPort);
             return Ok(None);
         }
-        let look = Look::new(&self.port_answers, &self.name)?;
+        let answers = LatestAnswers::new(&self.port_answers, &self.name)?;
         self.player = Some(self.new_player().asking_only_leaders());
-        self.play_together(&look.leaders)?;
-        Ok(Some(look))
+        self.play_together(&answers.leaders)?;
+        Ok(Some(answers))
     }
 
     /// Plays replies as one epoch, although the servers were asked one after the other.

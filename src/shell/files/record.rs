@@ -15,14 +15,14 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::epoch::EpochData;
-use crate::recording::{RecordedEpoch, RecordedEvent, VERSION};
+use crate::base::stamp::{Stamp, millis};
+use crate::observe::epoch::EpochData;
 use crate::shell::clock::Clock;
-use crate::shell::collect::Capture;
-use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::follow_up::AnswerLog;
-use crate::stamp::{Stamp, millis};
+use crate::shell::nats::collect::Capture;
+use crate::shell::nats::config::reason;
+use crate::shell::nats::follow_up::AnswerLog;
+use crate::tools::recording::{RecordedEpoch, RecordedEvent, VERSION};
 use destination::Destination;
 
 /// How many epochs may wait for the disk; further ones are not recorded.
@@ -60,7 +60,7 @@ struct Job {
     number: u64,
     opened: Stamp,
     closed: Stamp,
-    ended: crate::epoch::Ended,
+    ended: crate::observe::epoch::Ended,
     asked_statsz: bool,
     interval: Duration,
     raw: Capture,
@@ -130,18 +130,18 @@ impl Recorder {
         self.left_out.load(Ordering::Relaxed)
     }
 
-    /// Waits until everything is written, but no longer than `patience`.
-    pub async fn finish(self, patience: Duration) {
+    /// Waits until everything is written, but no longer than `timeout`.
+    pub async fn finish(self, timeout: Duration) {
         let Self { epochs, done, .. } = self;
         drop(epochs);
-        if tokio::time::timeout(patience, done).await.is_err() {
+        if tokio::time::timeout(timeout, done).await.is_err() {
             tracing::warn!("the end of the recording could not be written in time");
         }
     }
 }
 
 /// The main function of the writing thread.
-fn write_all<O: FnMut() -> io::Result<Opened<Destination>>>(
+fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
     mut jobs: mpsc::Receiver<Job>,
     mut writer: LineWriter<Destination, O>,
     path: &Path,
@@ -161,24 +161,24 @@ fn write_all<O: FnMut() -> io::Result<Opened<Destination>>>(
             (writer.file, writer.failed) = (None, None);
         }
         let wrote = writer.write(&line, job.closed);
-        let missing = matches!(wrote, Wrote::Failed(_) | Wrote::Nothing);
+        let missing = matches!(wrote, WriteResult::Failed(_) | WriteResult::Nothing);
         left_out.fetch_add(missing.into(), Ordering::Relaxed);
         match wrote {
-            Wrote::Failed(error) => tracing::error!(
+            WriteResult::Failed(error) => tracing::error!(
                 file = %path.display(),
                 reason = why(&error),
                 hint = "free disk space or fix the file; metawatch tries again every minute",
                 "the recording is paused; watching goes on",
             ),
-            Wrote::Again => tracing::warn!(file = %path.display(), "the recording continues"),
-            Wrote::Line | Wrote::Nothing => {}
+            WriteResult::Again => tracing::warn!(file = %path.display(), "the recording continues"),
+            WriteResult::Line | WriteResult::Nothing => {}
         }
     }
 }
 
 /// An open file, and whether it ends with an incomplete line.
 #[derive(Debug)]
-struct Opened<W> {
+struct OpenFile<W> {
     file: W,
     within_line: bool,
 }
@@ -190,7 +190,7 @@ fn why(error: &io::Error) -> String {
 
 /// The outcome of writing a line.
 #[derive(Debug)]
-enum Wrote {
+enum WriteResult {
     /// It was written.
     Line,
     /// It was written, as the first one after a pause.
@@ -203,29 +203,29 @@ enum Wrote {
 
 /// Writes whole lines. Pauses after a failure.
 struct LineWriter<W, O> {
-    file: Option<Opened<W>>,
+    file: Option<OpenFile<W>>,
     open: O,
     failed: Option<Stamp>,
 }
 
-impl<W: Write, O: FnMut() -> io::Result<Opened<W>>> LineWriter<W, O> {
-    fn new(file: Option<Opened<W>>, open: O) -> Self {
+impl<W: Write, O: FnMut() -> io::Result<OpenFile<W>>> LineWriter<W, O> {
+    fn new(file: Option<OpenFile<W>>, open: O) -> Self {
         Self { file, open, failed: None }
     }
 
-    fn write(&mut self, line: &[u8], now: Stamp) -> Wrote {
+    fn write(&mut self, line: &[u8], now: Stamp) -> WriteResult {
         if self.failed.is_some_and(|failed| now.since(failed) < PAUSE) {
-            return Wrote::Nothing;
+            return WriteResult::Nothing;
         }
         match self.try_write(line) {
-            Ok(()) if self.failed.take().is_some() => Wrote::Again,
-            Ok(()) => Wrote::Line,
+            Ok(()) if self.failed.take().is_some() => WriteResult::Again,
+            Ok(()) => WriteResult::Line,
             Err(error) => {
                 // The file is opened again next time: it may have been moved away, and its last byte shows
                 // whether a line is incomplete.
                 self.file = None;
                 let reported = self.failed.replace(now).is_some();
-                if reported { Wrote::Nothing } else { Wrote::Failed(error) }
+                if reported { WriteResult::Nothing } else { WriteResult::Failed(error) }
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::reader::{Purpose, Reader};
+use super::reader::{InputReader, Purpose};
 pub use super::reader::{ReplaySink, Replayed};
 pub use crate::compat::shell::replay::replay;
 use crate::pipeline::Settings;
@@ -24,7 +24,7 @@ impl ReplayConfig {
 
     /// Replays the recording or the bare replies in `path`.
     pub(crate) fn replay(self, path: &Path, sink: &mut dyn ReplaySink) -> Result<Replayed, Failure> {
-        let mut reader = Reader::new(path, Purpose::Events, self.settings, self.interval, sink);
+        let mut reader = InputReader::new(path, Purpose::Events, self.settings, self.interval, sink);
         reader.planned_grace = self.planned_grace;
         Ok(reader.read()?.counts)
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::shell::config::reason;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::reason;
 use crate::shell::text_file::as_utf8;
 
 /// How many bytes at the beginning identify the format.
@@ -32,14 +32,14 @@ const OTHERS: [(&[u8], &str, &str); 6] = [
 ];
 
 /// What a file holds.
-pub(super) enum Content {
+pub(super) enum FileContent {
     /// UTF-8, unpacked and decoded while it is read.
     Text(Box<dyn Read>),
     Zip(Box<dyn Read>),
 }
 
 /// Opens a file, or stdin for `-`. `name` is its name for messages.
-pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
+pub(super) fn open(path: &Path, name: &str) -> Result<FileContent, Failure> {
     let mut packed: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
@@ -59,7 +59,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
     let is_zip = ZIP.iter().any(|begin| head.starts_with(begin));
     let mut whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(packed));
     if is_zip {
-        return Ok(Content::Zip(whole));
+        return Ok(FileContent::Zip(whole));
     }
     if is_gzip {
         whole = Box::new(Gzip {
@@ -67,7 +67,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<Content, Failure> {
             unpacked: 0,
         });
     }
-    as_utf8(whole).map(Content::Text).map_err(|error| unreadable(name, &error))
+    as_utf8(whole).map(FileContent::Text).map_err(|error| unreadable(name, &error))
 }
 
 /// Refuses a decompression bomb.

@@ -5,13 +5,13 @@ use std::io::{self, BufRead, BufReader, Read};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::recording::{Items, items};
+use crate::tools::recording::{Items, items};
 
 /// The longest line or value, in bytes: a little more than the largest epoch.
-pub(super) const VALUE_BYTES_MAX: usize = crate::epoch::BYTES_MAX + (8 << 20);
+pub(super) const VALUE_BYTES_MAX: usize = crate::observe::epoch::BYTES_MAX + (8 << 20);
 
 /// The part of a text that is being read. It ends with a whole line.
-pub(super) struct Window {
+pub(super) struct ReadBuffer {
     source: BufReader<Box<dyn Read>>,
     text: Vec<u8>,
     /// The number of its first line.
@@ -20,7 +20,7 @@ pub(super) struct Window {
     pub(super) is_last: bool,
 }
 
-impl Window {
+impl ReadBuffer {
     pub(super) fn new(source: Box<dyn Read>) -> Self {
         Self { source: BufReader::with_capacity(1 << 16, source), text: Vec::new(), line: 1, is_last: false }
     }

@@ -6,23 +6,23 @@ use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout};
 
-use crate::doctor::forwarders;
-use crate::doctor::rights::SHIPPED_INBOX;
-use crate::event::{AlertEvent, Heartbeat};
-use crate::forward::{self, Forward};
-use crate::name::printable;
+use crate::base::name::printable;
+use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
-use crate::shell::connect::{Link, LinkEvent, Operation};
 use crate::shell::daemon::log;
 use crate::shell::failure::Failure;
-use crate::shell::listen::{overdue, read, refused, subscribe};
-use crate::shell::service::history::request;
+use crate::shell::nats::connect::{Link, LinkEvent, Operation};
+use crate::shell::nats::listen::{overdue, read, refused, subscribe};
+use crate::shell::nats::service::history::request;
+use crate::tools::doctor::forwarders;
+use crate::tools::doctor::rights::SHIPPED_INBOX;
+use crate::tools::forward::{self, Forward};
 
 /// How long heartbeats wait for a reply. They would report the same incidents, without cause and advice.
 const REPLY_MAX: Duration = Duration::from_secs(1);
 
 /// The subscriptions of one connection.
-pub(super) struct Feed {
+pub(super) struct Subscriptions {
     link: Link,
     prefix: String,
     alerts: Subscriber,
@@ -38,7 +38,7 @@ pub(super) struct Feed {
 }
 
 /// Something that was received.
-pub(super) enum Input {
+pub(super) enum FeedMessage {
     Link(LinkEvent),
     Alert(Message),
     Heartbeat(Message),
@@ -46,9 +46,9 @@ pub(super) enum Input {
     NoReply,
 }
 
-impl Input {
+impl FeedMessage {
     /// Returns the state of the connection, if this input changes it.
-    pub(super) fn link(&self) -> Option<forward::Link> {
+    pub(super) fn link(&self) -> Option<forward::LinkState> {
         if let Self::Link(event) = self { link_after(event) } else { None }
     }
 }
@@ -58,11 +58,11 @@ pub(super) fn subjects(prefix: &str) -> (String, String) {
     (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"))
 }
 
-fn link_after(event: &LinkEvent) -> Option<forward::Link> {
+fn link_after(event: &LinkEvent) -> Option<forward::LinkState> {
     match event {
-        LinkEvent::Connected => Some(forward::Link::Up),
-        LinkEvent::Disconnected => Some(forward::Link::Lost),
-        LinkEvent::AuthorizationViolation => Some(forward::Link::NotAdmitted),
+        LinkEvent::Connected => Some(forward::LinkState::Up),
+        LinkEvent::Disconnected => Some(forward::LinkState::Lost),
+        LinkEvent::AuthorizationViolation => Some(forward::LinkState::NotAdmitted),
         LinkEvent::PermissionDenied { .. }
         | LinkEvent::SlowConsumer
         | LinkEvent::LameDuck
@@ -71,7 +71,7 @@ fn link_after(event: &LinkEvent) -> Option<forward::Link> {
     }
 }
 
-impl Feed {
+impl Subscriptions {
     pub(super) async fn open(link: Link, prefix: &str) -> Result<Self, Failure> {
         let ((alerts, heartbeats), inbox) = (subjects(prefix), link.client.new_inbox());
         let feed = Self {
@@ -91,22 +91,22 @@ impl Feed {
     }
 
     /// Waits for the next input. Dropping the future loses nothing.
-    pub(super) async fn next(&mut self) -> Input {
+    pub(super) async fn next(&mut self) -> FeedMessage {
         tokio::select! {
             biased;
-            Some(event) = self.link.events.recv() => Input::Link(event),
-            Some(message) = self.alerts.next() => Input::Alert(message),
-            Some(message) = self.marker.next() => Input::Alert(message),
-            Some(message) = self.replies.next() => Input::Reply(message),
-            Some(message) = self.heartbeats.next(), if self.awaited.is_none() => Input::Heartbeat(message),
-            () = overdue(self.awaited) => Input::NoReply,
+            Some(event) = self.link.events.recv() => FeedMessage::Link(event),
+            Some(message) = self.alerts.next() => FeedMessage::Alert(message),
+            Some(message) = self.marker.next() => FeedMessage::Alert(message),
+            Some(message) = self.replies.next() => FeedMessage::Reply(message),
+            Some(message) = self.heartbeats.next(), if self.awaited.is_none() => FeedMessage::Heartbeat(message),
+            () = overdue(self.awaited) => FeedMessage::NoReply,
         }
     }
 
     /// Passes an input on, and asks the watchers if events may have been missed.
     pub(super) async fn handle(
         &mut self,
-        input: Input,
+        input: FeedMessage,
         forward: &mut Forward,
         clock: Clock,
     ) -> Result<(), Failure> {
@@ -116,34 +116,34 @@ impl Feed {
         };
         let mut is_behind = false;
         match input {
-            Input::Link(event) => {
+            FeedMessage::Link(event) => {
                 let (alerts, heartbeats) = subjects(&self.prefix);
                 refused(&event, &alerts, &heartbeats, &mut forward.deaf)?;
                 link_after(&event).into_iter().for_each(|link| forward.set_link(link, now));
                 is_behind = self.take_news(&event).await?;
             }
-            Input::Alert(message) => {
+            FeedMessage::Alert(message) => {
                 match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
                     (Ok(event), Ok(raw)) => forward.event(&event, raw, now).iter().for_each(log),
                     (Err(detail), _) => unreadable(&message, detail),
                     (_, Err(error)) => unreadable(&message, error.to_string()),
                 }
             }
-            Input::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
+            FeedMessage::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
                 Ok(heartbeat) => {
                     is_behind = forward.is_behind(&heartbeat, now);
                     forward.heartbeat(&heartbeat, now).iter().for_each(log);
                 }
                 Err(detail) => unreadable(&message, detail),
             },
-            Input::Reply(message) => {
+            FeedMessage::Reply(message) => {
                 self.awaited = None;
                 match serde_json::from_slice(&message.payload) {
                     Ok(excerpt) => forward.catch_up(&excerpt, now).iter().for_each(log),
                     Err(error) => tracing::debug!(%error, "no watcher has told its history"),
                 }
             }
-            Input::NoReply => self.awaited = None,
+            FeedMessage::NoReply => self.awaited = None,
         }
         if is_behind && !self.denied {
             let (subject, body) = request(&self.prefix, &forward.query(now));

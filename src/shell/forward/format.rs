@@ -2,31 +2,31 @@
 
 use std::sync::Arc;
 
-use crate::forward::message::Message;
-use crate::forward::template::Template;
-use crate::forward::{Audience, ReceiverKind};
-use crate::shell::config::Secret;
+use crate::shell::nats::config::Secret;
+use crate::tools::forward::message::Message;
+use crate::tools::forward::template::BodyTemplate;
+use crate::tools::forward::{ReceiverAudience, ReceiverKind};
 
 /// What a receiver takes.
 #[derive(Clone)]
-pub(super) enum Format {
+pub(super) enum BodyFormat {
     Alertmanager,
-    Webhook(Option<Arc<Template>>),
+    Webhook(Option<Arc<BodyTemplate>>),
     Slack,
     /// With its routing key.
     PagerDuty(Secret),
 }
 
-impl Format {
+impl BodyFormat {
     pub(super) fn kind(&self) -> ReceiverKind {
         if matches!(self, Self::Alertmanager) { ReceiverKind::Alertmanager } else { ReceiverKind::Webhook }
     }
 
-    pub(super) fn audience(&self) -> Audience {
+    pub(super) fn audience(&self) -> ReceiverAudience {
         match self {
-            Self::Alertmanager | Self::Webhook(None) => Audience::Program,
-            Self::Slack | Self::Webhook(Some(_)) => Audience::Chat,
-            Self::PagerDuty(_) => Audience::Pager,
+            Self::Alertmanager | Self::Webhook(None) => ReceiverAudience::Program,
+            Self::Slack | Self::Webhook(Some(_)) => ReceiverAudience::Chat,
+            Self::PagerDuty(_) => ReceiverAudience::Pager,
         }
     }
 

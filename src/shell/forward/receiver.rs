@@ -11,21 +11,21 @@ use reqwest::{Client, Response, redirect};
 use sha2::{Digest, Sha256};
 use url::{Host, Url};
 
-use super::format::Format;
-use crate::forward::answer::Answer;
-use crate::forward::{Manner, Post};
-use crate::name::{base62, printable, shortened};
-use crate::shell::config::{Env, Secret, pointed_to};
-use crate::shell::connect::{authorities, public_authorities};
+use super::format::BodyFormat;
+use crate::base::name::{base62, printable, shortened};
+use crate::base::stamp::Stamp;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::{Env, Secret, pointed_to};
+use crate::shell::nats::connect::{authorities, public_authorities};
 use crate::shell::text_file;
-use crate::stamp::Stamp;
+use crate::tools::forward::answer::Answer;
+use crate::tools::forward::{Post, SendMode};
 
 /// How long a receiver may take to answer. After that, the post counts as not delivered.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How long it may take to connect. The addresses of a host share this time.
 const CONNECT_MAX: Duration = Duration::from_secs(9);
-/// The same for [`Manner::Impatient`].
+/// The same for [`SendMode::ShortTimeout`].
 const CONNECT_SOON: Duration = Duration::from_secs(3);
 /// How many bytes of a refusal are read ...
 const REFUSAL_READ_MAX: usize = 8 << 10;
@@ -36,10 +36,10 @@ const ALERTS_PATH: &str = "/api/v2/alerts";
 
 /// The receiver of posts.
 #[derive(Clone)]
-pub(super) struct Receiver {
+pub(super) struct HttpReceiver {
     /// The name for messages. It contains neither the path nor a login, because both may be secrets.
     pub(super) name: String,
-    pub(super) format: Format,
+    pub(super) format: BodyFormat,
     url: Url,
     client: Client,
     impatient_client: Client,
@@ -48,7 +48,7 @@ pub(super) struct Receiver {
 }
 
 /// The result of a post.
-pub(super) struct Outcome {
+pub(super) struct PostResult {
     pub(super) answer: Answer,
     /// The clock of the receiver (`Date`), in nanoseconds since 1970.
     pub(super) clock_ns: Option<i64>,
@@ -62,7 +62,7 @@ pub(super) struct Header {
     value: Secret,
 }
 
-impl Outcome {
+impl PostResult {
     pub(super) fn was_answered(&self) -> bool {
         self.response.is_some()
     }
@@ -105,10 +105,10 @@ impl Header {
     }
 }
 
-impl Receiver {
+impl HttpReceiver {
     /// Parses an address. `given` may be a pointer to it.
     pub(super) fn parse(
-        format: Format,
+        format: BodyFormat,
         given: &Secret,
         headers: Vec<Header>,
         tls: &ClientConfig,
@@ -138,7 +138,7 @@ impl Receiver {
         if format.routing_key().is_some() && url.path() == "/" {
             url.set_path("/v2/enqueue");
         }
-        if matches!(format, Format::Alertmanager) {
+        if matches!(format, BodyFormat::Alertmanager) {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
@@ -159,15 +159,15 @@ impl Receiver {
     }
 
     /// Sends one post.
-    pub(super) async fn post(&self, post: &Post, manner: Manner, now: Stamp) -> Outcome {
-        let unanswered = |answer| Outcome { answer, clock_ns: None, response: None };
-        if manner == Manner::Probe {
+    pub(super) async fn post(&self, post: &Post, send_mode: SendMode, now: Stamp) -> PostResult {
+        let unanswered = |answer| PostResult { answer, clock_ns: None, response: None };
+        if send_mode == SendMode::Probe {
             return unanswered(self.probe().await);
         }
-        let Some(body) = self.format.body(&post.body, manner == Manner::AlreadyOver) else {
+        let Some(body) = self.format.body(&post.body, send_mode == SendMode::AlreadyOver) else {
             return unanswered(Answer::Status { code: 204, retry_after: None });
         };
-        let response = match self.send(post.key.as_deref(), manner, body).await {
+        let response = match self.send(post.key.as_deref(), send_mode, body).await {
             Ok(response) => response,
             Err(why) => return unanswered(Answer::None(why)),
         };
@@ -183,7 +183,7 @@ impl Receiver {
             .and_then(|value| Duration::try_from_secs_f64(value.parse::<f64>().ok()?.ceil()).ok());
         let retry_after = retry_after.map(|asked| reset.map_or(asked, |reset| reset.as_secs().min(asked)));
         let answer = Answer::Status { code: response.status().as_u16(), retry_after };
-        Outcome { answer, clock_ns, response: Some(response) }
+        PostResult { answer, clock_ns, response: Some(response) }
     }
 
     /// Asks for the root of the host, because any request to the address itself may set something off.
@@ -194,7 +194,7 @@ impl Receiver {
         }
     }
 
-    async fn send(&self, key: Option<&str>, manner: Manner, body: String) -> Result<Response, String> {
+    async fn send(&self, key: Option<&str>, send_mode: SendMode, body: String) -> Result<Response, String> {
         let mut headers = HeaderMap::new();
         for header in &self.headers {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
@@ -204,16 +204,16 @@ impl Receiver {
             headers.entry("idempotency-key").or_insert(key);
         }
         // The body of a plain webhook stays as it was published.
-        if manner == Manner::AlreadyOver {
+        if send_mode == SendMode::AlreadyOver {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
-        let client = if manner == Manner::Impatient { &self.impatient_client } else { &self.client };
+        let client = if send_mode == SendMode::ShortTimeout { &self.impatient_client } else { &self.client };
         let request = client.post(self.url.clone()).headers(headers);
         request.body(body).send().await.map_err(in_words)
     }
 
     /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
-    pub(super) async fn explanation(&self, outcome: Outcome) -> String {
+    pub(super) async fn explanation(&self, outcome: PostResult) -> String {
         let Some(mut response) = outcome.response else { return String::new() };
         let mut body = Vec::new();
         while body.len() < REFUSAL_READ_MAX
@@ -334,10 +334,15 @@ mod tests {
             stream.read_to_end(&mut rest).await.ok();
         });
         let (tls, env) = (trust(None).expect("authorities"), Env::default());
-        let receiver =
-            Receiver::parse(Format::Webhook(None), &Secret::from(address.as_str()), Vec::new(), &tls, &env);
+        let receiver = HttpReceiver::parse(
+            BodyFormat::Webhook(None),
+            &Secret::from(address.as_str()),
+            Vec::new(),
+            &tls,
+            &env,
+        );
         let post = Post { receiver: 0, key: None, body: "{}".into() };
-        receiver.expect("a receiver").post(&post, Manner::Usual, Stamp::new(0, 0)).await.answer
+        receiver.expect("a receiver").post(&post, SendMode::Usual, Stamp::new(0, 0)).await.answer
     }
 
     #[test]

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::forward::{Forward, ReceiverKind, SavedForward};
+use crate::base::stamp::Stamp;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::state_file::{StateFile, StateLocation, StateWriter};
-use crate::stamp::Stamp;
+use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
+use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 
 /// The shortest pause between two saves. The first change is saved at once.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -21,12 +21,12 @@ const TAKES: u32 = 20;
 /// The shortest pause after the disk did not accept the state.
 const PAUSE_FAILED: Duration = Duration::from_secs(10);
 /// How often to check whether the last state is written.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Saves the state, if there is a file for it.
 #[derive(Debug, Default)]
 pub(super) struct Saver {
-    file: Option<(StateWriter<SavedForward>, Arc<Outcome>)>,
+    file: Option<(StateWriter<SavedForward>, Arc<SaveResult>)>,
     pub(super) path: Option<PathBuf>,
     /// How many states were passed to the writer.
     given: u64,
@@ -37,7 +37,7 @@ pub(super) struct Saver {
 
 /// What the writer has reported.
 #[derive(Debug, Default)]
-struct Outcome {
+struct SaveResult {
     done: AtomicU64,
     failing: AtomicBool,
 }
@@ -48,7 +48,7 @@ impl Saver {
         let Some((file, held)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
         let path = file.path().to_owned();
         tracing::debug!(file = %path.display(), "undelivered alerts are saved");
-        let outcome = Arc::new(Outcome::default());
+        let outcome = Arc::new(SaveResult::default());
         let (shared, of_thread) = (outcome.clone(), path.display().to_string());
         let saved = move |result: Result<(), String>| {
             let failing = shared.failing.swap(result.is_err(), Ordering::SeqCst);
@@ -104,11 +104,11 @@ impl Saver {
     /// Saves the last state, and waits until it is written.
     pub(super) async fn finish(&mut self, forward: &Forward, clock: &Clock) {
         while !self.save_now(forward, clock) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let Some((_, outcome)) = &self.file else { return };
         while outcome.done.load(Ordering::SeqCst) < self.given {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

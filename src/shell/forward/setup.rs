@@ -6,17 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::ForwardConfig;
-use super::format::Format;
-use super::receiver::{Header, Receiver, trust};
-use crate::forward::template::{BYTES_MAX, Template};
-use crate::shell::config::{Env, Secret, pointed_to, reason};
+use super::format::BodyFormat;
+use super::receiver::{Header, HttpReceiver, trust};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::{Env, Secret, pointed_to, reason};
+use crate::tools::forward::template::{BYTES_MAX, BodyTemplate};
 
 const PAGERDUTY: &str = "https://events.pagerduty.com";
 const ROUTING_KEY_LENGTH: usize = 32;
 
 /// Returns all receivers, Alertmanagers first.
-pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<Receiver>, Failure> {
+pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<HttpReceiver>, Failure> {
     let options = &config.options;
     let bad = |message: &str, hint: &str| Err(Failure::new(FailureKind::Config, message, hint));
     let headers = |flag: &str, given: &[Secret]| -> Result<Vec<Header>, Failure> {
@@ -33,7 +33,7 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<Receive
     let mut given = Vec::new();
     for address in &options.alertmanagers {
         given.push((
-            Format::Alertmanager,
+            BodyFormat::Alertmanager,
             address,
             headers("--alertmanager-header", &options.alertmanager_headers)?,
         ));
@@ -44,15 +44,15 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<Receive
         let is_json = headers.iter().all(Header::allows_json);
         let path = paths.next().filter(|path| path.as_os_str() != "none");
         given.push((
-            Format::Webhook(path.map(|path| template(path, is_json)).transpose()?),
+            BodyFormat::Webhook(path.map(|path| template(path, is_json)).transpose()?),
             address,
             headers,
         ));
     }
-    given.extend(config.slack.iter().map(|address| (Format::Slack, address, Vec::new())));
+    given.extend(config.slack.iter().map(|address| (BodyFormat::Slack, address, Vec::new())));
     let pagerduty = config.pagerduty_url.clone().unwrap_or_else(|| PAGERDUTY.into());
     for key in &config.pagerduty {
-        given.push((Format::PagerDuty(routing_key(key, env)?), &pagerduty, Vec::new()));
+        given.push((BodyFormat::PagerDuty(routing_key(key, env)?), &pagerduty, Vec::new()));
     }
     if given.is_empty() {
         return bad(
@@ -61,10 +61,10 @@ pub(super) fn receivers(config: &ForwardConfig, env: &Env) -> Result<Vec<Receive
         );
     }
     let tls = trust(options.tls_ca.as_deref())?;
-    let mut receivers: Vec<Receiver> = Vec::new();
+    let mut receivers: Vec<HttpReceiver> = Vec::new();
     for (format, address, headers) in given {
         let place = receivers.iter().filter(|other| other.format.words() == format.words()).count() + 1;
-        receivers.push(Receiver::parse(format, address, headers, &tls, env).map_err(
+        receivers.push(HttpReceiver::parse(format, address, headers, &tls, env).map_err(
             |failure| match place {
                 1 => failure,
                 _ => Failure::new(failure.kind(), format!("{failure} (address {place})"), failure.hint()),
@@ -88,14 +88,14 @@ fn routing_key(given: &Secret, env: &Env) -> Result<Secret, Failure> {
     Ok(key.into())
 }
 
-fn template(path: &Path, is_json: bool) -> Result<Arc<Template>, Failure> {
+fn template(path: &Path, is_json: bool) -> Result<Arc<BodyTemplate>, Failure> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     let template = match (read, str::from_utf8(&bytes)) {
         (Err(error), _) => Err(format!("it cannot be read: {}", reason(&error))),
         (Ok(length), _) if length > BYTES_MAX => Err(format!("it has more than {BYTES_MAX} bytes")),
         (_, Err(error)) => Err(format!("byte {} is not UTF-8", error.valid_up_to() + 1)),
-        (_, Ok(source)) => Template::new(source, is_json),
+        (_, Ok(source)) => BodyTemplate::new(source, is_json),
     };
     template.map(Arc::new).map_err(|why| {
         let hint =

@@ -11,12 +11,12 @@ use hyper::{Method, Request, Response, StatusCode, Version};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, watch};
 
-use super::body::{Content, Snapshot};
-use crate::report::exposition::Format;
+use super::body::{ResponseBody, StatusSnapshot};
+use crate::base::stamp::Stamp;
+use crate::present::report::exposition::Format;
+use crate::present::status::vitals::{self, Vitals};
+use crate::present::status::{access, page};
 use crate::shell::clock::Clock;
-use crate::stamp::Stamp;
-use crate::status::vitals::{self, Vitals};
-use crate::status::{access, page};
 
 /// The longest path with its query, in bytes.
 const PATH_MAX: usize = 1_024;
@@ -28,7 +28,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// What is served at a path.
 struct Route {
     path: &'static str,
-    answer: fn(&Site, &HeaderMap) -> Response<Content>,
+    answer: fn(&Site, &HeaderMap) -> Response<ResponseBody>,
     /// Whether it is for programs, which may use any name for this host, such as that of a service or a pod.
     any_host: bool,
 }
@@ -46,7 +46,7 @@ const ROUTES: [Route; 6] = [
 /// What is served, and under which names of this host.
 #[derive(Debug)]
 pub(super) struct Site {
-    snapshots: watch::Receiver<Arc<Snapshot>>,
+    snapshots: watch::Receiver<Arc<StatusSnapshot>>,
     vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
     hosts: Vec<String>,
     streams: Arc<Semaphore>,
@@ -56,7 +56,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(
-        snapshots: watch::Receiver<Arc<Snapshot>>,
+        snapshots: watch::Receiver<Arc<StatusSnapshot>>,
         vitals: watch::Receiver<Option<(Stamp, Vitals)>>,
         hosts: Vec<String>,
         clock: Clock,
@@ -72,7 +72,7 @@ impl Site {
     }
 
     /// Answers a request. Its body is not read.
-    pub(super) fn answer<B>(&self, request: &Request<B>) -> Response<Content> {
+    pub(super) fn answer<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
         let mut answer = self.choose(request);
         let secure = [
             (header::CONTENT_SECURITY_POLICY, self.policy.clone()),
@@ -90,7 +90,7 @@ impl Site {
         answer
     }
 
-    fn choose<B>(&self, request: &Request<B>) -> Response<Content> {
+    fn choose<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
         let uri = request.uri();
         if uri.path_and_query().is_some_and(|path| path.as_str().len() > PATH_MAX) {
             return plain(StatusCode::URI_TOO_LONG, "this path is too long\n");
@@ -116,8 +116,8 @@ impl Site {
             Method::GET => (route.answer)(self, request.headers()),
             Method::HEAD => {
                 let mut answer = (route.answer)(self, request.headers());
-                if matches!(answer.body(), Content::Events(_)) {
-                    *answer.body_mut() = Content::Whole(None);
+                if matches!(answer.body(), ResponseBody::Events(_)) {
+                    *answer.body_mut() = ResponseBody::Whole(None);
                 }
                 answer
             }
@@ -129,19 +129,19 @@ impl Site {
         }
     }
 
-    fn page(&self, _: &HeaderMap) -> Response<Content> {
+    fn page(&self, _: &HeaderMap) -> Response<ResponseBody> {
         let snapshot = Arc::clone(&self.snapshots.borrow());
         let now_ns = self.clock.now().wall_ns();
         let page = snapshot.page(now_ns);
         whole(StatusCode::OK, "text/html; charset=utf-8", page)
     }
 
-    fn document(&self, _: &HeaderMap) -> Response<Content> {
+    fn document(&self, _: &HeaderMap) -> Response<ResponseBody> {
         let document = self.snapshots.borrow().document();
         whole(StatusCode::OK, "application/json", document)
     }
 
-    fn metrics(&self, headers: &HeaderMap) -> Response<Content> {
+    fn metrics(&self, headers: &HeaderMap) -> Response<ResponseBody> {
         let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
         let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));
         let ready = self.vital(vitals::readiness).is_ok();
@@ -149,11 +149,11 @@ impl Site {
         whole(StatusCode::OK, format.content_type(), snapshot.metrics(format, ready))
     }
 
-    fn health(&self, _: &HeaderMap) -> Response<Content> {
+    fn health(&self, _: &HeaderMap) -> Response<ResponseBody> {
         probe_response(self.vital(vitals::health))
     }
 
-    fn readiness(&self, _: &HeaderMap) -> Response<Content> {
+    fn readiness(&self, _: &HeaderMap) -> Response<ResponseBody> {
         probe_response(self.vital(vitals::readiness))
     }
 
@@ -164,13 +164,13 @@ impl Site {
         say(last.as_ref().map(|(_, vitals)| vitals), age)
     }
 
-    fn events(&self, _: &HeaderMap) -> Response<Content> {
+    fn events(&self, _: &HeaderMap) -> Response<ResponseBody> {
         let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
             let mut answer = plain(StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n");
             answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
             return answer;
         };
-        let mut answer = Response::new(Content::events(self.snapshots.clone(), permit));
+        let mut answer = Response::new(ResponseBody::events(self.snapshots.clone(), permit));
         answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         answer
     }
@@ -184,19 +184,19 @@ fn is_of_a_browser(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the answer to a probe.
-fn probe_response(result: Result<(), String>) -> Response<Content> {
+fn probe_response(result: Result<(), String>) -> Response<ResponseBody> {
     match result {
         Ok(()) => plain(StatusCode::OK, "ok\n"),
         Err(why) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }
 }
 
-fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Content> {
+fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
     whole(status, TEXT, text)
 }
 
-fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Content> {
-    let mut answer = Response::new(Content::Whole(Some(body.into())));
+fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<ResponseBody> {
+    let mut answer = Response::new(ResponseBody::Whole(Some(body.into())));
     *answer.status_mut() = status;
     answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     answer

@@ -11,9 +11,9 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::present::served::Served;
-use crate::report::exposition::Format;
-use crate::status::metrics;
+use crate::present::report::exposition::Format;
+use crate::present::served::StatusDocument;
+use crate::present::status::metrics;
 
 /// After this time without news, a comment shows that the connection still works.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
@@ -24,15 +24,15 @@ const RETRY: &str = "retry: 2000\n\n";
 
 /// The data to show after an epoch. Each format is written once, and only on request.
 #[derive(Debug, Default)]
-pub(super) struct Snapshot {
-    served: Served,
+pub(super) struct StatusSnapshot {
+    served: StatusDocument,
     document: OnceLock<Bytes>,
     event: OnceLock<Bytes>,
     metrics: [OnceLock<String>; 2],
 }
 
-impl Snapshot {
-    pub(super) fn new(served: Served) -> Self {
+impl StatusSnapshot {
+    pub(super) fn new(served: StatusDocument) -> Self {
         Self { served, ..Self::default() }
     }
 
@@ -71,18 +71,18 @@ impl Snapshot {
 
 /// The body of an answer.
 #[derive(Debug)]
-pub(super) enum Content {
+pub(super) enum ResponseBody {
     /// A complete body.
     Whole(Option<Bytes>),
     /// A stream of snapshots.
     Events(mpsc::Receiver<Bytes>),
 }
 
-impl Content {
+impl ResponseBody {
     /// Sends each snapshot from now on. At most one snapshot waits for a slow client, which misses those in
     /// between.
     pub(super) fn events(
-        mut snapshots: watch::Receiver<Arc<Snapshot>>,
+        mut snapshots: watch::Receiver<Arc<StatusSnapshot>>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(1);
@@ -114,7 +114,7 @@ impl Content {
     }
 }
 
-impl Body for Content {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 

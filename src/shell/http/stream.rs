@@ -11,31 +11,31 @@ use tokio::time::{Sleep, sleep};
 
 /// A connection that fails if its client accepts no data for too long.
 #[derive(Debug)]
-pub(super) struct Deadlined {
+pub(super) struct WriteTimeoutStream {
     stream: TcpStream,
     limit: Duration,
     /// Runs while a write is pending.
-    patience: Option<Pin<Box<Sleep>>>,
+    timeout: Option<Pin<Box<Sleep>>>,
 }
 
-impl Deadlined {
+impl WriteTimeoutStream {
     pub(super) fn new(stream: TcpStream, limit: Duration) -> Self {
-        Self { stream, limit, patience: None }
+        Self { stream, limit, timeout: None }
     }
 
     /// Returns the result of a write, or an error if it has been pending for too long.
     fn judge<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.patience = None;
+            self.timeout = None;
             return written;
         }
-        let patience = self.patience.get_or_insert_with(|| Box::pin(sleep(self.limit)));
-        ready!(patience.as_mut().poll(context));
+        let timeout = self.timeout.get_or_insert_with(|| Box::pin(sleep(self.limit)));
+        ready!(timeout.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl AsyncRead for Deadlined {
+impl AsyncRead for WriteTimeoutStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -45,7 +45,7 @@ impl AsyncRead for Deadlined {
     }
 }
 
-impl AsyncWrite for Deadlined {
+impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write(context, bytes);

@@ -6,7 +6,7 @@ use async_nats::{Client, Message};
 use futures_util::StreamExt;
 use tokio::time::timeout;
 
-use super::request::Request;
+use super::request::OpenRequest;
 use crate::tools::doctor::Operation;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 
@@ -43,5 +43,5 @@ pub(crate) async fn is_admin(client: &Client) -> bool {
 }
 
 async fn ask(client: &Client, subject: &str) -> Option<Message> {
-    Request::new(subject, "").send(client).await.ok()?.next().await
+    OpenRequest::new(subject, "").send(client).await.ok()?.next().await
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{interval, sleep};
 
-use super::connect::Roamer;
+use super::connect::FailoverHandle;
 use crate::decide::open_alert::OpenAlert;
 
 /// How long to wait if somebody subscribes to the request and does not answer.
@@ -26,12 +26,12 @@ pub(crate) enum NoAnswer {
 }
 
 /// Returns the critical alerts of the watchers under this prefix.
-pub(crate) async fn critical_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
+pub(crate) async fn critical_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
     Ok(open_alerts(link, prefix).await?.into_iter().filter(OpenAlert::is_critical).collect())
 }
 
 /// Returns all open alerts of the watchers under this prefix.
-pub(crate) async fn open_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
+pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
     #[derive(Deserialize)]
     struct Reply {
         alerts: Vec<OpenAlert>,
@@ -42,7 +42,7 @@ pub(crate) async fn open_alerts(link: &Roamer, prefix: &str) -> Result<Vec<OpenA
 
 /// Returns the first reply that is a `T`.
 pub(super) async fn ask<T: DeserializeOwned>(
-    link: &Roamer,
+    link: &FailoverHandle,
     subject: String,
     body: Bytes,
 ) -> Result<T, NoAnswer> {

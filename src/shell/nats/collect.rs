@@ -26,14 +26,14 @@ pub use capture::Capture;
 pub use diagnose_access::{Access, Trouble};
 pub use transport::{Incoming, NatsTransport, Subscription, Transport};
 
-use crate::daemon::LossKind;
-use crate::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
 use crate::shell::clock::Clock;
-use crate::shell::connect::{Link, LinkEvent};
-use crate::stamp::Stamp;
-use backlog::Backlog;
+use crate::shell::nats::connect::{Link, LinkEvent};
+use crate::watcher::daemon::LossKind;
+use backlog::MessageBuffer;
 use permissions::{Permission, Permissions, SUBSCRIPTIONS};
-use reply::Token;
+use reply::InboxToken;
 
 /// The request of every epoch.
 pub(crate) const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
@@ -88,7 +88,7 @@ pub struct Collector<P = NatsTransport> {
     clock: Clock,
     options: CollectorOptions,
     permissions: Permissions,
-    backlog: Backlog,
+    backlog: MessageBuffer,
     news: VecDeque<LinkEvent>,
     /// How many connection events were dropped because `news` was full.
     news_dropped: u64,
@@ -141,7 +141,7 @@ impl<P: Transport> Collector<P> {
             clock,
             options,
             permissions: Permissions::default(),
-            backlog: Backlog::default(),
+            backlog: MessageBuffer::default(),
             news: VecDeque::new(),
             news_dropped: 0,
             unsent: 0,
@@ -283,7 +283,7 @@ impl<P: Transport> Collector<P> {
 
     /// Takes in what has already arrived. Call this after waiting for something else.
     pub fn drain(&mut self) {
-        for _ in 0..crate::epoch::REPLIES_MAX {
+        for _ in 0..crate::observe::epoch::REPLIES_MAX {
             let Some(incoming) = self.transport.ready() else { return };
             self.keep(incoming);
         }
@@ -330,8 +330,8 @@ impl<P: Transport> Collector<P> {
         let now = self.clock.now();
         let asking = async {
             let inbox = self.transport.inbox().to_owned();
-            let statsz = || Token::Statsz(number).subject(&inbox);
-            let mut sent = self.transport.ask(PING_JSZ, "", Token::Jsz(number).subject(&inbox)).await;
+            let statsz = || InboxToken::Statsz(number).subject(&inbox);
+            let mut sent = self.transport.ask(PING_JSZ, "", InboxToken::Jsz(number).subject(&inbox)).await;
             let server = if learning { self.transport.server_id() } else { String::new() };
             if !server.is_empty() && self.permissions.may(Permission::OwnStatsz, now) {
                 sent &= self.transport.ask(&format!("$SYS.REQ.SERVER.{server}.STATSZ"), "", statsz()).await;
@@ -381,7 +381,7 @@ impl<P: Transport> Collector<P> {
         let overslept = self.clock.instant(self.clock.now()).duration_since(wake) > OVERSLEPT;
         if overslept {
             let until = self.clock.instant(self.clock.now().plus(GRACE));
-            for _ in 0..crate::epoch::REPLIES_MAX {
+            for _ in 0..crate::observe::epoch::REPLIES_MAX {
                 let Ok(incoming) = timeout_at(until, self.transport.next()).await else { break };
                 self.receive(open, self.clock.now(), incoming);
             }
@@ -433,16 +433,18 @@ impl<P: Transport> Collector<P> {
     fn hear_reply(&mut self, open: &mut Open, now: Stamp, message: &Message) {
         let payload = &message.payload[..];
         let heard = match (reply::token(&message.subject, self.transport.inbox()), message.status) {
-            (Some(Token::Jsz(epoch)), Some(StatusCode::NO_RESPONDERS)) => EpochInput::NoResponders { epoch },
-            (Some(Token::Statsz(_)), Some(StatusCode::NO_RESPONDERS)) => return,
+            (Some(InboxToken::Jsz(epoch)), Some(StatusCode::NO_RESPONDERS)) => {
+                EpochInput::NoResponders { epoch }
+            }
+            (Some(InboxToken::Statsz(_)), Some(StatusCode::NO_RESPONDERS)) => return,
             (None, _) | (_, Some(_)) => EpochInput::Unexpected,
-            (Some(Token::Jsz(epoch)), None) => {
+            (Some(InboxToken::Jsz(epoch)), None) => {
                 if self.options.raw && epoch == open.number {
                     self.capture.jsz(payload);
                 }
                 EpochInput::Jsz { epoch, payload }
             }
-            (Some(Token::Statsz(epoch)), None) => {
+            (Some(InboxToken::Statsz(epoch)), None) => {
                 if self.options.raw && epoch == open.number {
                     self.capture.statsz(payload);
                 }

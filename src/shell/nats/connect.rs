@@ -15,11 +15,11 @@ mod diagnose;
 mod dial;
 mod discovery;
 mod event;
+mod failover_handle;
 mod home;
 mod identity;
 mod inbox;
 mod port;
-mod roam;
 mod servers;
 mod servers_file;
 mod tls;
@@ -27,15 +27,15 @@ mod trust;
 
 pub use event::{LinkEvent, Operation};
 
-use crate::epoch::REPLIES_MAX;
-use crate::shell::config::ConnectConfig;
+use crate::observe::epoch::REPLIES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::ConnectConfig;
 use dial::Dialer;
-use event::{State, Watcher};
-use identity::Identity;
+use event::{ConnectionMonitor, ConnectionState};
+pub(crate) use failover_handle::FailoverHandle;
+use identity::LoginSource;
 pub use identity::jwt_user;
-pub(crate) use roam::Roamer;
-use servers::Loss;
+use servers::DisconnectReason;
 use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
 
@@ -75,7 +75,7 @@ pub struct Link {
     /// The events of the connection; the first one is `Connected`. When nobody reads them, events are
     /// dropped.
     pub events: mpsc::Receiver<LinkEvent>,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
     /// Tells background tasks when `events` is dropped.
     sender: mpsc::Sender<LinkEvent>,
 }
@@ -100,16 +100,19 @@ impl Link {
 
     /// Leaves a server that is about to stop, if another one is known. Returns whether it did.
     pub(crate) async fn leave(&self) -> bool {
-        self.roamer().leave(Loss::LameDuck, None).await
+        self.failover_handle().leave(DisconnectReason::LameDuck, None).await
     }
 
-    pub(crate) fn roamer(&self) -> Roamer {
-        Roamer { client: self.client.clone(), state: Arc::clone(&self.state) }
+    pub(crate) fn failover_handle(&self) -> FailoverHandle {
+        FailoverHandle { client: self.client.clone(), state: Arc::clone(&self.state) }
     }
 
     /// Runs a task in the background until the events of the link are dropped.
-    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(&self, task: impl FnOnce(Roamer) -> F) {
-        let (sender, task) = (self.sender.clone(), task(self.roamer()));
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        task: impl FnOnce(FailoverHandle) -> F,
+    ) {
+        let (sender, task) = (self.sender.clone(), task(self.failover_handle()));
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
@@ -120,7 +123,7 @@ impl Link {
 
     /// Makes the link outlive its server for good: it learns of servers that join, and leaves lame ducks.
     pub(crate) fn tend(&self) {
-        self.spawn(|roamer| async move { roamer.tend().await });
+        self.spawn(|failover_handle| async move { failover_handle.tend().await });
     }
 }
 
@@ -136,7 +139,7 @@ pub(crate) async fn connect_subscriber(
         link.tend();
     }
     let subject = format!("{prefix}.heartbeat");
-    link.spawn(|roamer| async move { roamer.follow_heartbeats(subject).await });
+    link.spawn(|failover_handle| async move { failover_handle.follow_heartbeats(subject).await });
     Ok(link)
 }
 
@@ -162,7 +165,7 @@ pub(crate) async fn connect_reporting(
     }
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
-        let failure = match round_with_inbox(&dialer, patience(config, retry, attempt)).await {
+        let failure = match round_with_inbox(&dialer, connect_timeout(config, retry, attempt)).await {
             Ok((link, passed_over)) => {
                 let server = address_of(&link.client);
                 match passed_over {
@@ -175,8 +178,8 @@ pub(crate) async fn connect_reporting(
                 }
                 if retry == Retry::Forever {
                     link.tend();
-                    link.spawn(|roamer| async move { roamer.warn_of_no_failover().await });
-                    link.spawn(|roamer| async move { roamer.forget_retired().await });
+                    link.spawn(|failover_handle| async move { failover_handle.warn_of_no_failover().await });
+                    link.spawn(|failover_handle| async move { failover_handle.forget_retired().await });
                 }
                 return Ok(link);
             }
@@ -211,7 +214,7 @@ pub(crate) fn pause(attempt: usize, refused: bool) -> Duration {
 
 /// The time limit of an attempt to connect.
 #[derive(Clone, Copy, Debug)]
-enum Patience {
+enum ConnectTimeout {
     /// For one server, however many addresses it has.
     Server(Duration),
     /// For each address of a server, now and at every reconnect.
@@ -219,61 +222,68 @@ enum Patience {
 }
 
 /// Returns the time limit of this attempt. The first attempt is number 2.
-fn patience(config: &ConnectConfig, retry: Retry, attempt: usize) -> Patience {
+fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> ConnectTimeout {
     match retry {
         Retry::Once => {
             let servers = u32::try_from(config.servers.len()).unwrap_or(u32::MAX).max(1);
-            Patience::Server(config.timeout / servers)
+            ConnectTimeout::Server(config.timeout / servers)
         }
         Retry::Forever => {
             let doublings = u32::try_from(attempt.saturating_sub(2)).unwrap_or(u32::MAX).min(10);
-            Patience::Address((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
+            ConnectTimeout::Address((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
         }
     }
 }
 
 /// Does a [`round`], and another one if the login turns out to need the shipped inbox. A client keeps the inbox
 /// that it was made with.
-async fn round_with_inbox(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
-    let (mut link, passed_over) = round(dialer, patience).await?;
+async fn round_with_inbox(
+    dialer: &Dialer,
+    connect_timeout: ConnectTimeout,
+) -> Result<(Link, Option<Failure>), Failure> {
+    let (mut link, passed_over) = round(dialer, connect_timeout).await?;
     let Some(found) = dialer.config.inbox_to_find() else { return Ok((link, passed_over)) };
     let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else { return Ok((link, passed_over)) };
     found.set(needs_shipped).ok();
     if needs_shipped {
         tracing::debug!(inbox = dialer.config.inbox(), "the usual inbox is refused; connecting again");
         let mut dialer = dialer.clone();
-        Arc::make_mut(&mut dialer.config).preferred = link.roamer().address();
-        link = round(&dialer, patience).await?.0;
+        Arc::make_mut(&mut dialer.config).preferred = link.failover_handle().address();
+        link = round(&dialer, connect_timeout).await?.0;
     }
     Ok((link, passed_over))
 }
 
 /// Tries every server once. Returns the link, and why the servers before it failed.
-async fn round(dialer: &Dialer, patience: Patience) -> Result<(Link, Option<Failure>), Failure> {
+async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
-    let Some(link) = first_to_admit(dialer, patience, &mut failures).await else {
+    let Some(link) = first_to_admit(dialer, connect_timeout, &mut failures).await else {
         return Err(diagnose::most_telling(failures));
     };
     // A client that has lost the server again takes no commands.
     let advertised = link.client.server_info().connect_urls;
-    timeout(ANSWER_MAX, link.roamer().learn(&advertised)).await.ok();
+    timeout(ANSWER_MAX, link.failover_handle().learn(&advertised)).await.ok();
     Ok((link, (!failures.is_empty()).then(|| diagnose::most_telling(failures))))
 }
 
 /// Tries the configured servers in their order, and then the remembered ones side by side, because many of
 /// those may be gone.
-async fn first_to_admit(dialer: &Dialer, patience: Patience, failures: &mut Vec<Failure>) -> Option<Link> {
+async fn first_to_admit(
+    dialer: &Dialer,
+    connect_timeout: ConnectTimeout,
+    failures: &mut Vec<Failure>,
+) -> Option<Link> {
     let ConnectConfig { servers, preferred, .. } = &*dialer.config;
     let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
     for server in preferred.iter().chain(others) {
-        match log_in(dialer, server, patience).await {
+        match log_in(dialer, server, connect_timeout).await {
             Ok(link) => return Some(link),
             Err(failure) => failures.push(failure),
         }
     }
     let mut attempts = FuturesUnordered::new();
     for server in dialer.remembered() {
-        attempts.push(log_in(dialer, server, patience));
+        attempts.push(log_in(dialer, server, connect_timeout));
     }
     while let Some(outcome) = attempts.next().await {
         match outcome {
@@ -285,15 +295,19 @@ async fn first_to_admit(dialer: &Dialer, patience: Patience, failures: &mut Vec<
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.
-async fn log_in(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Result<Link, Failure> {
-    let refusal = match attempt(dialer, server, patience).await {
+async fn log_in(
+    dialer: &Dialer,
+    server: &ServerAddr,
+    connect_timeout: ConnectTimeout,
+) -> Result<Link, Failure> {
+    let refusal = match attempt(dialer, server, connect_timeout).await {
         Err(failure) if failure.kind() == FailureKind::Credentials => failure,
         outcome => return outcome,
     };
     for other in &dialer.config.other_logins {
         let mut dialer = dialer.clone();
-        dialer.identity = Identity { auth: other.auth.clone(), token: other.token.clone() };
-        if let Ok(link) = attempt(&dialer, server, patience).await {
+        dialer.identity = LoginSource { auth: other.auth.clone(), token: other.token.clone() };
+        if let Ok(link) = attempt(&dialer, server, connect_timeout).await {
             tracing::warn!(hint = other.hint, "{}logged in only {}", dialer.config.role.prefix(), other.how);
             return Ok(link);
         }
@@ -305,9 +319,13 @@ async fn log_in(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Res
 ///
 /// Servers are tried one at a time: an attempt at several returns one error, without saying which server it
 /// is from.
-async fn attempt(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Result<Link, Failure> {
+async fn attempt(
+    dialer: &Dialer,
+    server: &ServerAddr,
+    connect_timeout: ConnectTimeout,
+) -> Result<Link, Failure> {
     let config = &*dialer.config;
-    let (Patience::Server(limit) | Patience::Address(limit)) = patience;
+    let (ConnectTimeout::Server(limit) | ConnectTimeout::Address(limit)) = connect_timeout;
     let addresses: Vec<SocketAddr> = match timeout(limit, server.socket_addrs()).await {
         Ok(Ok(addresses)) => addresses.collect(),
         Ok(Err(error)) => return Err(diagnose::unknown_host(server, &error)),
@@ -315,13 +333,13 @@ async fn attempt(dialer: &Dialer, server: &ServerAddr, patience: Patience) -> Re
     };
     // The client's timeout is for one address. An address that drops packets must leave time for the next.
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let (each, share) = match patience {
-        Patience::Server(share) => (share / count, share),
-        Patience::Address(each) => (each, each * count),
+    let (each, share) = match connect_timeout {
+        ConnectTimeout::Server(share) => (share / count, share),
+        ConnectTimeout::Address(each) => (each, each * count),
     };
     let dialer = dialer.within(each);
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
-    let watcher = Watcher::new(sender.clone(), dialer.clone());
+    let watcher = ConnectionMonitor::new(sender.clone(), dialer.clone());
     let connecting = timeout(share, options(&dialer, &watcher).connect(server.clone()));
     let asking = async {
         match addresses.first().filter(|_| !server.is_websocket()) {
@@ -364,7 +382,7 @@ async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[Socke
     None
 }
 
-fn options(dialer: &Dialer, watcher: &Watcher) -> ConnectOptions {
+fn options(dialer: &Dialer, watcher: &ConnectionMonitor) -> ConnectOptions {
     let config = &dialer.config;
     let (on_event, on_loss) = (watcher.clone(), watcher.clone());
     dialer
@@ -392,7 +410,7 @@ fn address_of(client: &Client) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{ConnectFlags, Env};
+    use crate::shell::nats::config::{ConnectFlags, Env};
 
     #[test]
     fn a_watcher_waits_longer_for_servers_from_try_to_try_and_a_single_look_shares_its_time() {
@@ -400,8 +418,8 @@ mod tests {
         let config = |servers| ConnectConfig::resolve(&flags(servers), &Env::default());
         let config = config("a,b").expect("a configuration");
         let millis = |retry| {
-            [2, 3, 4, 99].map(|attempt| match patience(&config, retry, attempt) {
-                Patience::Server(limit) | Patience::Address(limit) => limit.as_millis(),
+            [2, 3, 4, 99].map(|attempt| match connect_timeout(&config, retry, attempt) {
+                ConnectTimeout::Server(limit) | ConnectTimeout::Address(limit) => limit.as_millis(),
             })
         };
         assert_eq!(millis(Retry::Forever), [2_000, 4_000, 5_000, 5_000]);

@@ -12,12 +12,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::request::Request;
+use super::request::OpenRequest;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::{Ended, EpochData, ServerKey};
 use crate::observe::wire::Row;
 use crate::shell::nats::collect::PING_JSZ;
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 
 /// A leader hears a live peer every second.
 const IN_CONTACT: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// How much of its meta group answers through the connected server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum GroupReachability {
     All,
     Majority,
     /// A majority, but not a peer that the leader hears.
@@ -39,7 +39,7 @@ enum Reach {
     Nobody,
 }
 
-impl Reach {
+impl GroupReachability {
     /// Returns `None` if the epoch failed, or the connected server did not answer as a member.
     fn of(epoch: &EpochData) -> Option<Self> {
         if epoch.heard == 0 && matches!(epoch.ended, Ended::Deadline | Ended::Quiet) {
@@ -65,7 +65,7 @@ impl Reach {
 /// The search for a better server. No epoch waits for it.
 #[derive(Debug)]
 pub(super) struct Failover {
-    roamer: Roamer,
+    failover_handle: FailoverHandle,
     /// When to search next, and the backoff after that.
     due: Option<(Stamp, Duration)>,
     search: JoinSet<bool>,
@@ -73,8 +73,8 @@ pub(super) struct Failover {
 }
 
 impl Failover {
-    pub(super) fn new(roamer: Roamer) -> Self {
-        Self { roamer, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
+    pub(super) fn new(failover_handle: FailoverHandle) -> Self {
+        Self { failover_handle, due: None, search: JoinSet::new(), majority: watch::Sender::default() }
     }
 
     /// The ids of the servers that answer while they are a majority but not all; otherwise none.
@@ -83,7 +83,7 @@ impl Failover {
     }
 
     pub(super) fn address(&self) -> Option<ServerAddr> {
-        self.roamer.address()
+        self.failover_handle.address()
     }
 
     /// Whether the last epoch gave a reason to move.
@@ -92,19 +92,19 @@ impl Failover {
     }
 
     pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
-        let reach = Reach::of(epoch);
+        let reach = GroupReachability::of(epoch);
         let mut ids = BTreeSet::new();
-        if matches!(reach, Some(Reach::Majority | Reach::LessThanTheLeader)) {
+        if matches!(reach, Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader)) {
             ids.extend(epoch.replies.iter().map(|reply| reply.server.id.to_string()));
         }
         if *self.majority.borrow() != ids {
             self.majority.send_replace(ids);
         }
         let delay = match reach {
-            Some(Reach::Minority | Reach::Nobody) => Duration::ZERO,
+            Some(GroupReachability::Minority | GroupReachability::Nobody) => Duration::ZERO,
             // Until then, a peer that has crashed looks the same.
-            Some(Reach::LessThanTheLeader) => IN_CONTACT,
-            Some(Reach::All | Reach::Majority) | None => {
+            Some(GroupReachability::LessThanTheLeader) => IN_CONTACT,
+            Some(GroupReachability::All | GroupReachability::Majority) | None => {
                 self.due = None;
                 return;
             }
@@ -128,8 +128,10 @@ impl Failover {
     fn begin_search(&mut self, now: Stamp) {
         let Some((_, backoff)) = self.due.filter(|_| self.search.is_empty()) else { return };
         self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
-        let (roamer, here) = (self.roamer.clone(), self.roamer.client.clone());
-        self.search.spawn(async move { roamer.move_if(move |there| hears_more(there, here.clone())).await });
+        let (failover_handle, here) = (self.failover_handle.clone(), self.failover_handle.client.clone());
+        self.search.spawn(async move {
+            failover_handle.move_if(move |there| hears_more(there, here.clone())).await
+        });
     }
 }
 
@@ -139,14 +141,14 @@ async fn hears_more(there: Client, here: Client) -> bool {
 }
 
 /// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
-pub(crate) async fn return_home(roamer: Roamer) {
+pub(crate) async fn return_home(failover_handle: FailoverHandle) {
     let hears_as_much = async |there: Client, here: Client| matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there >= here.max(2));
-    roamer.return_home(hears_as_much).await;
+    failover_handle.return_home(hears_as_much).await;
 }
 
 async fn replies(client: &Client) -> Option<usize> {
     // The same form as the inbox of an epoch, which permissions allow.
     let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-    let replies = Request { inbox, ..Request::new(PING_JSZ, "") }.send(client).await.ok()?;
+    let replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
     Some(replies.take_until(sleep(REPLIES_WITHIN)).count().await)
 }

@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::connect::Roamer;
-use super::request::Request;
+use super::connect::FailoverHandle;
+use super::request::OpenRequest;
 use crate::base::name::Name;
-use crate::diagnosis::{Question, Replies};
+use crate::base::stamp::Stamp;
+use crate::decide::diagnosis::{Question, Replies};
 use crate::pipeline::FollowUp;
 use crate::shell::clock::Clock;
-use crate::stamp::Stamp;
 
 /// How long to wait for the replies to a question.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl AnswerLog {
 pub struct FollowUpTask {
     client: Client,
     /// The link of the client, if it is known.
-    link: Option<Roamer>,
+    link: Option<FailoverHandle>,
     follow_up: Option<FollowUp>,
     replies: Replies,
     /// One task per question. Dropping this ends them.
@@ -82,7 +82,7 @@ impl FollowUpTask {
     }
 
     /// Creates a task that asks over this link, and can reach a server without routes at its own address.
-    pub(crate) fn on(link: Roamer) -> Self {
+    pub(crate) fn on(link: FailoverHandle) -> Self {
         let client = link.client.clone();
         Self { link: Some(link), ..Self::new(client) }
     }
@@ -138,7 +138,12 @@ impl FollowUpTask {
     }
 }
 
-async fn put(client: &Client, link: Option<&Roamer>, question: &Question, answering: usize) -> Answers {
+async fn put(
+    client: &Client,
+    link: Option<&FailoverHandle>,
+    question: &Question,
+    answering: usize,
+) -> Answers {
     let wanted = match question {
         Question::Health(_) => 1,
         Question::Raft => answering.clamp(1, REPLIES_MAX),
@@ -168,8 +173,8 @@ async fn put(client: &Client, link: Option<&Roamer>, question: &Question, answer
 }
 
 /// Returns when the server refuses a request on this subject, which would otherwise end by its timeout.
-async fn refusal(link: Option<&Roamer>, subject: String) {
-    if let Some(mut refusals) = link.map(Roamer::refusals) {
+async fn refusal(link: Option<&FailoverHandle>, subject: String) {
+    if let Some(mut refusals) = link.map(FailoverHandle::refusals) {
         while let Ok(refused) = refusals.recv().await {
             if refused == subject {
                 return;
@@ -180,7 +185,7 @@ async fn refusal(link: Option<&Roamer>, subject: String) {
 }
 
 /// Asks the server at each other known address about itself. Its name and its run are in the reply.
-async fn ask_directly(link: &Roamer, heard: &mut Answers) {
+async fn ask_directly(link: &FailoverHandle, heard: &mut Answers) {
     let (sender, mut received) = mpsc::channel(REPLIES_MAX);
     let visiting = link.visit_others(move |there| {
         let sender = sender.clone();
@@ -208,7 +213,7 @@ async fn exchange(
     wanted: usize,
     heard: &mut Answers,
 ) {
-    let replies = match Request::new(question.subject(), payload).send(client).await {
+    let replies = match OpenRequest::new(question.subject(), payload).send(client).await {
         Ok(replies) => replies,
         Err(error) => return tracing::debug!(error, ?question, "could not be asked"),
     };

@@ -8,13 +8,13 @@ use flate2::read::GzDecoder;
 use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 
-use super::census::aside;
-use super::connect::Roamer;
-use super::request::Request;
+use super::asset_snapshot::run_blocking;
+use super::connect::FailoverHandle;
+use super::request::OpenRequest;
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
 use crate::decide::impact::{HealthAnswer, HealthAnswers, HealthRound};
-use crate::observe::census::{Census, Envelope, Gateways, HealthCheck, Target};
+use crate::observe::asset_snapshot::{ApiReply, AssetSnapshot, Gateways, HealthCheck, TargetServer};
 use crate::shell::clock::Clock;
 
 /// How many servers are asked at once. Their replies together must stay below `max_pending`.
@@ -24,24 +24,29 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// A reply of up to this many bytes is not worth another thread.
 const SMALL: usize = 1 << 10;
 
-/// Adds the health checks of these servers to a census.
-pub(crate) async fn add_to(link: &Roamer, census: &mut Census, targets: &[Target], limit: Duration) {
+/// Adds the health checks of these servers to a snapshot.
+pub(crate) async fn add_to(
+    link: &FailoverHandle,
+    snapshot: &mut AssetSnapshot,
+    targets: &[TargetServer],
+    limit: Duration,
+) {
     let checks = of_each(targets, |target| check(link, target, limit)).await;
     for (target, check) in targets.iter().zip(checks) {
-        census.faults.add_check(target.peer, check);
+        snapshot.faults.add_check(target.peer, check);
     }
 }
 
 /// Carries out a watcher's round. Its connection is new each time, which shows whether the watcher can still open
 /// one, and a large reply then cannot cost it the connection of the epochs.
 pub(super) async fn round(
-    observing: &Roamer,
+    observing: &FailoverHandle,
     round: &HealthRound,
     clock: Clock,
     limit: Duration,
 ) -> HealthAnswers {
     let link = observing.beside("inventory").await.map_err(|failure| failure.to_string())?;
-    let link = &link.roamer();
+    let link = &link.failover_handle();
     let answers = of_each(&round.targets, |target| async move {
         let began = clock.now();
         let check = lasting(link, target, limit).await;
@@ -52,15 +57,19 @@ pub(super) async fn round(
 
 /// Asks all these servers, and returns the results in the same order.
 pub(crate) async fn of_each<'a, F: Future>(
-    targets: &'a [Target],
-    ask: impl FnMut(&'a Target) -> F,
+    targets: &'a [TargetServer],
+    ask: impl FnMut(&'a TargetServer) -> F,
 ) -> Vec<F::Output> {
     let asked: Vec<F> = targets.iter().map(ask).collect();
     stream::iter(asked).buffered(AT_ONCE).collect().await
 }
 
 /// Returns the health check of a server without the complaints that pass within a second.
-pub(crate) async fn lasting(link: &Roamer, target: &Target, limit: Duration) -> Result<HealthCheck, String> {
+pub(crate) async fn lasting(
+    link: &FailoverHandle,
+    target: &TargetServer,
+    limit: Duration,
+) -> Result<HealthCheck, String> {
     let first = check(link, target, limit).await?;
     if !first.needs_repeating() {
         return Ok(first);
@@ -72,7 +81,7 @@ pub(crate) async fn lasting(link: &Roamer, target: &Target, limit: Duration) -> 
     })
 }
 
-async fn check(link: &Roamer, target: &Target, limit: Duration) -> Result<HealthCheck, String> {
+async fn check(link: &FailoverHandle, target: &TargetServer, limit: Duration) -> Result<HealthCheck, String> {
     if !target.has_harmless_health_check() {
         return Err("servers before 2.11.5 are not asked for their health".to_owned());
     }
@@ -90,7 +99,7 @@ async fn check(link: &Roamer, target: &Target, limit: Duration) -> Result<Health
 
 /// A reply names every replica at worst, and a server closes a leaf link over which a message above its
 /// `max_payload` arrives.
-async fn fits_the_way(link: &Roamer, target: &Target) -> Result<(), String> {
+async fn fits_the_way(link: &FailoverHandle, target: &TargetServer) -> Result<(), String> {
     let own = link.client.server_info();
     let is_near = own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
@@ -98,7 +107,7 @@ async fn fits_the_way(link: &Roamer, target: &Target) -> Result<(), String> {
         return Ok(());
     }
     let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-    match ask(link, subject, "{}", |json| Envelope::<Gateways>::read(json)).await {
+    match ask(link, subject, "{}", |json| ApiReply::<Gateways>::read(json)).await {
         Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
         Ok(_) | Err(_) => Err(format!(
             "a reply above max_payload ({}) would cut a leaf link",
@@ -109,14 +118,14 @@ async fn fits_the_way(link: &Roamer, target: &Target) -> Result<(), String> {
 
 /// Returns the first reply to a request, decoded.
 async fn ask<T: Send + 'static>(
-    link: &Roamer,
+    link: &FailoverHandle,
     subject: String,
     payload: &'static str,
     decode: impl FnOnce(&mut dyn Read) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let (mut refusals, mut headers) = (link.refusals(), HeaderMap::new());
     headers.insert("Accept-Encoding", "gzip");
-    let request = Request { headers: Some(headers), ..Request::new(subject.clone(), payload) };
+    let request = OpenRequest { headers: Some(headers), ..OpenRequest::new(subject.clone(), payload) };
     let mut replies = request.send(&link.client).await?;
     let reply = loop {
         tokio::select! {
@@ -136,5 +145,5 @@ async fn ask<T: Send + 'static>(
             decode(&mut &*reply.payload)
         }
     };
-    if is_small { decode() } else { aside(decode).await }
+    if is_small { decode() } else { run_blocking(decode).await }
 }

@@ -8,14 +8,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
-use super::census::{self, aside};
+use super::asset_snapshot::{self, run_blocking};
 use super::config::ConnectConfig;
-use super::connect::{Link, Retry, Roamer, connect};
+use super::connect::{FailoverHandle, Link, Retry, connect};
 use super::health;
-use crate::alert::AlertTable;
+use crate::decide::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports, HealthAnswers, HealthRound};
-use crate::observe::census::{Census, Detail};
-use crate::observe::inventory::{ConsumersAhead, Inventories, Inventory, Survey, Surveyed, is_too_large};
+use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
+use crate::observe::inventory::{
+    ConsumersAhead, Inventories, Inventory, InventoryRefresh, RefreshResult, is_too_large,
+};
 use crate::observe::replication;
 use crate::observe::view::{ClusterView, GroupView};
 use crate::pipeline::Step;
@@ -25,16 +27,16 @@ use crate::watcher::daemon::Input;
 /// The pauses before a command looks again at what is broken. A new stream has its replicas and a leader by then.
 const CONFIRM_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(2_500)];
 
-/// Carries out surveys. It connects only when there is something to ask.
-struct Surveyor {
+/// Carries out refreshes. It connects only when there is something to ask.
+struct InventoryRefresher {
     config: ConnectConfig,
     clock: Clock,
     /// The observing connection of a watcher.
-    beside: Option<Roamer>,
+    beside: Option<FailoverHandle>,
     link: Option<Link>,
 }
 
-impl Surveyor {
+impl InventoryRefresher {
     fn of_command(config: &ConnectConfig) -> Self {
         Self { config: config.clone(), clock: Clock::new(), beside: None, link: None }
     }
@@ -42,51 +44,54 @@ impl Surveyor {
     async fn link(&mut self) -> Result<&mut Link, String> {
         let link = match (self.link.take(), &self.beside) {
             (Some(link), _) => Ok(link),
-            (None, Some(roamer)) => roamer.beside("inventory").await,
+            (None, Some(failover_handle)) => failover_handle.beside("inventory").await,
             (None, None) => connect(&self.config, Retry::Once).await,
         };
         Ok(self.link.insert(link.map_err(|failure| failure.to_string())?))
     }
 
-    async fn census(&mut self, survey: &Survey, detail: Detail) -> Census {
-        let (begun, patience) = (survey.begin(self.clock.now()), self.config.timeout);
-        if survey.targets.is_empty() {
+    async fn snapshot(&mut self, refresh: &InventoryRefresh, detail: ListDetail) -> AssetSnapshot {
+        let (begun, reply_timeout) = (refresh.begin(self.clock.now()), self.config.timeout);
+        if refresh.targets.is_empty() {
             return begun;
         }
         match self.link().await {
-            Ok(link) => census::take(link, begun, &survey.targets, detail, patience).await,
-            Err(why) => Census { failures: vec![why], ..begun },
+            Ok(link) => asset_snapshot::take(link, begun, &refresh.targets, detail, reply_timeout).await,
+            Err(why) => AssetSnapshot { failures: vec![why], ..begun },
         }
     }
 
-    async fn survey(&mut self, mut survey: Survey) -> Surveyed {
-        let (census, patience) = (self.census(&survey, Detail::Configurations).await, self.config.timeout);
-        let (doubts, vanished, mut census, survey) = aside(move || {
-            survey.targets.retain(|target| census.servers.contains_key(&target.peer));
-            let ahead = ConsumersAhead::are_suspected(&census).then_some(Detail::Streams);
-            (replication::doubts(&census).max(ahead), survey.vanished(&census), census, survey)
+    async fn refresh(&mut self, mut refresh: InventoryRefresh) -> RefreshResult {
+        let (snapshot, reply_timeout) =
+            (self.snapshot(&refresh, ListDetail::Configurations).await, self.config.timeout);
+        let (doubts, vanished, mut snapshot, refresh) = run_blocking(move || {
+            refresh.targets.retain(|target| snapshot.servers.contains_key(&target.peer));
+            let ahead = ConsumersAhead::are_suspected(&snapshot).then_some(ListDetail::Streams);
+            (replication::doubts(&snapshot).max(ahead), refresh.vanished(&snapshot), snapshot, refresh)
         })
         .await;
-        let again = self.clock.instant(self.clock.now().plus(survey.allowance()));
-        if (!survey.targets.is_empty() || !vanished.is_empty())
+        let again = self.clock.instant(self.clock.now().plus(refresh.allowance()));
+        if (!refresh.targets.is_empty() || !vanished.is_empty())
             && let Ok(link) = self.link().await
         {
-            health::add_to(&link.roamer(), &mut census, &survey.targets, patience).await;
-            census::count_voters(link, &mut census, &survey.targets, patience).await;
-            census::explain(link, &mut census, vanished, patience).await;
+            health::add_to(&link.failover_handle(), &mut snapshot, &refresh.targets, reply_timeout).await;
+            asset_snapshot::count_voters(link, &mut snapshot, &refresh.targets, reply_timeout).await;
+            asset_snapshot::explain(link, &mut snapshot, vanished, reply_timeout).await;
         }
-        let Some(detail) = doubts else { return aside(move || survey.finish(&census, &census)).await };
+        let Some(detail) = doubts else {
+            return run_blocking(move || refresh.finish(&snapshot, &snapshot)).await;
+        };
         sleep_until(again).await;
-        let mut both = [census, self.census(&survey, detail).await];
+        let mut both = [snapshot, self.snapshot(&refresh, detail).await];
         if let Some(link) = &mut self.link {
-            both = census::compare(link, both, &survey.targets, patience).await;
+            both = asset_snapshot::compare(link, both, &refresh.targets, reply_timeout).await;
         }
-        aside(move || survey.finish(&both[0], &both[1])).await
+        run_blocking(move || refresh.finish(&both[0], &both[1])).await
     }
 }
 
 /// Returns the reports for one look at a system. A group about which nothing could be learned has none.
-pub(crate) async fn look(
+pub(crate) async fn current_reports(
     config: &ConnectConfig,
     prefix: &str,
     step: &Step,
@@ -98,19 +103,19 @@ pub(crate) async fn look(
 
 /// Returns the inventories for one look at a system.
 pub(crate) async fn take(config: &ConnectConfig, prefix: &str, view: &ClusterView) -> Inventories {
-    let (mut surveyor, mut inventories) = (Surveyor::of_command(config), Inventories::new());
+    let (mut refresher, mut inventories) = (InventoryRefresher::of_command(config), Inventories::new());
     if is_too_large(view) {
         return inventories;
     }
     // Only a watcher knows what silent servers hold, and what a server had before its restart.
     let has_failed = view.groups.iter().any(|group| group.size != Some(group.answering));
-    if let Ok(link) = surveyor.link().await {
+    if let Ok(link) = refresher.link().await {
         inventories = exchange::fetch(link, prefix, has_failed).await.unwrap_or_default();
     }
     for group in &view.groups {
-        let surveyed = surveyor.survey(Survey::new(group, inventories.get(&group.key))).await;
-        surveyed.failures.iter().for_each(|failure| tracing::warn!("{failure}"));
-        inventories.insert(surveyed.group, surveyed.inventory);
+        let refreshed = refresher.refresh(InventoryRefresh::new(group, inventories.get(&group.key))).await;
+        refreshed.failures.iter().for_each(|failure| tracing::warn!("{failure}"));
+        inventories.insert(refreshed.group, refreshed.inventory);
     }
     inventories
 }
@@ -118,7 +123,7 @@ pub(crate) async fn take(config: &ConnectConfig, prefix: &str, view: &ClusterVie
 /// Looks again at these groups while something is broken that may pass by itself, and keeps only what has been
 /// broken all along. Dropping the future loses nothing.
 pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inventories: &mut Inventories) {
-    let mut surveyor = Surveyor::of_command(config);
+    let mut refresher = InventoryRefresher::of_command(config);
     for pause in CONFIRM_AFTER {
         let is_doubtful =
             |group: &&&GroupView| inventories.get(&group.key).is_some_and(Inventory::needs_confirming);
@@ -128,10 +133,11 @@ pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inven
         }
         sleep(pause).await;
         for group in doubtful {
-            let mut surveyed = surveyor.survey(Survey::new(group, inventories.get(&group.key))).await;
-            if surveyed.failures.is_empty() {
-                surveyed.inventory.forget_new_faults();
-                inventories.insert(surveyed.group, surveyed.inventory);
+            let mut refreshed =
+                refresher.refresh(InventoryRefresh::new(group, inventories.get(&group.key))).await;
+            if refreshed.failures.is_empty() {
+                refreshed.inventory.forget_new_faults();
+                inventories.insert(refreshed.group, refreshed.inventory);
             }
         }
     }
@@ -139,8 +145,8 @@ pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inven
 
 /// The tasks that take a watcher's inventory and hand it to commands. Dropping this ends them.
 pub(crate) struct InventoryTasks {
-    orders: mpsc::Sender<Survey>,
-    results: mpsc::Receiver<Surveyed>,
+    orders: mpsc::Sender<InventoryRefresh>,
+    results: mpsc::Receiver<RefreshResult>,
     health_rounds: mpsc::Sender<HealthRound>,
     health_answers: mpsc::Receiver<HealthAnswers>,
     current: watch::Sender<Inventories>,
@@ -148,27 +154,33 @@ pub(crate) struct InventoryTasks {
 }
 
 impl InventoryTasks {
-    pub(crate) fn start(config: &ConnectConfig, observing: Roamer, clock: Clock, prefix: &str) -> Self {
+    pub(crate) fn start(
+        config: &ConnectConfig,
+        observing: FailoverHandle,
+        clock: Clock,
+        prefix: &str,
+    ) -> Self {
         let (orders, mut ordered) = mpsc::channel(1);
         let (done, results) = mpsc::channel(1);
         let (current, known) = watch::channel(Inventories::new());
         let (health_rounds, mut rounds) = mpsc::channel(1);
         let (checked, health_answers) = mpsc::channel(1);
-        let (client, roamer, limit) = (observing.client.clone(), observing.clone(), config.timeout);
-        let mut surveyor = Surveyor { config: config.clone(), clock, beside: Some(observing), link: None };
+        let (client, failover_handle, limit) = (observing.client.clone(), observing.clone(), config.timeout);
+        let mut refresher =
+            InventoryRefresher { config: config.clone(), clock, beside: Some(observing), link: None };
         let mut tasks = JoinSet::new();
         tasks.spawn(exchange::serve(client, prefix.to_owned(), known));
         tasks.spawn(async move {
-            while let Some(survey) = ordered.recv().await {
-                let surveyed = surveyor.survey(survey).await;
-                // The next survey goes through the server that the epochs use then.
-                surveyor.link = None;
-                done.send(surveyed).await.ok();
+            while let Some(refresh) = ordered.recv().await {
+                let refreshed = refresher.refresh(refresh).await;
+                // The next refresh goes through the server that the epochs use then.
+                refresher.link = None;
+                done.send(refreshed).await.ok();
             }
         });
         tasks.spawn(async move {
             while let Some(round) = rounds.recv().await {
-                checked.send(health::round(&roamer, &round, clock, limit).await).await.ok();
+                checked.send(health::round(&failover_handle, &round, clock, limit).await).await.ok();
             }
         });
         Self { orders, results, health_rounds, health_answers, current, _tasks: tasks }
@@ -180,19 +192,19 @@ impl InventoryTasks {
     }
 
     /// Starts a refresh. There is one at a time. If the task has ended, [`Self::next`] says so.
-    pub(crate) fn refresh(&self, survey: Survey) {
-        self.orders.try_send(survey).ok();
+    pub(crate) fn refresh(&self, refresh: InventoryRefresh) {
+        self.orders.try_send(refresh).ok();
     }
 
-    /// Starts a round of health checks. It runs beside the surveys, so that neither waits for the other.
+    /// Starts a round of health checks. It runs beside the refreshes, so that neither waits for the other.
     pub(crate) fn check_health(&self, round: HealthRound) {
         self.health_rounds.try_send(round).ok();
     }
 
-    /// Returns the result of the next survey or round. Dropping the future loses nothing.
+    /// Returns the result of the next refresh or round. Dropping the future loses nothing.
     pub(crate) async fn next(&mut self) -> Option<Input> {
         tokio::select! {
-            surveyed = self.results.recv() => surveyed.map(Input::AssetsRefreshed),
+            refreshed = self.results.recv() => refreshed.map(Input::AssetsRefreshed),
             answers = self.health_answers.recv() => answers.map(Input::HealthChecked),
         }
     }

@@ -10,17 +10,17 @@ use tokio::time::{Instant, sleep_until};
 
 use super::ask_watcher::{NoAnswer, ask};
 use super::service::history::request;
-use crate::alert::State;
-use crate::event::heartbeat::{ActiveIncident, ListDetails};
-use crate::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
-use crate::event::{AlertEvent, Heartbeat};
-use crate::name::printable;
-use crate::publish::history::{Excerpt, Query, Record};
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::publish::event::heartbeat::{ActiveIncident, ListDetails};
+use crate::publish::event::incidents::{Incidents, Missed, Novelty, OtherSender, Quiet};
+use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::publish::history::{HistoryQuery, HistoryReply, IncidentRecord};
 use crate::shell::clock::Clock;
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Operation, Retry, Roamer, connect_subscriber};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::stamp::Stamp;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Operation, Retry, connect_subscriber};
 
 /// The largest payload that is read, in bytes. An event has a few kilobytes.
 const PAYLOAD_BYTES_MAX: usize = 256 << 10;
@@ -138,7 +138,7 @@ pub(crate) async fn listen_with_details(
     tokio::pin!(shutdown);
     let clock = Clock::new();
     let link = connect_subscriber(config, Retry::Once, prefix, |_| {}).await?;
-    let mut history = Some(link.roamer());
+    let mut history = Some(link.failover_handle());
     let Link { client, mut events, .. } = link;
     let (alerts_on, heartbeats_on) = (format!("{prefix}.alert.>"), format!("{prefix}.heartbeat"));
     let mut alerts = subscribe(&client, &alerts_on).await?;
@@ -189,10 +189,10 @@ pub(crate) async fn listen_with_details(
 
 /// Returns the incidents of the last hour with their events; none if no watcher answers. `link` is taken away
 /// if this user may not ask.
-async fn fetch(link: &mut Option<Roamer>, prefix: &str) -> Vec<Record> {
-    let Some(roamer) = link else { return Vec::new() };
-    let (subject, body) = request(prefix, &Query { since: Some("1h".to_owned()), events: true });
-    let reply = ask::<Excerpt>(roamer, subject, body).await;
+async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentRecord> {
+    let Some(failover_handle) = link else { return Vec::new() };
+    let (subject, body) = request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true });
+    let reply = ask::<HistoryReply>(failover_handle, subject, body).await;
     if matches!(reply, Err(NoAnswer::NoPermission)) {
         let hint = format!("let this user publish on {prefix}.alerts, and subscribe to its inbox");
         tracing::warn!(hint, "cannot ask the watchers: missed alerts lack their summary");
@@ -285,7 +285,7 @@ impl Listener {
     fn fetched(
         &mut self,
         incident: &ActiveIncident,
-        records: &[Record],
+        records: &[IncidentRecord],
         prefix: &str,
         now: Stamp,
         tell: &mut dyn FnMut(ListenEvent<'_>),

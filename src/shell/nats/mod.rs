@@ -2,7 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod ask_watcher;
-mod census;
+mod asset_snapshot;
 pub mod collect;
 pub mod config;
 pub mod connect;

@@ -18,11 +18,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::daemon::Wake;
-use crate::election::{Audience, MESSAGE_VERSION, PeerMessage};
-use crate::event::Extended;
-use crate::name::{printable, subject_token};
+use crate::base::name::{printable, subject_token};
+use crate::publish::event::Extended;
 use crate::shell::clock::Clock;
+use crate::watcher::daemon::Wake;
+use crate::watcher::election::{Audience, MESSAGE_VERSION, PeerMessage};
 pub(crate) use roster::Roster;
 
 /// How many messages may wait for the daemon. Further ones are dropped and counted: later messages repeat
@@ -77,7 +77,7 @@ impl PeerChannel {
         let (returned, returns) = watch::channel(0);
         let refused = Arc::new(AtomicU64::new(0));
         let roster = Roster::new(client.clone(), clock, prefix);
-        let hearer = Hearer {
+        let hearer = PeerReceiver {
             roster: roster.clone(),
             client: client.clone(),
             subjects: subjects.clone(),
@@ -87,7 +87,7 @@ impl PeerChannel {
             returned,
             refused: refused.clone(),
         };
-        let sender = Sender { client, clock, subjects, returns, roster: roster.clone() };
+        let sender = PeerSender { client, clock, subjects, returns, roster: roster.clone() };
         let mut tasks = JoinSet::new();
         // Our first message must come back to us, so the server must know of the subscription before it is
         // sent.
@@ -189,12 +189,12 @@ struct Subjects {
 }
 
 /// The subscriptions to the subjects of the watchers.
-enum Subscribed {
+enum PeerSubscriptions {
     Every(Subscriber),
     Few { all: Subscriber, own: Subscriber },
 }
 
-impl Subscribed {
+impl PeerSubscriptions {
     async fn next(&mut self) -> Option<Message> {
         match self {
             Self::Every(every) => every.next().await,
@@ -210,7 +210,7 @@ impl Subscribed {
 }
 
 /// Receives the messages of the other watchers.
-struct Hearer {
+struct PeerReceiver {
     roster: Roster,
     client: Client,
     subjects: Subjects,
@@ -222,20 +222,20 @@ struct Hearer {
     refused: Arc<AtomicU64>,
 }
 
-impl Hearer {
-    async fn subscribe(&self, every: bool) -> Result<Subscribed, SubscribeError> {
+impl PeerReceiver {
+    async fn subscribe(&self, every: bool) -> Result<PeerSubscriptions, SubscribeError> {
         let Subjects { every: subjects, all, own } = &self.subjects;
         Ok(if every {
-            Subscribed::Every(self.client.subscribe(subjects.clone()).await?)
+            PeerSubscriptions::Every(self.client.subscribe(subjects.clone()).await?)
         } else {
             let all = self.client.subscribe(all.clone()).await?;
-            Subscribed::Few { all, own: self.client.subscribe(own.clone()).await? }
+            PeerSubscriptions::Few { all, own: self.client.subscribe(own.clone()).await? }
         })
     }
 
     async fn receive(
         self,
-        subscribed: Result<Subscribed, SubscribeError>,
+        subscribed: Result<PeerSubscriptions, SubscribeError>,
         mut wanted: watch::Receiver<bool>,
     ) {
         let mut subscribed = subscribed;
@@ -305,19 +305,19 @@ impl Hearer {
 /// Returns the name of a watcher whose messages have another version.
 fn other_version(payload: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Other {
+    struct MessageHeader {
         v: u32,
         name: String,
         #[serde(rename = "instance")]
         _instance: String,
     }
-    let other = serde_json::from_slice::<Other>(payload).ok()?;
+    let other = serde_json::from_slice::<MessageHeader>(payload).ok()?;
     (other.v != MESSAGE_VERSION).then(|| printable(&other.name).into_owned())
 }
 
 /// Sends messages to the other watchers.
 #[derive(Clone)]
-struct Sender {
+struct PeerSender {
     roster: Roster,
     client: Client,
     clock: Clock,
@@ -326,7 +326,7 @@ struct Sender {
     returns: watch::Receiver<i64>,
 }
 
-impl Sender {
+impl PeerSender {
     async fn say(self, mut latest: watch::Receiver<Option<PeerMessage>>) {
         while latest.changed().await.is_ok() {
             let message = latest.borrow_and_update().clone();

@@ -19,7 +19,7 @@ use crate::shell::failure::Failure;
 const MOVES_MAX: usize = 3;
 
 /// The result of one epoch.
-pub(crate) struct Polled {
+pub(crate) struct PollResult {
     pub(crate) gathered: EpochData,
     /// What kept it from seeing anything.
     pub(crate) trouble: Option<Trouble>,
@@ -47,7 +47,7 @@ impl Poller {
         clock: Clock,
         options: CollectorOptions,
     ) -> Self {
-        let failover = Some(Failover::new(link.roamer()));
+        let failover = Some(Failover::new(link.failover_handle()));
         Self { failover, ..Self::on(Collector::new(link, clock, options).await, config, clock) }
     }
 }
@@ -59,12 +59,12 @@ impl<P: Transport> Poller<P> {
     }
 
     /// Runs the next epoch. `plan` gets its number, the time and the timeout.
-    pub(crate) async fn next(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> Polled {
+    pub(crate) async fn next(&mut self, plan: impl FnOnce(u64, Stamp, Duration) -> Plan) -> PollResult {
         self.run(plan(self.number + 1, self.clock.now(), self.config.timeout)).await
     }
 
     /// Runs one epoch. The search for a better server goes on beside the next ones.
-    pub(crate) async fn run(&mut self, plan: Plan) -> Polled {
+    pub(crate) async fn run(&mut self, plan: Plan) -> PollResult {
         self.number = plan.number;
         let gathered = self.collector.epoch(plan).await;
         // The server sends a refusal before the reply, but it arrives over another channel: let it arrive, too.
@@ -77,7 +77,7 @@ impl<P: Transport> Poller<P> {
                 self.is_moving = failover.is_wanted();
             }
         }
-        Polled { gathered, trouble }
+        PollResult { gathered, trouble }
     }
 
     /// Runs the next epoch, and repeats it at another server if more servers answer there. This is for a command
@@ -85,7 +85,7 @@ impl<P: Transport> Poller<P> {
     pub(crate) async fn next_at_best_server(
         &mut self,
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
-    ) -> Polled {
+    ) -> PollResult {
         for _ in 0..MOVES_MAX {
             let (polled, generation) = (self.next(&plan).await, self.collector.generation());
             let Some(failover) = &mut self.failover else { return polled };
@@ -107,7 +107,7 @@ impl<P: Transport> Poller<P> {
     }
 
     /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.
-    pub(crate) async fn has_moved(&mut self, polled: &Polled) -> bool {
+    pub(crate) async fn has_moved(&mut self, polled: &PollResult) -> bool {
         polled.trouble == Some(Trouble::Disconnected)
             && self.is_moving
             && self.collector.reconnected(polled.gathered.closed.plus(self.config.timeout)).await

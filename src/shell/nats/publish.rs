@@ -21,25 +21,25 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
-pub use crate::daemon::Mode;
-use crate::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
-use crate::event::heartbeat::ListDetails;
-use crate::event::{Heartbeat, Outgoing};
-use crate::name::printable;
-use crate::outbox::Dispatched;
+use crate::base::name::printable;
+use crate::publish::event::heartbeat::ListDetails;
+use crate::publish::event::{Heartbeat, Outgoing};
+use crate::publish::outbox::Dispatched;
 use crate::shell::clock::Clock;
-use crate::shell::connect::{LinkEvent, Operation};
+use crate::shell::nats::connect::{LinkEvent, Operation};
+pub use crate::watcher::daemon::Mode;
+use crate::watcher::daemon::{AlertLink, DeliveryReport, LossKind, Order, Published, Stored};
 pub use alert_connection::AlertConnection;
 use barrier::{Barrier, RefusalMeaning};
 pub(in crate::shell) use message::header_map;
-use message::{Sent, publish};
+use message::{PublishResult, publish};
 
 /// How many orders may wait. Heartbeats beyond this are dropped; other orders are limited by their sender.
 const ORDERS_MAX: usize = 2_048;
 /// How long it may take to pass messages to the connection.
 const HANDING_MAX: Duration = Duration::from_secs(1);
 /// How often the state of the connection is checked.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What the publisher reports.
 #[derive(Debug)]
@@ -57,12 +57,12 @@ pub enum PublisherReport {
 pub struct Publisher {
     orders: mpsc::Sender<(Order, ListDetails)>,
     task: JoinHandle<()>,
-    lost: Arc<Lost>,
+    lost: Arc<LossCounts>,
 }
 
 /// What was lost since the start.
 #[derive(Debug, Default)]
-struct Lost {
+struct LossCounts {
     heartbeats: AtomicU64,
     connection_events: AtomicU64,
 }
@@ -76,8 +76,8 @@ impl Publisher {
         reports: mpsc::Sender<PublisherReport>,
     ) -> Self {
         let (orders, ordered) = mpsc::channel(ORDERS_MAX);
-        let lost = Arc::new(Lost::default());
-        let task = Task {
+        let lost = Arc::new(LossCounts::default());
+        let task = PublishTask {
             connection,
             clock,
             prefix: prefix.to_owned(),
@@ -131,7 +131,7 @@ impl Publisher {
     /// Returns how many heartbeats could not be sent, and how many events of the separate alert connection
     /// were dropped.
     pub fn lost(&self) -> [(LossKind, u64); 2] {
-        let Lost { heartbeats, connection_events } = &*self.lost;
+        let LossCounts { heartbeats, connection_events } = &*self.lost;
         let total = |count: &AtomicU64| count.load(Ordering::Relaxed);
         [(LossKind::Heartbeats, total(heartbeats)), (LossKind::ConnectionEvents, total(connection_events))]
     }
@@ -144,7 +144,7 @@ impl Drop for Publisher {
 }
 
 /// What the task works with.
-struct Task {
+struct PublishTask {
     connection: AlertConnection,
     clock: Clock,
     prefix: String,
@@ -160,12 +160,12 @@ struct Task {
     /// The generation at the last check.
     stood: u64,
     said_deaf: bool,
-    lost: Arc<Lost>,
+    lost: Arc<LossCounts>,
 }
 
-impl Task {
+impl PublishTask {
     async fn run(mut self, mut orders: mpsc::Receiver<(Order, ListDetails)>) {
-        let mut looks = interval(LOOK);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.report_link().await;
@@ -287,7 +287,7 @@ impl Task {
             };
             let span = span_of(&outgoing);
             match timeout_at(deadline, publish(taking, &outgoing)).instrument(span.clone()).await {
-                Ok(Sent::Done) => {
+                Ok(PublishResult::Done) => {
                     tracing::trace!(parent: &span, "handed to the client");
                     published.accepted.push((place, self.clock.now()));
                     publish_critical(taking, &outgoing).instrument(span).await;
@@ -296,8 +296,8 @@ impl Task {
                     let is_out = matches!(timeout_at(deadline, taking.flush()).await, Ok(Ok(())));
                     client = self.client_of(generation).filter(|_| is_out);
                 }
-                Ok(Sent::Never(why)) => published.impossible.push((place, why)),
-                Ok(Sent::NotNow) | Err(_) => {
+                Ok(PublishResult::Never(why)) => published.impossible.push((place, why)),
+                Ok(PublishResult::NotNow) | Err(_) => {
                     published.not_accepted.push(place);
                     client = None;
                 }
@@ -385,9 +385,11 @@ impl Task {
 async fn publish_critical(client: &Client, outgoing: &Outgoing) {
     let Some(copy) = outgoing.critical_copy() else { return };
     match timeout(HANDING_MAX, publish(client, &copy)).await {
-        Ok(Sent::Done) => {}
-        Ok(Sent::NotNow) | Err(_) => tracing::debug!(subject = copy.subject, "the copy was not taken"),
-        Ok(Sent::Never(why)) => {
+        Ok(PublishResult::Done) => {}
+        Ok(PublishResult::NotNow) | Err(_) => {
+            tracing::debug!(subject = copy.subject, "the copy was not taken")
+        }
+        Ok(PublishResult::Never(why)) => {
             tracing::warn!(
                 subject = copy.subject,
                 why,

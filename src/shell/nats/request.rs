@@ -6,7 +6,7 @@ use async_nats::{Client, HeaderMap, Message};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 
-pub(super) struct Request {
+pub(super) struct OpenRequest {
     pub(super) subject: String,
     pub(super) payload: Bytes,
     pub(super) headers: Option<HeaderMap>,
@@ -14,7 +14,7 @@ pub(super) struct Request {
     pub(super) inbox: Option<String>,
 }
 
-impl Request {
+impl OpenRequest {
     pub(super) fn new(subject: impl Into<String>, payload: impl Into<Bytes>) -> Self {
         Self { subject: subject.into(), payload: payload.into(), headers: None, inbox: None }
     }

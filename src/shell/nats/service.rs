@@ -23,22 +23,22 @@ use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::alert::AlertTable;
-use crate::decide::open_alert::Explanation;
-use crate::event::heartbeat::{ActiveIncident, Status, worst_first};
-use crate::event::{Extended, LIST_MAX, Monitor};
-use crate::pipeline::{Outcome, Settings};
+use crate::decide::alert::AlertTable;
+use crate::decide::open_alert::AlertExplanation;
+use crate::pipeline::{EpochResult, Settings};
 use crate::present::assessment::Assessment;
-use crate::present::assets::Assets;
+use crate::present::assets::AssetOverview;
+use crate::present::report::CheckReport;
 use crate::present::report::Report;
 use crate::present::report::open_alerts::explain;
-use crate::report::CheckReport;
-use crate::report::table::{self, Shown};
+use crate::present::report::table::{self, Shown};
+use crate::publish::event::heartbeat::{ActiveIncident, Status, worst_first};
+use crate::publish::event::{Extended, LIST_MAX, Monitor};
 use crate::shell::clock::Clock;
-use crate::shell::connect::{LinkEvent, Operation};
-use micro::{Endpoint, Micro, PendingRequest, QUEUE, Refusal, Response, Verb};
-use question::Question;
-use rounds::Queue;
+use crate::shell::nats::connect::{LinkEvent, Operation};
+use micro::{Endpoint, MicroService, PendingRequest, QUEUE, Response, ServiceError, Verb};
+use question::ServiceQuestion;
+use rounds::RequestQueue;
 pub(crate) use rounds::Rounds;
 
 /// How many requests may wait for the watcher, and how many for an epoch. Further ones are told to try again
@@ -53,7 +53,7 @@ const ALERTS_MAX: usize = 1_000;
 
 /// What can be requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum EndpointKind {
     /// The cluster view of the last epoch, as `metawatch view --format json` prints it.
     View,
     /// The active alerts.
@@ -68,7 +68,7 @@ enum Topic {
     OkToStop,
 }
 
-impl Topic {
+impl EndpointKind {
     /// Whether the first release had it. Logins that were written for a release lack the later topics, which is
     /// no reason for a warning.
     fn is_basic(self) -> bool {
@@ -90,30 +90,30 @@ impl Topic {
     }
 }
 
-const TOPICS: [(&str, Topic); 6] = [
-    ("view", Topic::View),
-    ("alerts", Topic::Alerts),
-    ("check", Topic::Check),
-    ("history", Topic::History),
-    ("impact", Topic::Impact),
-    ("ok-to-stop", Topic::OkToStop),
+const TOPICS: [(&str, EndpointKind); 6] = [
+    ("view", EndpointKind::View),
+    ("alerts", EndpointKind::Alerts),
+    ("check", EndpointKind::Check),
+    ("history", EndpointKind::History),
+    ("impact", EndpointKind::Impact),
+    ("ok-to-stop", EndpointKind::OkToStop),
 ];
 
 /// A request that waits for its reply.
 #[derive(Debug)]
 pub struct Request {
-    topic: Topic,
+    topic: EndpointKind,
     body: Bytes,
     pending: PendingRequest,
     /// The largest reply, in bytes.
     limit: usize,
     answers: mpsc::Sender<Response>,
-    refused: Arc<Refused>,
+    refused: Arc<RefusalCounts>,
 }
 
 /// How many requests got an error or no reply.
 #[derive(Debug, Default)]
-struct Refused {
+struct RefusalCounts {
     /// There were too many, or the answer could not be made or sent.
     failed: AtomicU64,
     /// They were mistyped, or asked for something that does not exist. The watcher has lost nothing by them.
@@ -122,7 +122,7 @@ struct Refused {
 
 /// The active alerts, as the service reports them.
 #[derive(Debug, Serialize)]
-struct Overview<'a> {
+struct AlertsReply<'a> {
     v: u32,
     /// When the last epoch ended.
     timestamp: &'a str,
@@ -130,7 +130,7 @@ struct Overview<'a> {
     summary: &'a str,
     /// How many incidents are open.
     incidents: usize,
-    alerts: Vec<Extended<ActiveIncident, Explanation>>,
+    alerts: Vec<Extended<ActiveIncident, AlertExplanation>>,
     monitor: &'a Monitor,
 }
 
@@ -146,8 +146,8 @@ pub struct Requests {
     /// Requests that wait for the end of an epoch.
     waiting: Vec<Request>,
     /// The replies since the last epoch. Everyone gets the same reply, so each is in memory only once.
-    answered: BTreeMap<Topic, Result<Bytes, Refusal>>,
-    refused: Arc<Refused>,
+    answered: BTreeMap<EndpointKind, Result<Bytes, ServiceError>>,
+    refused: Arc<RefusalCounts>,
     clock: Clock,
     /// Whether this watcher stands by, so that there will be no epoch.
     stands_by: bool,
@@ -156,7 +156,7 @@ pub struct Requests {
     /// A second on the steady clock, and how often the history was told in it.
     histories: (i64, u32),
     /// Where requests for the impact and for stops go. Without it they are not offered.
-    rounds: Option<Queue>,
+    rounds: Option<RequestQueue>,
 }
 
 impl Requests {
@@ -197,13 +197,15 @@ impl Requests {
     pub(crate) fn receive(
         &mut self,
         asked: Request,
-        last: Option<&Outcome>,
+        last: Option<&EpochResult>,
         epochs: u64,
         alerts: &AlertTable,
     ) -> bool {
         let answer = match (asked.topic, last) {
             _ if self.stands_by => refusal(503, STANDS_BY),
-            (topic @ (Topic::View | Topic::Alerts), Some(last)) => self.answer(topic, last, epochs, alerts),
+            (topic @ (EndpointKind::View | EndpointKind::Alerts), Some(last)) => {
+                self.answer(topic, last, epochs, alerts)
+            }
             _ if self.waiting.len() < WAITING_MAX => {
                 self.waiting.push(asked);
                 return true;
@@ -216,10 +218,11 @@ impl Requests {
 
     /// Answers the requests that waited for this epoch. Returns true if some need another one: a verdict must not
     /// rest on replies from before its request.
-    pub(crate) fn answer_waiting(&mut self, outcome: &Outcome, epochs: u64, alerts: &AlertTable) -> bool {
+    pub(crate) fn answer_waiting(&mut self, outcome: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
         self.answered.clear();
         for asked in std::mem::take(&mut self.waiting) {
-            if asked.topic == Topic::Check && !outcome.step.view.epoch.opened.has_reached(asked.pending.came)
+            if asked.topic == EndpointKind::Check
+                && !outcome.step.view.epoch.opened.has_reached(asked.pending.came)
             {
                 self.waiting.push(asked);
             } else {
@@ -233,26 +236,26 @@ impl Requests {
     /// Returns the answer from the result of this epoch.
     fn answer(
         &mut self,
-        topic: Topic,
-        outcome: &Outcome,
+        topic: EndpointKind,
+        outcome: &EpochResult,
         epochs: u64,
         alerts: &AlertTable,
-    ) -> Result<Bytes, Refusal> {
-        let assets = || Assets::new(&outcome.assets, &outcome.step.view);
+    ) -> Result<Bytes, ServiceError> {
+        let assets = || AssetOverview::new(&outcome.assets, &outcome.step.view);
         let written = || match topic {
-            Topic::View => {
+            EndpointKind::View => {
                 let assessment = Assessment::new(outcome, alerts);
                 let base = table::document(&assessment, table::problems(&assessment), Shown::All);
                 written(&Extended { base, more: assets() })
             }
-            Topic::Alerts => written(&overview(outcome, alerts)),
-            Topic::Check => {
+            EndpointKind::Alerts => written(&overview(outcome, alerts)),
+            EndpointKind::Check => {
                 let assets = &assets();
                 let check =
                     &CheckReport::whole(&Assessment::new(outcome, alerts).with_assets(assets), epochs);
                 written(&Report { check, assets })
             }
-            Topic::History | Topic::Impact | Topic::OkToStop => {
+            EndpointKind::History | EndpointKind::Impact | EndpointKind::OkToStop => {
                 refusal(501, "this watcher does not offer that")
             }
         };
@@ -317,15 +320,15 @@ impl Requests {
             rounds: self.rounds.clone(),
             answers: answers.clone(),
         };
-        let is_offered = |(_, topic): &(_, Topic)| {
-            self.rounds.is_some() || !matches!(topic, Topic::Impact | Topic::OkToStop)
+        let is_offered = |(_, topic): &(_, EndpointKind)| {
+            self.rounds.is_some() || !matches!(topic, EndpointKind::Impact | EndpointKind::OkToStop)
         };
         let tasks: Vec<EndpointTask> = TOPICS.into_iter().filter(is_offered).map(task_of).collect();
         // The last token of an inbox is unique.
         let inbox = client.new_inbox();
         let id = inbox.rsplit('.').next().unwrap_or(&inbox).to_owned();
         let endpoints = tasks.iter().map(|task| task.endpoint.clone()).collect();
-        let micro = Arc::new(Micro::new(id, monitor, self.clock.now(), endpoints));
+        let micro = Arc::new(MicroService::new(id, monitor, self.clock.now(), endpoints));
         let offered = async move {
             if let Err(error) = offer(&client, tasks, &micro, &policy).await {
                 tracing::warn!(%error, "the micro service is not offered");
@@ -339,7 +342,7 @@ impl Requests {
 async fn offer(
     client: &Client,
     endpoints: Vec<EndpointTask>,
-    micro: &Arc<Micro>,
+    micro: &Arc<MicroService>,
     policy: &ReplyPolicy,
 ) -> Result<(), SubscribeError> {
     let mut tasks = JoinSet::new();
@@ -370,7 +373,7 @@ struct ReplyPolicy {
     client: Client,
     /// The prefix of metawatch's own subjects.
     own: String,
-    refused: Arc<Refused>,
+    refused: Arc<RefusalCounts>,
 }
 
 impl ReplyPolicy {
@@ -403,12 +406,12 @@ fn may_carry(body: &[u8]) -> bool {
 
 /// Receives the requests of one endpoint.
 struct EndpointTask {
-    topic: Topic,
+    topic: EndpointKind,
     endpoint: Arc<Endpoint>,
     policy: ReplyPolicy,
     clock: Clock,
     ask: mpsc::Sender<Request>,
-    rounds: Option<Queue>,
+    rounds: Option<RequestQueue>,
     answers: mpsc::Sender<Response>,
 }
 
@@ -431,8 +434,12 @@ impl EndpointTask {
                 refused: self.policy.refused.clone(),
             };
             match (self.topic, &self.rounds) {
-                (Topic::Impact, Some(rounds)) => rounds.push(Question::impact(&message.payload), asked),
-                (Topic::OkToStop, Some(rounds)) => rounds.push(Question::ok_to_stop(&message.payload), asked),
+                (EndpointKind::Impact, Some(rounds)) => {
+                    rounds.push(ServiceQuestion::impact(&message.payload), asked)
+                }
+                (EndpointKind::OkToStop, Some(rounds)) => {
+                    rounds.push(ServiceQuestion::ok_to_stop(&message.payload), asked)
+                }
                 _ if !may_carry(&message.payload) => {
                     asked.respond(refusal(400, "a request must be empty or a small JSON object"));
                 }
@@ -447,7 +454,7 @@ impl EndpointTask {
 }
 
 impl Request {
-    fn respond(self, answer: Result<Bytes, Refusal>) {
+    fn respond(self, answer: Result<Bytes, ServiceError>) {
         let answer = answer.and_then(|body| match body.len() {
             size if size > self.limit => {
                 let (limit, smaller) = (self.limit, self.topic.smaller());
@@ -471,23 +478,26 @@ impl Request {
     }
 }
 
-fn refusal(code: u16, why: &str) -> Result<Bytes, Refusal> {
-    Err(Refusal { code, why: why.to_owned() })
+fn refusal(code: u16, why: &str) -> Result<Bytes, ServiceError> {
+    Err(ServiceError { code, why: why.to_owned() })
 }
 
-fn written(answer: &impl Serialize) -> Result<Bytes, Refusal> {
-    serde_json::to_vec(answer).map(Bytes::from).map_err(|error| Refusal { code: 500, why: error.to_string() })
+fn written(answer: &impl Serialize) -> Result<Bytes, ServiceError> {
+    serde_json::to_vec(answer)
+        .map(Bytes::from)
+        .map_err(|error| ServiceError { code: 500, why: error.to_string() })
 }
 
-fn overview<'a>(outcome: &'a Outcome, alerts: &AlertTable) -> Overview<'a> {
-    let (heartbeat, assets) = (&outcome.step.heartbeat, Assets::new(&outcome.assets, &outcome.step.view));
+fn overview<'a>(outcome: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a> {
+    let (heartbeat, assets) =
+        (&outcome.step.heartbeat, AssetOverview::new(&outcome.assets, &outcome.step.view));
     let assessment = Assessment::new(outcome, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
         base: ActiveIncident::of(alert),
-        more: if index < LIST_MAX { explain(&assessment, alert) } else { Explanation::default() },
+        more: if index < LIST_MAX { explain(&assessment, alert) } else { AlertExplanation::default() },
     };
-    Overview {
+    AlertsReply {
         v: 1,
         timestamp: &heartbeat.timestamp,
         status: heartbeat.status,

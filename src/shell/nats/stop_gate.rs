@@ -1,4 +1,4 @@
-//! Carries out the requests of the gate's [`Gathering`].
+//! Carries out the requests of the gate's [`EvidenceCollector`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -9,18 +9,21 @@ use futures_util::StreamExt;
 use tokio::time::{sleep, sleep_until, timeout, timeout_at};
 
 use crate::base::name::Name;
-use crate::decide::stop_gate::{APART, Evidence, Gathering, Polls, Request, Ruling, Safety, Stop, Watcher};
-use crate::observe::census::{Census, Target};
+use crate::decide::stop_gate::{
+    APART, EvidenceCollector, GateDecision, GateEvidence, GateRequest, Polls, Safety, StopRequest,
+    WatcherAnswer,
+};
+use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::{NoAnswer, critical_alerts};
-use crate::shell::nats::census::aside;
+use crate::shell::nats::asset_snapshot::run_blocking;
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{Link, Retry, Roamer, connect};
-use crate::shell::nats::poller::{Polled, Poller};
-use crate::shell::nats::{census, gate_reports, health, request};
+use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};
+use crate::shell::nats::poller::{PollResult, Poller};
+use crate::shell::nats::{asset_snapshot, gate_reports, health, request};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -31,24 +34,24 @@ const WATCHER_TRIES: usize = 3;
 const POLL_THROUGH: Duration = Duration::from_millis(1_500);
 const POLLS_THROUGH: Duration = Duration::from_secs(3);
 
-/// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each ruling that is not
+/// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each decision that is not
 /// the last. The critical alerts of a watcher under `prefix` count.
 pub(crate) async fn ask(
     config: &ConnectConfig,
-    stop: &Stop,
+    stop: &StopRequest,
     prefix: &str,
     wait: Duration,
-    mut progress: impl FnMut(&Ruling),
-) -> Result<Ruling, Failure> {
+    mut progress: impl FnMut(&GateDecision),
+) -> Result<GateDecision, Failure> {
     let clock = Clock::new();
     let until = clock.now().plus(wait);
-    let mut gate = Gate::new(config, clock);
+    let mut gate = GateRunner::new(config, clock);
     let mut last = gate.attempt(stop, prefix).await;
     while !clock.now().has_reached(until) {
         match &last {
-            Ok(ruling) if ruling.safety() == Safety::Safe => break,
-            Ok(ruling) => progress(ruling),
-            Err(failure) if may_pass(failure) => progress(&Ruling::cannot_tell(failure.to_string())),
+            Ok(decision) if decision.safety() == Safety::Safe => break,
+            Ok(decision) => progress(decision),
+            Err(failure) if may_pass(failure) => progress(&GateDecision::cannot_tell(failure.to_string())),
             Err(_) => break,
         }
         let next = async {
@@ -67,33 +70,33 @@ fn may_pass(failure: &Failure) -> bool {
 }
 
 /// Asks the servers once, for all of these stops. `watcher` returns the critical alerts of the one that asks.
-pub(crate) async fn gather<W: Future<Output = Watcher>>(
+pub(crate) async fn gather<W: Future<Output = WatcherAnswer>>(
     config: &ConnectConfig,
     clock: Clock,
-    stops: Vec<Stop>,
+    stops: Vec<StopRequest>,
     watcher: impl Fn() -> W,
-) -> Result<Evidence, Failure> {
-    Gate::new(config, clock).gather(stops, |_| watcher()).await
+) -> Result<GateEvidence, Failure> {
+    GateRunner::new(config, clock).gather(stops, |_| watcher()).await
 }
 
-struct Gate {
+struct GateRunner {
     config: ConnectConfig,
     clock: Clock,
-    connection: Option<(Roamer, Poller)>,
+    connection: Option<(FailoverHandle, Poller)>,
 }
 
-impl Gate {
+impl GateRunner {
     fn new(config: &ConnectConfig, clock: Clock) -> Self {
         Self { config: config.watching_every(APART), clock, connection: None }
     }
 
-    async fn connection(&mut self) -> Result<&mut (Roamer, Poller), Failure> {
+    async fn connection(&mut self) -> Result<&mut (FailoverHandle, Poller), Failure> {
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
                 let link = connect(&self.config, Retry::Once).await?;
                 (
-                    link.roamer(),
+                    link.failover_handle(),
                     Poller::new(link, &self.config, self.clock, CollectorOptions::default()).await,
                 )
             }
@@ -101,7 +104,7 @@ impl Gate {
         Ok(self.connection.insert(connection))
     }
 
-    async fn roamer(&mut self) -> Result<Roamer, Failure> {
+    async fn failover_handle(&mut self) -> Result<FailoverHandle, Failure> {
         Ok(self.connection().await?.0.clone())
     }
 
@@ -117,71 +120,98 @@ impl Gate {
         Ok(link.insert(open))
     }
 
-    async fn attempt(&mut self, stop: &Stop, prefix: &str) -> Result<Ruling, Failure> {
+    async fn attempt(&mut self, stop: &StopRequest, prefix: &str) -> Result<GateDecision, Failure> {
         let clock = self.clock;
         let evidence = self.gather(vec![stop.clone()], |link| ask_watcher(link, prefix, clock)).await?;
         if stop.any {
-            gate_reports::send(&self.roamer().await?.client, prefix, &evidence.reports(stop)).await;
+            gate_reports::send(&self.failover_handle().await?.client, prefix, &evidence.reports(stop)).await;
         }
-        Ok(evidence.ruling(stop).answered_at(clock.now()))
+        Ok(evidence.decision(stop).answered_at(clock.now()))
     }
 
-    async fn gather<W: Future<Output = Watcher>>(
+    async fn gather<W: Future<Output = WatcherAnswer>>(
         &mut self,
-        stops: Vec<Stop>,
-        watcher: impl Fn(Roamer) -> W,
-    ) -> Result<Evidence, Failure> {
-        let (clock, patience) = (self.clock, self.config.timeout);
-        let (mut gathering, mut link) = (Gathering::new(stops), None);
+        stops: Vec<StopRequest>,
+        watcher: impl Fn(FailoverHandle) -> W,
+    ) -> Result<GateEvidence, Failure> {
+        let (clock, reply_timeout) = (self.clock, self.config.timeout);
+        let (mut collector, mut link) = (EvidenceCollector::new(stops), None);
         loop {
-            gathering = aside(move || {
-                gathering.advance(clock.now());
-                gathering
+            collector = run_blocking(move || {
+                collector.advance(clock.now());
+                collector
             })
             .await;
-            let Some(request) = gathering.request(clock.now()) else { break };
+            let Some(request) = collector.request(clock.now()) else { break };
             match request {
-                Request::Wait(until) => sleep_until(clock.instant(until)).await,
-                Request::Epoch(polls) => self.epoch(polls).await?,
-                Request::Lists(census, targets, detail) => {
-                    let empty = std::mem::replace(census, Census::new(clock.now()));
-                    *census =
-                        census::take(self.lists(&mut link).await?, empty, targets, detail, patience).await;
+                GateRequest::Wait(until) => sleep_until(clock.instant(until)).await,
+                GateRequest::Epoch(polls) => self.epoch(polls).await?,
+                GateRequest::Lists(snapshot, targets, detail) => {
+                    let empty = std::mem::replace(snapshot, AssetSnapshot::new(clock.now()));
+                    *snapshot = asset_snapshot::take(
+                        self.lists(&mut link).await?,
+                        empty,
+                        targets,
+                        detail,
+                        reply_timeout,
+                    )
+                    .await;
                 }
-                Request::Voters(census, targets) => {
-                    census::count_voters(self.lists(&mut link).await?, census, targets, patience).await;
+                GateRequest::Voters(snapshot, targets) => {
+                    asset_snapshot::count_voters(
+                        self.lists(&mut link).await?,
+                        snapshot,
+                        targets,
+                        reply_timeout,
+                    )
+                    .await;
                 }
-                Request::Health(census, targets) => {
-                    check_health(&self.lists(&mut link).await?.roamer(), census, targets, patience).await;
+                GateRequest::Health(snapshot, targets) => {
+                    check_health(
+                        &self.lists(&mut link).await?.failover_handle(),
+                        snapshot,
+                        targets,
+                        reply_timeout,
+                    )
+                    .await;
                 }
-                Request::SystemGroups(census, target) => {
-                    census::add_system_groups(self.lists(&mut link).await?, census, &target, patience).await;
+                GateRequest::SystemGroups(snapshot, target) => {
+                    asset_snapshot::add_system_groups(
+                        self.lists(&mut link).await?,
+                        snapshot,
+                        &target,
+                        reply_timeout,
+                    )
+                    .await;
                 }
-                Request::Sample(census, targets, scope) => {
-                    census.add_sample(
-                        census::sample(self.lists(&mut link).await?, &scope, targets, patience).await,
+                GateRequest::Sample(snapshot, targets, scope) => {
+                    snapshot.add_sample(
+                        asset_snapshot::sample(self.lists(&mut link).await?, &scope, targets, reply_timeout)
+                            .await,
                     );
                 }
-                Request::Explain(census, streams) => {
-                    census::explain(self.lists(&mut link).await?, census, streams, patience).await;
+                GateRequest::Explain(snapshot, streams) => {
+                    asset_snapshot::explain(self.lists(&mut link).await?, snapshot, streams, reply_timeout)
+                        .await;
                 }
-                Request::Watcher(answer) => *answer = watcher(self.roamer().await?).await,
-                Request::Heartbeats(payloads) => {
-                    let client = self.roamer().await?.client;
+                GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
+                GateRequest::Heartbeats(payloads) => {
+                    let client = self.failover_handle().await?.client;
                     // If a request is lost, the routes show no heartbeat, and the answer is not OK.
                     for payload in payloads {
-                        timeout(patience, client.publish(PING_STATSZ, payload.into())).await.ok();
+                        timeout(reply_timeout, client.publish(PING_STATSZ, payload.into())).await.ok();
                     }
                 }
-                Request::PollThroughEach(routes, runs) => {
+                GateRequest::PollThroughEach(routes, runs) => {
                     let sent = clock.now();
-                    for (through, answering) in poll_through_each(&self.roamer().await?, runs).await {
+                    for (through, answering) in poll_through_each(&self.failover_handle().await?, runs).await
+                    {
                         routes.add_poll(through, answering, sent);
                     }
                 }
             }
         }
-        gathering
+        collector
             .finish()
             .ok_or_else(|| Failure::new(FailureKind::NoReply, "no server has answered", "ask again"))
     }
@@ -189,7 +219,7 @@ impl Gate {
     async fn epoch(&mut self, polls: &mut Polls) -> Result<(), Failure> {
         let poller = &mut self.connection().await?.1;
         let plan = |number, now, timeout| polls.plan(number, now, timeout);
-        let Polled { gathered, trouble } = if polls.may_change_server() {
+        let PollResult { gathered, trouble } = if polls.may_change_server() {
             poller.next_at_best_server(plan).await
         } else {
             poller.next(plan).await
@@ -203,29 +233,36 @@ impl Gate {
 }
 
 /// A login may lack the permission for good, which the answer names. A lost reply is a failure like that of a list.
-async fn check_health(link: &Roamer, census: &mut Census, targets: &[Target], patience: Duration) {
-    if timeout(patience, health::add_to(link, census, targets, patience * 2)).await.is_err() {
-        let limit = humantime::format_duration(patience);
-        census.failures.push(format!("a server did not answer its health check within {limit} (--timeout)"));
+async fn check_health(
+    link: &FailoverHandle,
+    snapshot: &mut AssetSnapshot,
+    targets: &[TargetServer],
+    reply_timeout: Duration,
+) {
+    if timeout(reply_timeout, health::add_to(link, snapshot, targets, reply_timeout * 2)).await.is_err() {
+        let limit = humantime::format_duration(reply_timeout);
+        snapshot
+            .failures
+            .push(format!("a server did not answer its health check within {limit} (--timeout)"));
     }
 }
 
-async fn ask_watcher(link: Roamer, prefix: &str, clock: Clock) -> Watcher {
+async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> WatcherAnswer {
     let subject = || format!("{prefix}.alerts");
     for _ in 0..WATCHER_TRIES {
         let asked = clock.now();
         match critical_alerts(&link, prefix).await {
-            Ok(alerts) => return Watcher::Heard { alerts, asked },
-            Err(NoAnswer::NoWatcher) => return Watcher::Absent(subject()),
-            Err(NoAnswer::NoPermission) => return Watcher::Forbidden(subject()),
+            Ok(alerts) => return WatcherAnswer::Heard { alerts, asked },
+            Err(NoAnswer::NoWatcher) => return WatcherAnswer::Absent(subject()),
+            Err(NoAnswer::NoPermission) => return WatcherAnswer::Forbidden(subject()),
             Err(NoAnswer::TimedOut) => {}
         }
     }
-    Watcher::Silent
+    WatcherAnswer::Silent
 }
 
 /// Polls through each of these runs that a known address leads to. Returns each with the runs that have answered.
-async fn poll_through_each(link: &Roamer, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
+async fn poll_through_each(link: &FailoverHandle, runs: BTreeSet<Name>) -> Vec<(Name, BTreeSet<Name>)> {
     let (runs, polls) = (Arc::new(runs), Arc::new(Mutex::new(Vec::new())));
     let results = Arc::clone(&polls);
     let poll = move |client: Client| {
@@ -248,8 +285,10 @@ async fn answering(client: &Client, runs: &BTreeSet<Name>) -> BTreeSet<Name> {
     let asking = async {
         // The same form as the inbox of an epoch, which permissions allow.
         let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-        let mut replies =
-            request::Request { inbox, ..request::Request::new(PING_JSZ, "") }.send(client).await.ok()?;
+        let mut replies = request::OpenRequest { inbox, ..request::OpenRequest::new(PING_JSZ, "") }
+            .send(client)
+            .await
+            .ok()?;
         while !runs.is_subset(&answering) {
             answering.extend(decode_jsz(&replies.next().await?.payload).map(|reply| reply.server.id));
         }

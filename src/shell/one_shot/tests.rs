@@ -1,10 +1,10 @@
 use super::*;
-use crate::check::Verdict;
-use crate::report::settled::{EPOCHS_MIN, SETTLED};
-use crate::shell::collect::fake::{Fake, fake, jsz, statsz};
-use crate::shell::collect::{Collector, CollectorOptions, PING_JSZ, PING_STATSZ, Trouble};
-use crate::shell::config::{ConnectFlags, Env};
-use crate::shell::connect::LinkEvent;
+use crate::decide::check::Verdict;
+use crate::present::report::settled::{EPOCHS_MIN, SETTLED};
+use crate::shell::nats::collect::fake::{Fake, fake, jsz, statsz};
+use crate::shell::nats::collect::{Collector, CollectorOptions, PING_JSZ, PING_STATSZ, Trouble};
+use crate::shell::nats::config::{ConnectFlags, Env};
+use crate::shell::nats::connect::LinkEvent;
 
 struct Outcome {
     observation: Result<Observation, Failure>,
@@ -18,16 +18,17 @@ async fn check(set_up: impl FnOnce(&Fake)) -> Outcome {
     set_up(&fake);
     let clock = Clock::for_tests();
     let collector = Collector::on(port, clock, CollectorOptions::default()).await;
-    let monitor = crate::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
+    let monitor =
+        crate::publish::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "metawatch".into() };
     let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();
     let mut reported = Vec::new();
     let mut progress = |text: &str| reported.push(text.to_owned());
     let how = ObserveUntil::UntilSettled { progress: &mut progress };
-    let mut look = Look { clock, ..Look::new(&config, settings, how, None) };
-    let done = look.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
-    let observation = look.end(Some(done)).map(Observed::into_observation);
+    let mut observer = OneShotObserver { clock, ..OneShotObserver::new(&config, settings, how, None) };
+    let done = observer.settle(&mut Poller::on(collector, &config, clock), |_, _| false).await;
+    let observation = observer.end(Some(done)).map(FullObservation::into_observation);
     Outcome { observation, reported, took: clock.now().since(Stamp::new(0, 0)) }
 }
 

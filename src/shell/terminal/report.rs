@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing_subscriber::EnvFilter;
 
-use crate::name::printable;
-use crate::report::style::Style;
+use crate::base::name::printable;
+use crate::present::report::style::Style;
 use crate::shell::atomic_file::{file_at, replace};
 use crate::shell::cli::{ColorWhen, LineFormat, OutputFlags};
-use crate::shell::config::Env;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::Env;
 use crate::shell::service_manager::is_journal;
 
 /// The width of a terminal that does not report one.

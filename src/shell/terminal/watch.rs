@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
 use crate::base::stamp::Stamp;
-use crate::pipeline::{Outcome, Pipeline, Settings, Step};
+use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::Style;
@@ -28,11 +28,11 @@ use crate::shell::nats::collect::{CollectorOptions, WakeReason};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{Retry, connect};
 use crate::shell::nats::follow_up::FollowUpTask;
-use crate::shell::nats::poller::{Polled, Poller};
+use crate::shell::nats::poller::{PollResult, Poller};
 use crate::watcher::daemon::EPOCHS_APART_MIN;
 use alerts::WatcherAlerts;
 use assets::AssetWatch;
-use terminal::{Input, Terminal};
+use terminal::{Terminal, TerminalInput};
 
 /// How often the ages on the screen are updated.
 const TICK: Duration = Duration::from_secs(1);
@@ -78,10 +78,10 @@ impl Observer {
         let watcher;
         (config.is_admin, watcher) = tokio::join!(
             is_admin(&link.client),
-            WatcherAlerts::start(link.roamer(), settings.prefix.clone())
+            WatcherAlerts::start(link.failover_handle(), settings.prefix.clone())
         );
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
-        let follow_ups = FollowUpTask::on(link.roamer());
+        let follow_ups = FollowUpTask::on(link.failover_handle());
         let poller = Poller::new(link, &config, clock, options).await;
         let mut observer = Self {
             follow_ups,
@@ -112,8 +112,8 @@ impl Observer {
         self.assets.prefix = prefix;
     }
 
-    async fn epoch(&mut self) -> (Outcome, Option<Failure>) {
-        let Polled { gathered, trouble } =
+    async fn epoch(&mut self) -> (EpochResult, Option<Failure>) {
+        let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
         self.pipeline.watcher_alerts = self.watcher.current().to_vec();
@@ -128,7 +128,7 @@ impl Observer {
         (outcome, trouble.map(|trouble| self.poller.failure(trouble)))
     }
 
-    fn seen(&self, outcome: &Outcome, trouble: Option<&Failure>) -> Seen {
+    fn seen(&self, outcome: &EpochResult, trouble: Option<&Failure>) -> Seen {
         let context = StatusContext {
             alerts: self.pipeline.alert_table(),
             recent: &self.recent,
@@ -230,9 +230,9 @@ pub async fn on_terminal(
         tokio::select! {
             () = &mut stopped => break,
             input = terminal.input() => match input {
-                Input::Resized => {}
-                Input::Gone => break,
-                Input::Key(key) => match viewer.press(key, terminal.size()) {
+                TerminalInput::Resized => {}
+                TerminalInput::Gone => break,
+                TerminalInput::Key(key) => match viewer.press(key, terminal.size()) {
                     Reaction::Quit => break,
                     Reaction::Redraw | Reaction::Nothing => {}
                 },

@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{Connection, Grant, Item, Outcome};
-use crate::check;
-use crate::event::{self, GROUPS_NAMED_MAX};
-use crate::name::{join_some, printable};
+use crate::base::name::{join_some, printable};
+use crate::base::stamp::{human_duration, parse_wall_ns};
+use crate::decide::check;
+use crate::observe::view::{GroupView, ServerView};
+use crate::observe::wire::REPLY_BYTES_MAX;
 use crate::pipeline::Step;
-use crate::stamp::{human_duration, parse_wall_ns};
-use crate::view::{GroupView, ServerView};
-use crate::wire::REPLY_BYTES_MAX;
+use crate::publish::event::{self, GROUPS_NAMED_MAX};
 
 /// The oldest and the newest release that metawatch was tested with.
 const TRIED: [(u32, u32); 2] = [(2, 9), (2, 15)];

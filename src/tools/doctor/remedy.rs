@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use super::rights::{Right, SHIPPED_INBOX};
 use super::user_info::{USER_INFO, UserInfo, covers};
 use super::{Connection, Operation};
-use crate::advice::{shell_quoted, single_quoted};
-use crate::name::printable;
-use crate::report::style::wrapped;
+use crate::base::name::printable;
+use crate::decide::advice::{shell_quoted, single_quoted};
+use crate::present::report::style::wrapped;
 
 /// Where the permissions of users are configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct JwtUser {
 }
 
 /// What a user needs, and what is known of the permissions that it has.
-pub(crate) struct Remedy<'a> {
+pub(crate) struct PermissionFix<'a> {
     pub(crate) connection: Connection,
     pub(crate) needed: &'a [Right],
     /// The operations of which the server refused at least one.
@@ -41,7 +41,7 @@ pub(crate) struct Remedy<'a> {
     pub(crate) info: Option<&'a UserInfo>,
 }
 
-impl Remedy<'_> {
+impl PermissionFix<'_> {
     /// Returns the instruction, and what to paste or run.
     pub(crate) fn text(&self, users: &Users) -> String {
         let whose = match self.connection {

@@ -2,14 +2,14 @@
 
 use super::user_info::{USER_INFO, UserInfo};
 use super::{Connection, Grant, Item, Operation, Outcome};
-use crate::name::printable;
+use crate::base::name::printable;
 
 /// The inbox prefix to which the shipped users may subscribe.
 pub(crate) const SHIPPED_INBOX: &str = "_METAWATCH";
 
 /// How important a permission is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
+enum Importance {
     /// Without it, the watcher sees nothing or reports nothing.
     Vital,
     /// Without it, the watcher is slower or reports less.
@@ -39,7 +39,7 @@ pub struct Right {
     pub trial: Trial,
     /// The subject to test, which the permission covers.
     pub tried: String,
-    need: Need,
+    need: Importance,
     without: &'static str,
 }
 
@@ -82,54 +82,54 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
     let others = format!("{prefix}.watcher.*");
     let announcement = (Trial::Undelivered, others.clone(), format!("{prefix}.watcher.doctor"));
     [
-        (Need::Vital, inbox, "no answer arrives"),
-        (Need::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch sees nothing"),
+        (Importance::Vital, inbox, "no answer arrives"),
+        (Importance::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch sees nothing"),
         (
-            Need::Useful,
+            Importance::Useful,
             request(&at("PING.STATSZ"), at("PING.STATSZ")),
             "a crash is critical after about 5 s instead of 3 s, the loss of a leader later",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             request(&at("*.STATSZ"), own("STATSZ")),
             "metawatch check takes longer to learn how many servers there are",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             request(&at("*.HEALTHZ"), own("HEALTHZ")),
             "a replica that cannot write goes unseen, and after an alert no server is asked for the reason",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             request(&at("PING.RAFTZ"), at("PING.RAFTZ")),
             "after an alert, members are not asked for the reason; before 2.15, ok-to-stop cannot count voters",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             subscribe("$SYS.SERVER.*.SHUTDOWN".to_owned()),
             "a stop is noticed at the next epoch instead of at once",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             subscribe("$SYS.SERVER.*.LAMEDUCK".to_owned()),
             "a server in lame duck mode is noticed at the next epoch instead of at once",
         ),
         (
-            Need::Optional,
+            Importance::Optional,
             subscribe("$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED".to_owned()),
             "an election is noticed at the next epoch instead of at once",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             subscribe("$JS.EVENT.ADVISORY.SERVER.*".to_owned()),
             "when a full disk switches JetStream off, the alert takes about 4 s and does not name the stream",
         ),
         (
-            Need::Useful,
+            Importance::Useful,
             subscribe(others),
             "this watcher does not hear the others, so each of them sends alerts",
         ),
-        (Need::Useful, announcement, "other watchers do not hear this one, so each of them sends alerts"),
+        (Importance::Useful, announcement, "other watchers do not hear this one, so each of them sends alerts"),
     ]
     .into_iter()
     .map(|(need, (trial, subject, tried), without)| {
@@ -150,7 +150,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
     if own {
         let (granted, tried) = (format!("{inbox_prefix}.>"), format!("{inbox_prefix}.doctor"));
         rights.push(right(
-            Need::Vital,
+            Importance::Vital,
             Trial::Subscribe,
             granted,
             tried,
@@ -159,21 +159,21 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
     }
     let alert = sample_alert(prefix);
     rights.push(right(
-        Need::Vital,
+        Importance::Vital,
         Trial::Undelivered,
         format!("{prefix}.alert.>"),
         alert,
         "no alert is published",
     ));
     rights.push(right(
-        Need::Useful,
+        Importance::Useful,
         Trial::Undelivered,
         format!("{prefix}.critical.>"),
         format!("{prefix}.critical.META_001.default.doctor.firing"),
         "subscribers that want only critical alerts receive nothing",
     ));
     rights.push(right(
-        Need::Vital,
+        Importance::Vital,
         Trial::Undelivered,
         heartbeat.clone(),
         heartbeat.clone(),
@@ -182,10 +182,10 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
     if own && asks {
         let (subject, tried) = (USER_INFO.to_owned(), USER_INFO.to_owned());
         let without = "the server logs a permission violation with each alert";
-        rights.push(right(Need::Useful, Trial::Request, subject, tried, without));
+        rights.push(right(Importance::Useful, Trial::Request, subject, tried, without));
     }
     rights.push(right(
-        Need::Useful,
+        Importance::Useful,
         Trial::Subscribe,
         heartbeat.clone(),
         heartbeat,
@@ -202,7 +202,7 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
     ] {
         let tried = subject.clone();
         rights.push(right(
-            Need::Optional,
+            Importance::Optional,
             Trial::Subscribe,
             subject,
             tried,
@@ -232,7 +232,7 @@ pub fn sample_alert(prefix: &str) -> String {
 impl Right {
     fn new(
         connection: Connection,
-        need: Need,
+        need: Importance,
         trial: Trial,
         subject: String,
         tried: String,
@@ -247,7 +247,7 @@ impl Right {
 
     /// Whether this is the permission to receive replies.
     pub(crate) fn is_inbox(&self) -> bool {
-        self.trial == Trial::Subscribe && self.need == Need::Vital
+        self.trial == Trial::Subscribe && self.need == Importance::Vital
     }
 
     fn inbox_flag(&self) -> &'static str {
@@ -286,9 +286,9 @@ impl Right {
             }
             Tried::Refused => {
                 let outcome = match self.need {
-                    Need::Vital => Outcome::Failed,
-                    Need::Useful => Outcome::Warning,
-                    Need::Optional => Outcome::Note,
+                    Importance::Vital => Outcome::Failed,
+                    Importance::Useful => Outcome::Warning,
+                    Importance::Optional => Outcome::Note,
                 };
                 let text = format!("may not {what}: {}", self.without);
                 let flag =

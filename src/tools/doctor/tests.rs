@@ -8,9 +8,9 @@ use super::text::{JwtUser, Users, end, lines, permissions};
 use super::user_info::UserInfo;
 use super::watchers::Watchers;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
-use crate::name::Name;
-use crate::report::style::Style;
-use crate::view::{Part, ServerView};
+use crate::base::name::Name;
+use crate::observe::view::{Part, ServerView};
+use crate::present::report::style::Style;
 
 fn server(name: &str, cluster: &str, version: &str) -> ServerView {
     ServerView {
@@ -220,7 +220,7 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
         messages.iter().for_each(|message| watchers.message(message.as_bytes()));
         watchers.judge(hears, "0.1.0")
     };
-    let v = crate::election::MESSAGE_VERSION;
+    let v = crate::watcher::election::MESSAGE_VERSION;
     for (item, outcome, words) in [
         (judge(&[], &[], true), Outcome::Note, "no running watcher found"),
         (judge(&[], &[], false), Outcome::Unknown, "other watchers cannot be heard"),

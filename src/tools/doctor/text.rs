@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::remedy::Remedy;
+use super::remedy::PermissionFix;
 pub use super::remedy::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
-use crate::report::style::{Style, Tone, wrapped};
+use crate::present::report::style::{Style, Tone, wrapped};
 
 /// The widths of the columns: the outcome, the topic, and the text.
 const OUTCOME: usize = 9;
@@ -40,7 +40,7 @@ pub fn end(report: &DoctorReport, style: Style) -> String {
 /// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.
 pub fn permissions(connection: Connection, rights: &[Right], users: &Users) -> String {
     let refused = BTreeSet::from([Operation::Publish, Operation::Subscribe]);
-    Remedy { connection, needed: rights, refused, info: None }.text(users)
+    PermissionFix { connection, needed: rights, refused, info: None }.text(users)
 }
 
 /// Formats a word and a text, whose further lines are aligned below its first one.

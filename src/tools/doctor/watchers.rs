@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::{Item, Outcome};
-use crate::election::{MESSAGE_VERSION, PeerMessage, Role};
-use crate::event::Heartbeat;
-use crate::name::{join_some, printable};
+use crate::base::name::{join_some, printable};
+use crate::publish::event::Heartbeat;
+use crate::watcher::election::{MESSAGE_VERSION, PeerMessage, Role};
 
 /// The largest number of watchers that are tracked. Further ones appear only in the count of the heartbeats.
 const HEARD_MAX: usize = 64;
@@ -20,7 +20,7 @@ pub struct Watchers {
     /// Their names and roles, by instance.
     speaking: BTreeMap<String, (String, Role)>,
     /// What keeps a watcher from doing its work, by instance, with its name.
-    troubled: BTreeMap<String, (String, Trouble)>,
+    troubled: BTreeMap<String, (String, WatcherProblem)>,
     /// The names of watchers whose messages have another version.
     foreign: BTreeSet<String>,
     /// The senders of heartbeats, by instance: name, version of metawatch, and how many watchers they count.
@@ -28,7 +28,7 @@ pub struct Watchers {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum WatcherProblem {
     /// It sees no server, or has no connection for alerts.
     Blind,
     /// It may not publish alerts, or cannot save its state.
@@ -39,7 +39,7 @@ impl Watchers {
     /// Handles a message from one watcher to others.
     pub fn message(&mut self, payload: &[u8]) {
         #[derive(Deserialize)]
-        struct Other {
+        struct MessageHeader {
             v: u32,
             name: String,
             #[serde(rename = "instance")]
@@ -56,14 +56,15 @@ impl Watchers {
                 } else if self.speaking.len() < HEARD_MAX {
                     // One that is joining has not looked yet.
                     if !message.sees_servers && message.role != Role::Joining {
-                        let trouble = if message.unfit { Trouble::Unfit } else { Trouble::Blind };
+                        let trouble =
+                            if message.unfit { WatcherProblem::Unfit } else { WatcherProblem::Blind };
                         self.troubled.insert(message.instance.clone(), (message.name.clone(), trouble));
                     }
                     self.speaking.insert(message.instance, (message.name, message.role));
                 }
             }
             Ok(_) | Err(_) => {
-                let other = serde_json::from_slice::<Other>(payload).ok();
+                let other = serde_json::from_slice::<MessageHeader>(payload).ok();
                 let foreign =
                     other.filter(|other| other.v != MESSAGE_VERSION && self.foreign.len() < HEARD_MAX);
                 self.foreign.extend(foreign.map(|other| other.name));
@@ -78,7 +79,7 @@ impl Watchers {
         }
         if let Ok(Heartbeat { monitor, watchers, epoch, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
             if epoch.heard == 0 {
-                self.troubled.insert(monitor.instance.clone(), (monitor.name.clone(), Trouble::Blind));
+                self.troubled.insert(monitor.instance.clone(), (monitor.name.clone(), WatcherProblem::Blind));
             }
             self.beating.insert(monitor.instance, (monitor.name, monitor.version, watchers));
         }
@@ -106,8 +107,8 @@ impl Watchers {
         let blind = "blind: no server answers it, or its connection for alerts is down";
         let next = "read its log: usually it lacks --inbox-prefix, or its user a permission";
         let unfit = "may not publish alerts, or cannot save its state";
-        report(Trouble::Blind, Outcome::Failed, blind, next)
-            .or_else(|| report(Trouble::Unfit, Outcome::Warning, unfit, "read its log"))
+        report(WatcherProblem::Blind, Outcome::Failed, blind, next)
+            .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "read its log"))
     }
 
     /// Reports what is known about them. `hears`: this user can receive messages of watchers at all.

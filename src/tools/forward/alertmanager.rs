@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Standing, urgency};
-use crate::stamp::Stamp;
+use super::{AlertmanagerAlert, urgency};
+use crate::base::stamp::Stamp;
 
 /// How often an open alert is posted.
 pub const AGAIN: Duration = Duration::from_secs(60);
@@ -69,29 +69,32 @@ impl PostedStates {
     }
 
     /// Whether the current state of an alert must be posted now.
-    fn is_due(&self, standing: &Standing, now: Stamp) -> bool {
-        self.due_at(standing, now).is_some_and(|at| now.has_reached(at))
+    fn is_due(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
+        self.due_at(alert, now).is_some_and(|at| now.has_reached(at))
     }
 
     /// When to post an alert next; `None` for never.
-    fn due_at(&self, standing: &Standing, now: Stamp) -> Option<Stamp> {
-        let Some((state, at)) =
-            self.taken.get(&standing.labels).filter(|(state, _)| *state == standing.state)
+    fn due_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
+        let Some((state, at)) = self.taken.get(&alert.labels).filter(|(state, _)| *state == alert.state)
         else {
             return Some(now);
         };
-        debug_assert_eq!(*state, standing.state);
-        let Some(ended) = standing.ended else { return Some(at.plus(AGAIN)) };
+        debug_assert_eq!(*state, alert.state);
+        let Some(ended) = alert.ended else { return Some(at.plus(AGAIN)) };
         let told = at.since(ended);
         (told < ENDS_TOLD).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
     }
 
     /// Returns the next post, if any alert is due, and counts it as being sent.
-    pub(super) fn next(&mut self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<String> {
-        let due = || book.values().filter(|standing| self.is_due(standing, now));
-        let together = due().filter(|standing| !self.alone.contains(&standing.labels));
-        let mut posted: Vec<&Standing> = together.collect();
-        posted.sort_by_key(|standing| Reverse(urgency(&standing.labels)));
+    pub(super) fn next(
+        &mut self,
+        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
+        now: Stamp,
+    ) -> Option<String> {
+        let due = || alerts.values().filter(|alert| self.is_due(alert, now));
+        let together = due().filter(|alert| !self.alone.contains(&alert.labels));
+        let mut posted: Vec<&AlertmanagerAlert> = together.collect();
+        posted.sort_by_key(|alert| Reverse(urgency(&alert.labels)));
         posted.truncate(POST_MAX);
         if posted.is_empty() {
             posted.extend(due().next());
@@ -99,25 +102,25 @@ impl PostedStates {
         if posted.is_empty() {
             return None;
         }
-        self.on_the_way = posted.iter().map(|standing| (standing.labels.clone(), standing.state)).collect();
+        self.on_the_way = posted.iter().map(|alert| (alert.labels.clone(), alert.state)).collect();
         // An end must be past on both clocks, and that of an open alert ahead on both.
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
         let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
-        let alert = |standing: &&'_ Standing| {
-            let end = match standing.ended {
+        let alert = |alert: &&'_ AlertmanagerAlert| {
+            let end = match alert.ended {
                 Some(ended) if now.has_reached(ended) => min_by_key(ended, earlier, |at| at.wall_ns()),
                 Some(_) | None => later.plus(AHEAD),
             };
             // An Alertmanager refuses an alert that starts after its end, which can happen if clocks differ.
             let latest = min_by_key(end, earlier, |at| at.wall_ns());
-            let start = if standing.since.wall_ns() > latest.wall_ns() { latest } else { standing.since };
+            let start = if alert.since.wall_ns() > latest.wall_ns() { latest } else { alert.since };
             (start.to_string(), end.to_string())
         };
         let times: Vec<(String, String)> = posted.iter().map(alert).collect();
-        let alerts = posted.iter().zip(times).map(|(standing, (starts_at, ends_at))| Alert {
-            labels: &standing.labels,
-            annotations: &standing.annotations,
+        let alerts = posted.iter().zip(times).map(|(alert, (starts_at, ends_at))| Alert {
+            labels: &alert.labels,
+            annotations: &alert.annotations,
             starts_at,
             ends_at,
         });
@@ -152,18 +155,18 @@ impl PostedStates {
     }
 
     /// When the next alert is due.
-    pub(super) fn next_at(&self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<Stamp> {
-        book.values().filter_map(|standing| self.due_at(standing, now)).min_by_key(|at| at.steady_ns())
+    pub(super) fn next_at(&self, alerts: &BTreeMap<Labels, AlertmanagerAlert>, now: Stamp) -> Option<Stamp> {
+        alerts.values().filter_map(|alert| self.due_at(alert, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether the current state of an alert was accepted.
-    pub(super) fn has_taken(&self, standing: &Standing) -> bool {
-        self.taken.get(&standing.labels).is_some_and(|(state, _)| *state == standing.state)
+    pub(super) fn has_taken(&self, alert: &AlertmanagerAlert) -> bool {
+        self.taken.get(&alert.labels).is_some_and(|(state, _)| *state == alert.state)
     }
 
     /// Whether this alert needs no further post.
-    pub(super) fn has_done_with(&self, standing: &Standing, now: Stamp) -> bool {
-        self.due_at(standing, now).is_none()
+    pub(super) fn has_done_with(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
+        self.due_at(alert, now).is_none()
     }
 
     pub(super) fn forget(&mut self, labels: &Labels) {

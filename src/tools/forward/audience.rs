@@ -14,7 +14,7 @@ use crate::decide::alert::State;
 
 /// Who reads what a receiver gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Audience {
+pub(crate) enum ReceiverAudience {
     /// A plain webhook or an Alertmanager, which decides for itself.
     Program,
     /// People read every message.
@@ -25,9 +25,9 @@ pub(crate) enum Audience {
 
 /// The open incidents that an audience was told of.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Told(BTreeSet<String>);
+pub(super) struct NotifiedIncidents(BTreeSet<String>);
 
-impl Told {
+impl NotifiedIncidents {
     /// Returns whether the audience gets a notice. It always gets the end of what it saw begin.
     fn admits(&mut self, notice: &Notice, is_wanted: bool) -> bool {
         if notice.state == State::Resolved {
@@ -51,13 +51,13 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    pub(super) fn include(self, audience: Audience, kind: ReceiverKind) -> bool {
+    pub(super) fn include(self, audience: ReceiverAudience, kind: ReceiverKind) -> bool {
         match (audience, kind) {
-            (Audience::Pager, _) => self.pagers,
-            (Audience::Chat, _) => self.only_critical.unwrap_or(self.chats),
-            (Audience::Program, ReceiverKind::Webhook) => self.only_critical.unwrap_or(self.programs),
+            (ReceiverAudience::Pager, _) => self.pagers,
+            (ReceiverAudience::Chat, _) => self.only_critical.unwrap_or(self.chats),
+            (ReceiverAudience::Program, ReceiverKind::Webhook) => self.only_critical.unwrap_or(self.programs),
             // An Alertmanager routes by the severity itself.
-            (Audience::Program, ReceiverKind::Alertmanager) => self.programs,
+            (ReceiverAudience::Program, ReceiverKind::Alertmanager) => self.programs,
         }
     }
 }
@@ -65,14 +65,14 @@ impl Recipients {
 impl Forward {
     /// Lets webhooks and chats get only what a pager gets. Call this before [`Self::restore`].
     pub(crate) fn set_only_critical(&mut self) {
-        self.only_critical = Some(Told::default());
+        self.only_critical = Some(NotifiedIncidents::default());
     }
 
     /// Continues `--only-critical` after a restart. If the last run was without it, the receivers have seen every
     /// open alert begin, so they get those ends, too.
-    pub(super) fn restore_only_critical(&mut self, saved: Option<Told>) {
+    pub(super) fn restore_only_critical(&mut self, saved: Option<NotifiedIncidents>) {
         if let Some(told) = &mut self.only_critical {
-            *told = saved.unwrap_or_else(|| Told(self.followed.keys().cloned().collect()));
+            *told = saved.unwrap_or_else(|| NotifiedIncidents(self.followed.keys().cloned().collect()));
         }
     }
 

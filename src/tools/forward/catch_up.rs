@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::alertmanager::Labels;
 use super::held::{Arrival, YOUNG};
 use super::message::over_in_words;
-use super::{Forward, STANDING_MAX};
-use crate::alert::State;
-use crate::check::Severity;
-use crate::daemon::Line;
-use crate::event::incidents::SYSTEMS_MAX;
-use crate::event::{AlertEvent, Heartbeat};
-use crate::publish::history::{EVENTS_KEPT_FOR, Excerpt, Query, Record, ago_ns};
-use crate::stamp::{Stamp, parse_wall_ns};
+use super::{ALERTS_MAX, Forward};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::incidents::SYSTEMS_MAX;
+use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
+use crate::watcher::daemon::Line;
 
 /// How often to ask without any sign of a gap: a whole incident can fall between two heartbeats that arrive.
 const ASK_EVERY: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// How far the history of the watchers is known.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CatchUp {
+pub(super) struct HistoryCursor {
     /// By system: what ended before this time needs no report. Nanoseconds since 1970, by its watchers.
     pub(super) known_until: BTreeMap<String, i64>,
     /// The gaps that the last heartbeat with any showed.
@@ -52,18 +52,18 @@ impl Forward {
     }
 
     /// Returns what to ask the watchers, and counts it as asked.
-    pub(crate) fn query(&mut self, now: Stamp) -> Query {
+    pub(crate) fn query(&mut self, now: Stamp) -> HistoryQuery {
         self.catch_up.ask_at = Some(now.plus(ASK_AGAIN));
         let since = self.catch_up.known_until.values().min();
-        Query { since: since.map(|wall_ns| Stamp::at_wall(*wall_ns, now).to_string()), events: true }
+        HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(*wall_ns, now).to_string()), events: true }
     }
 
     /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
-    pub(crate) fn catch_up(&mut self, excerpt: &Excerpt, now: Stamp) -> Vec<Line> {
+    pub(crate) fn catch_up(&mut self, excerpt: &HistoryReply, now: Stamp) -> Vec<Line> {
         let (Some(system), Some(told_ns)) = (&excerpt.system, parse_wall_ns(&excerpt.timestamp)) else {
             return Vec::new();
         };
-        let CatchUp { known_until, ask_at, holds_until, .. } = &mut self.catch_up;
+        let HistoryCursor { known_until, ask_at, holds_until, .. } = &mut self.catch_up;
         *holds_until = None;
         *ask_at = Some(now.plus(ASK_EVERY));
         let (known, told) = (known_until.remove(system), Stamp::at_wall(told_ns, now));
@@ -83,7 +83,7 @@ impl Forward {
         lines
     }
 
-    fn replay(&mut self, record: &Record, now: Stamp) -> Vec<Line> {
+    fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
         let labels =
             |forward: &Self| forward.followed.get(&record.incident).map(|followed| followed.labels.clone());
         let before = labels(self);
@@ -108,21 +108,21 @@ impl Forward {
 
     /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
     fn tell_belatedly(&mut self, labels: &Labels, now: Stamp) {
-        let Some(mut standing) = self.book.get(labels).filter(|it| it.ended.is_some()).cloned() else {
+        let Some(mut alert) = self.alerts.get(labels).filter(|it| it.ended.is_some()).cloned() else {
             return;
         };
-        standing.labels.insert("severity".into(), Severity::Warning.as_str().to_owned());
-        let is_full = self.book.len() > STANDING_MAX;
-        if is_full || self.book.get(&standing.labels).is_some_and(|other| other.ended.is_none()) {
+        alert.labels.insert("severity".into(), Severity::Warning.as_str().to_owned());
+        let is_full = self.alerts.len() > ALERTS_MAX;
+        if is_full || self.alerts.get(&alert.labels).is_some_and(|other| other.ended.is_none()) {
             return;
         }
         // The advice is outdated.
-        standing.annotations.remove("description");
-        let summary = standing.annotations.entry("summary".into()).or_default();
+        alert.annotations.remove("description");
+        let summary = alert.annotations.entry("summary".into()).or_default();
         *summary = over_in_words(summary);
         self.changes += 1;
-        (standing.state, standing.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
-        self.book.insert(standing.labels.clone(), standing);
+        (alert.state, alert.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
+        self.alerts.insert(alert.labels.clone(), alert);
     }
 
     /// Holds all posts until the watchers have told whether the restored alerts are still open. Call this after

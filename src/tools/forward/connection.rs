@@ -13,7 +13,7 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the connection to NATS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Link {
+pub(crate) enum LinkState {
     #[default]
     Up,
     /// It was lost, and no server answers.
@@ -22,7 +22,7 @@ pub(crate) enum Link {
     NotAdmitted,
 }
 
-impl Link {
+impl LinkState {
     /// Returns what missing heartbeats mean.
     pub(super) fn headline(self) -> &'static str {
         match self {
@@ -34,18 +34,18 @@ impl Link {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Connection {
-    pub(super) link: Link,
+pub(super) struct ConnectionHistory {
+    pub(super) link: LinkState,
     /// When its last change has lasted long enough to count.
     settles_at: Option<Stamp>,
     /// The state that the open alerts about missing heartbeats show.
-    pub(super) told: Link,
+    pub(super) told: LinkState,
 }
 
-impl Connection {
-    pub(super) fn set(&mut self, link: Link, now: Stamp) {
+impl ConnectionHistory {
+    pub(super) fn set(&mut self, link: LinkState, now: Stamp) {
         if std::mem::replace(&mut self.link, link) != link {
-            self.settles_at = Some(now.plus(if link == Link::Up { UP_AFTER } else { DOWN_AFTER }));
+            self.settles_at = Some(now.plus(if link == LinkState::Up { UP_AFTER } else { DOWN_AFTER }));
         }
     }
 

@@ -34,12 +34,12 @@ pub(super) enum Arrival {
 
 /// The notices of one incident, each with the state before it.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldNotices {
     since: Stamp,
     notices: Vec<(Notice, Option<State>)>,
 }
 
-impl Held {
+impl HeldNotices {
     /// Whether it is only what heartbeats said of this event.
     fn stands_in_for(&self, event: &Notice) -> bool {
         matches!(&self.notices[..], [(only, _)] if only.id == event.id || only.id.starts_with(&format!("{}.", event.id)))
@@ -86,7 +86,8 @@ impl Forward {
             return self.take(notice, before, now);
         }
         self.revision += 1;
-        let held = self.held.entry(incident.clone()).or_insert(Held { since: now, notices: Vec::new() });
+        let held =
+            self.held.entry(incident.clone()).or_insert(HeldNotices { since: now, notices: Vec::new() });
         held.notices.push((notice, before));
         if is_end || held.notices.len() >= LANE_MAX {
             self.release(|id, _| id == incident, now)
@@ -113,7 +114,7 @@ impl Forward {
         self.held.values().map(|held| held.since.plus(HELD_MAX)).min_by_key(|at| at.steady_ns())
     }
 
-    pub(super) fn release(&mut self, is_due: impl Fn(&str, &Held) -> bool, now: Stamp) -> Vec<Line> {
+    pub(super) fn release(&mut self, is_due: impl Fn(&str, &HeldNotices) -> bool, now: Stamp) -> Vec<Line> {
         let due: Vec<String> =
             self.held.iter().filter(|(id, held)| is_due(id, held)).map(|(id, _)| id.clone()).collect();
         let notices: Vec<_> =

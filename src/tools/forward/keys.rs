@@ -19,9 +19,9 @@ fn remember<T>(map: &mut BTreeMap<String, T>, incident: &str, value: T) {
 
 /// For each incident, the seq of its last event; `None` once one was missed or came twice.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sequences(BTreeMap<String, Option<u64>>);
+pub(super) struct EventSequences(BTreeMap<String, Option<u64>>);
 
-impl Sequences {
+impl EventSequences {
     /// Takes in an event, or `None` for what only heartbeats show. Returns whether the incident has a gap.
     pub(super) fn has_gap_after(&mut self, incident: &str, seq: Option<u64>) -> bool {
         let next = self.0.get(incident).copied().unwrap_or(Some(0)).map(|last| last + 1);

@@ -6,17 +6,17 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::alertmanager::{Annotations, Labels};
-use super::connection::Link;
+use super::connection::LinkState;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
-use crate::alert::State;
 use crate::base::code;
-use crate::check::{self, CauseKind, Severity};
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{AlertEvent, Details, Heartbeat};
-use crate::name::{printable, shortened};
-use crate::publish::event::brief::{Brief, HEADLINE_MAX, clipped};
+use crate::base::name::{printable, shortened};
+use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
+use crate::decide::alert::State;
+use crate::decide::check::{self, CauseKind, Severity};
+use crate::publish::event::brief::{HEADLINE_MAX, SummaryParts, clipped};
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
-use crate::stamp::{Stamp, human_duration, parse_wall_ns};
 
 /// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
 const NAME_MAX: usize = 1 << 10;
@@ -39,7 +39,7 @@ const LIKE_A_CUT: [CauseKind; 7] = {
 
 /// Where a notice comes from.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Origin {
+pub(super) enum NoticeSource {
     /// An event with this seq.
     Event(u64),
     Heartbeats,
@@ -61,7 +61,7 @@ pub(super) struct Notice {
     pub(super) annotations: Annotations,
     /// The body for a webhook.
     pub(super) body: Arc<str>,
-    pub(super) origin: Origin,
+    pub(super) origin: NoticeSource,
     /// Whether another forwarder may have posted it long ago.
     pub(super) is_late: bool,
     /// Whether no other post has its id.
@@ -71,7 +71,7 @@ pub(super) struct Notice {
 }
 
 /// A time without heartbeats.
-pub(super) struct Silence {
+pub(super) struct HeartbeatGap {
     pub(super) system: Option<String>,
     /// What people call it; empty if that is not known.
     pub(super) name: String,
@@ -129,7 +129,7 @@ impl Notice {
         let mut labels = labels(&event.check, event.severity, &event.group.name, peer, system.as_deref());
         labels.extend(quorum_label(Details::of_payload(raw.as_bytes()).quorum_incident.as_deref()));
         Self {
-            origin: Origin::Event(event.seq),
+            origin: NoticeSource::Event(event.seq),
             is_late: false,
             has_own_key: false,
             may_be_a_cut: event.cause.as_ref().is_some_and(|cause| LIKE_A_CUT.contains(&cause.kind)),
@@ -156,9 +156,13 @@ impl Notice {
         let title = check::by_code(&incident.check).map_or(incident.check.as_str(), |check| check.title);
         let headline = printable(&format!("{about}: {title}, {}", incident.state.as_str())).into_owned();
         let (name, server) = (system_name(heartbeat), peer.map(printable));
-        let summary =
-            Brief { system: &name, headline: &headline, server: server.as_deref(), ..Brief::default() }
-                .line();
+        let summary = SummaryParts {
+            system: &name,
+            headline: &headline,
+            server: server.as_deref(),
+            ..SummaryParts::default()
+        }
+        .line();
         let quorum_incident = lost_quorum(incident, heartbeat);
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
@@ -174,7 +178,7 @@ impl Notice {
         let mut labels = labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref());
         labels.extend(quorum_label(quorum_incident));
         Self {
-            origin: Origin::Heartbeats,
+            origin: NoticeSource::Heartbeats,
             is_late: true,
             has_own_key: false,
             may_be_a_cut: [code::META_001, code::META_006].contains(&incident.check.as_str()),
@@ -190,7 +194,7 @@ impl Notice {
     }
 
     /// Creates the notice that no heartbeat has arrived since `last`.
-    pub(super) fn of_quiet(silence: Silence, link: Link, last: Stamp, now: Stamp) -> Self {
+    pub(super) fn of_quiet(silence: HeartbeatGap, link: LinkState, last: Stamp, now: Stamp) -> Self {
         Self::about_quiet(silence, State::Firing, link.headline(), last, now)
     }
 
@@ -201,12 +205,12 @@ impl Notice {
     }
 
     /// Creates the notice that somebody is watching again.
-    pub(super) fn of_return(silence: Silence, now: Stamp) -> Self {
+    pub(super) fn of_return(silence: HeartbeatGap, now: Stamp) -> Self {
         Self::about_quiet(silence, State::Resolved, "heartbeats of metawatch arrive again", now, now)
     }
 
     /// Creates the notice that a system has long been silent while another one is heard.
-    pub(super) fn of_gone(silence: Silence, last: Stamp, now: Stamp) -> Self {
+    pub(super) fn of_gone(silence: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
         let lasted = human_duration(now.since(last));
         let summary =
             format!("not watched for {lasted}, probably renamed or removed: another system is watched");
@@ -230,7 +234,7 @@ impl Notice {
         };
         let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
-            origin: Origin::Forward,
+            origin: NoticeSource::Forward,
             is_late: false,
             has_own_key: false,
             may_be_a_cut: false,
@@ -250,9 +254,9 @@ impl Notice {
         self.annotations.get("summary").map_or("", String::as_str)
     }
 
-    fn about_quiet(silence: Silence, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
-        let Silence { system, name, after_ms } = silence;
-        let summary = &Brief { system: &name, headline, ..Brief::default() }.line();
+    fn about_quiet(silence: HeartbeatGap, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
+        let HeartbeatGap { system, name, after_ms } = silence;
+        let summary = &SummaryParts { system: &name, headline, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());
         let document = QuietDocument {
@@ -274,7 +278,7 @@ impl Notice {
         let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self {
-            origin: Origin::Forward,
+            origin: NoticeSource::Forward,
             is_late: false,
             has_own_key: false,
             may_be_a_cut: true,

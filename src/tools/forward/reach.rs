@@ -21,13 +21,13 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// How the shell sends a post.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum SendMode {
     #[default]
     Usual,
     /// Its incident has ended since, so it must wake nobody.
     AlreadyOver,
     /// It soon gives up connecting. An attempt that hangs in a cut would succeed when that heals.
-    Impatient,
+    ShortTimeout,
     /// Nothing is posted, and any answer shows that the receiver can be reached.
     Probe,
 }
@@ -43,13 +43,13 @@ enum Contact {
 
 /// Whether a receiver can be reached, and which pages wait for it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reach {
+pub(super) struct Reachability {
     contact: Contact,
     /// The open incidents with a waiting page, each with its beginning if a cut may explain it.
     pages: BTreeMap<String, Option<Stamp>>,
 }
 
-impl Reach {
+impl Reachability {
     /// Takes in a page or an end that this receiver is to get.
     pub(super) fn expect(&mut self, notice: &Notice) {
         if notice.state == State::Resolved {
@@ -77,18 +77,18 @@ impl Reach {
     }
 
     /// Returns how to send the next post.
-    pub(super) fn manner(&self) -> Manner {
+    pub(super) fn send_mode(&self) -> SendMode {
         match self.contact {
-            Contact::Held if self.is_about_a_cut() => Manner::Impatient,
-            Contact::Lost if self.is_about_a_cut() => Manner::Probe,
-            Contact::Held | Contact::Lost | Contact::Back(_) => Manner::Usual,
+            Contact::Held if self.is_about_a_cut() => SendMode::ShortTimeout,
+            Contact::Lost if self.is_about_a_cut() => SendMode::Probe,
+            Contact::Held | Contact::Lost | Contact::Back(_) => SendMode::Usual,
         }
     }
 
-    pub(super) fn record(&mut self, manner: Manner, answer: &Answer, now: Stamp) {
+    pub(super) fn record(&mut self, send_mode: SendMode, answer: &Answer, now: Stamp) {
         let lasted = self.pages.values().flatten().map(|since| now.since(*since)).min();
         // A post that has hung in the cut since before the page tells as much as a probe.
-        let is_back = manner == Manner::Probe || self.manner() == Manner::Probe;
+        let is_back = send_mode == SendMode::Probe || self.send_mode() == SendMode::Probe;
         self.contact = match answer {
             Answer::None(_) => Contact::Lost,
             Answer::Status { .. } if is_back => {

@@ -5,22 +5,22 @@ use std::sync::Arc;
 
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning, pause};
-use super::audience::Audience;
+use super::audience::ReceiverAudience;
 use super::keys::Doubts;
-use super::reach::{Manner, PROBE_EVERY, Reach};
-use super::webhook::{Delivery, Queue, Refusal};
-use super::{ReceiverKind, Standing};
-use crate::daemon::Line;
-use crate::name::printable;
-use crate::stamp::Stamp;
+use super::reach::{PROBE_EVERY, Reachability, SendMode};
+use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
+use super::{AlertmanagerAlert, ReceiverKind};
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::watcher::daemon::Line;
 
 /// What a receiver still has to get.
 #[derive(Clone, Debug)]
-pub(super) enum Backlog {
+pub(super) enum ReceiverBacklog {
     /// The states of alerts.
     States(PostedStates),
     /// Events, in order within each incident.
-    Events(Queue),
+    Events(WebhookQueue),
 }
 
 /// A receiver.
@@ -29,14 +29,14 @@ pub(super) struct Receiver {
     pub(super) name: String,
     /// A digest of its whole address; empty if unknown.
     pub(super) fingerprint: String,
-    pub(super) audience: Audience,
-    /// Whether its posts are sent in their [`Manner`]. Programs that use the library know none.
-    pub(super) knows_manners: bool,
+    pub(super) audience: ReceiverAudience,
+    /// Whether its posts are sent in their [`SendMode`]. Programs that use the library know none.
+    pub(super) knows_send_modes: bool,
     /// That of the current post.
-    pub(super) manner: Manner,
-    pub(super) reach: Reach,
+    pub(super) send_mode: SendMode,
+    pub(super) reach: Reachability,
     doubts: Doubts,
-    pub(super) backlog: Backlog,
+    pub(super) backlog: ReceiverBacklog,
     pub(super) on_the_way: bool,
     pub(super) failures: u32,
     pub(super) again_at: Option<Stamp>,
@@ -52,13 +52,13 @@ impl Receiver {
             name,
             fingerprint: String::new(),
             backlog: match kind {
-                ReceiverKind::Alertmanager => Backlog::States(PostedStates::default()),
-                ReceiverKind::Webhook => Backlog::Events(Queue::default()),
+                ReceiverKind::Alertmanager => ReceiverBacklog::States(PostedStates::default()),
+                ReceiverKind::Webhook => ReceiverBacklog::Events(WebhookQueue::default()),
             },
-            audience: Audience::Program,
-            knows_manners: false,
-            manner: Manner::Usual,
-            reach: Reach::default(),
+            audience: ReceiverAudience::Program,
+            knows_send_modes: false,
+            send_mode: SendMode::Usual,
+            reach: Reachability::default(),
             doubts: Doubts::default(),
             on_the_way: false,
             failures: 0,
@@ -70,16 +70,16 @@ impl Receiver {
 
     pub(super) fn kind(&self) -> ReceiverKind {
         match self.backlog {
-            Backlog::States(_) => ReceiverKind::Alertmanager,
-            Backlog::Events(_) => ReceiverKind::Webhook,
+            ReceiverBacklog::States(_) => ReceiverKind::Alertmanager,
+            ReceiverBacklog::Events(_) => ReceiverKind::Webhook,
         }
     }
 
     /// When the next post is due, whatever the pauses.
-    pub(super) fn next_at(&self, book: &BTreeMap<Labels, Standing>, now: Stamp) -> Option<Stamp> {
+    pub(super) fn next_at(&self, alerts: &BTreeMap<Labels, AlertmanagerAlert>, now: Stamp) -> Option<Stamp> {
         match &self.backlog {
-            Backlog::States(posted) => posted.next_at(book, now),
-            Backlog::Events(queue) => queue.next_at(now),
+            ReceiverBacklog::States(posted) => posted.next_at(alerts, now),
+            ReceiverBacklog::Events(queue) => queue.next_at(now),
         }
     }
 
@@ -91,22 +91,22 @@ impl Receiver {
     /// Returns the key and the body of the next post, if one is due, and counts it as being sent.
     pub(super) fn next(
         &mut self,
-        book: &BTreeMap<Labels, Standing>,
+        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
         now: Stamp,
     ) -> Option<(Option<String>, Arc<str>)> {
         if self.on_the_way || self.pauses().any(|until| !now.has_reached(until)) {
             return None;
         }
-        self.manner = if self.knows_manners { self.reach.manner() } else { Manner::Usual };
-        let is_due =
-            self.manner == Manner::Probe && self.next_at(book, now).is_some_and(|at| now.has_reached(at));
+        self.send_mode = if self.knows_send_modes { self.reach.send_mode() } else { SendMode::Usual };
+        let is_due = self.send_mode == SendMode::Probe
+            && self.next_at(alerts, now).is_some_and(|at| now.has_reached(at));
         let post = match &mut self.backlog {
-            _ if self.manner == Manner::Probe => is_due.then(|| (None, "".into())),
-            Backlog::States(posted) => posted.next(book, now).map(|body| (None, body.into())),
-            Backlog::Events(queue) => {
+            _ if self.send_mode == SendMode::Probe => is_due.then(|| (None, "".into())),
+            ReceiverBacklog::States(posted) => posted.next(alerts, now).map(|body| (None, body.into())),
+            ReceiverBacklog::Events(queue) => {
                 let post = queue.next(now).map(|delivery| (Some(delivery.id), delivery.body));
                 if queue.is_over() {
-                    self.manner = Manner::AlreadyOver;
+                    self.send_mode = SendMode::AlreadyOver;
                 }
                 post
             }
@@ -118,24 +118,26 @@ impl Receiver {
     /// Handles the answer to the current post.
     pub(super) fn done(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
-        self.reach.record(self.manner, answer, now);
-        if self.manner == Manner::Probe {
+        self.reach.record(self.send_mode, answer, now);
+        if self.send_mode == SendMode::Probe {
             self.again_at = matches!(answer, Answer::None(_)).then(|| now.plus(PROBE_EVERY));
             return Vec::new();
         }
         // Only a program looks at the keys.
-        let counts = self.audience == Audience::Program && self.manner != Manner::AlreadyOver;
+        let counts = self.audience == ReceiverAudience::Program && self.send_mode != SendMode::AlreadyOver;
         let is_repeated = |delivery: &Delivery| counts && self.doubts.needs_repetition(delivery, now);
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
-            (Backlog::States(posted), Meaning::Taken) => posted.done(true, now),
-            (Backlog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => posted.done(false, now),
-            (Backlog::Events(queue), Meaning::Taken) => queue.taken(is_repeated, now),
-            (Backlog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => queue.not_taken(),
-            (Backlog::States(posted), Meaning::Refused) => {
+            (ReceiverBacklog::States(posted), Meaning::Taken) => posted.done(true, now),
+            (ReceiverBacklog::States(posted), Meaning::Later(_) | Meaning::Misdirected) => {
+                posted.done(false, now)
+            }
+            (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.taken(is_repeated, now),
+            (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => queue.not_taken(),
+            (ReceiverBacklog::States(posted), Meaning::Refused) => {
                 lines.extend(posted.refused(now).map(|labels| self.refused_alert(&labels, answer)));
             }
-            (Backlog::Events(queue), Meaning::Refused) => {
+            (ReceiverBacklog::Events(queue), Meaning::Refused) => {
                 let refusal = queue.refused(now);
                 lines.extend(refusal.and_then(|refusal| self.refused_event(&refusal, answer)));
             }
@@ -164,8 +166,8 @@ impl Receiver {
     }
 
     /// Logs a refused event once when it is first refused, and once when a newer one replaces it.
-    fn refused_event(&self, refusal: &Refusal, answer: &Answer) -> Option<Line> {
-        let Refusal { id, again, replaced } = refusal;
+    fn refused_event(&self, refusal: &RefusalEffect, answer: &Answer) -> Option<Line> {
+        let RefusalEffect { id, again, replaced } = refusal;
         let (why, hint) = answer.in_words();
         let (name, id) = (&self.name, printable(id));
         let text = match (again, replaced) {
@@ -201,7 +203,7 @@ impl Receiver {
                 }
             }
         }
-        if let Backlog::Events(queue) = &self.backlog
+        if let ReceiverBacklog::Events(queue) = &self.backlog
             && queue.dropped > self.logged_dropped
         {
             self.logged_dropped = queue.dropped;

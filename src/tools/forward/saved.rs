@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::alertmanager::{Annotations, Labels};
-use super::audience::Told;
-use super::receiver::Backlog;
+use super::audience::NotifiedIncidents;
+use super::receiver::ReceiverBacklog;
 use super::webhook::Delivery;
-use super::{Followed, Forward, STANDING_MAX, Standing, is_quiet};
-use crate::daemon::Line;
-use crate::event::incidents::{Incidents, SavedIncidents, SavedSystem};
-use crate::stamp::Stamp;
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_quiet};
+use crate::base::stamp::Stamp;
+use crate::publish::event::incidents::{Incidents, SavedIncidents, SavedSystem};
+use crate::watcher::daemon::Line;
 
 /// The saved state of a [`Forward`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SavedForward {
     incidents: SavedIncidents,
-    standing: Vec<SavedStanding>,
+    standing: Vec<SavedAlertmanagerAlert>,
     /// The waiting events, by the name of their webhook.
     waiting: Vec<(String, Vec<Delivery>)>,
     /// The fingerprints of these webhooks, in the same order.
@@ -42,16 +42,16 @@ pub struct SavedForward {
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
     #[serde(default)]
-    paged: Told,
+    paged: NotifiedIncidents,
     #[serde(default)]
-    shown: Told,
+    shown: NotifiedIncidents,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    only_critical: Option<Told>,
+    only_critical: Option<NotifiedIncidents>,
 }
 
 /// An alert in its current state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct SavedStanding {
+struct SavedAlertmanagerAlert {
     labels: Labels,
     annotations: Annotations,
     since_ns: i64,
@@ -92,7 +92,7 @@ impl Forward {
         }
         let system =
             |incident: &String| self.followed.get(incident).and_then(|followed| followed.system.clone());
-        let standing = self.book.values().map(|standing| SavedStanding {
+        let standing = self.alerts.values().map(|standing| SavedAlertmanagerAlert {
             labels: standing.labels.clone(),
             annotations: standing.annotations.clone(),
             since_ns: standing.since.wall_ns(),
@@ -104,8 +104,8 @@ impl Forward {
                 .collect(),
         });
         let waiting = self.receivers.iter().filter_map(|receiver| match &receiver.backlog {
-            Backlog::States(_) => None,
-            Backlog::Events(queue) => {
+            ReceiverBacklog::States(_) => None,
+            ReceiverBacklog::Events(queue) => {
                 Some((receiver.fingerprint.clone(), (receiver.name.clone(), queue.saved())))
             }
         });
@@ -130,14 +130,15 @@ impl Forward {
     /// Continues from a saved state. Call this before anything else.
     pub fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
         self.incidents = Incidents::restore(saved.incidents);
-        for standing in saved.standing.into_iter().take(STANDING_MAX) {
+        for standing in saved.standing.into_iter().take(ALERTS_MAX) {
             self.changes += 1;
             let labels = standing.labels.clone();
             for (incident, system) in &standing.incidents {
-                let followed = Followed { labels: labels.clone(), system: system.clone(), folded_at: now };
+                let followed =
+                    OpenIncident { labels: labels.clone(), system: system.clone(), folded_at: now };
                 self.followed.insert(incident.clone(), followed);
             }
-            let standing = Standing {
+            let standing = AlertmanagerAlert {
                 labels: standing.labels,
                 annotations: standing.annotations,
                 since: Stamp::at_wall(standing.since_ns, now),
@@ -145,7 +146,7 @@ impl Forward {
                 ended: standing.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
                 incidents: standing.incidents.into_iter().map(|(incident, _)| incident).collect(),
             };
-            self.book.insert(labels, standing);
+            self.alerts.insert(labels, standing);
         }
         for (system, last) in saved.quiet {
             self.quiet_before.insert(system.clone());
@@ -195,7 +196,7 @@ impl Forward {
         });
         let mut taken_up = 0;
         for (number, events) in by_receiver {
-            let Backlog::Events(queue) = &mut self.receivers[number].backlog else { continue };
+            let ReceiverBacklog::Events(queue) = &mut self.receivers[number].backlog else { continue };
             taken_up += events.len();
             events.into_iter().for_each(|event| queue.push(event, now));
         }

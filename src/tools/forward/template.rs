@@ -5,10 +5,10 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::message::Message;
-use super::notice::{Notice, Silence};
+use super::notice::{HeartbeatGap, Notice};
 use crate::base::code;
-use crate::name::printable;
-use crate::stamp::Stamp;
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
 
 /// The largest template and the largest body, in bytes.
 pub(crate) const BYTES_MAX: usize = 256 << 10;
@@ -18,12 +18,12 @@ const NAME: &str = "body";
 
 /// A template that has made a valid body of every kind of document.
 #[derive(Clone, Debug)]
-pub(crate) struct Template {
+pub(crate) struct BodyTemplate {
     environment: Environment<'static>,
     is_json: bool,
 }
 
-impl Template {
+impl BodyTemplate {
     /// Compiles a template and tries it. The error names the place, but quotes nothing: it may hold a secret.
     pub(crate) fn new(source: &str, is_json: bool) -> Result<Self, String> {
         let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n");
@@ -109,15 +109,15 @@ fn in_words(error: &Error) -> String {
 fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notice::of_quiet(
-        Silence { system: None, name: String::new(), after_ms: 0 },
-        super::connection::Link::Up,
+        HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
+        super::connection::LinkState::Up,
         now,
         now,
     );
     let event = |state: &str, severity: &str| {
         let (name, counts) = ("s\"1", json!({"unavailable": 1, "no_margin": 1}));
         let event = json!({
-            "type": crate::event::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
+            "type": crate::publish::event::EVENT_TYPE, "id": "a.1", "incident": "a", "seq": 1, "timestamp": now,
             "since": now, "check": code::META_001, "title": name, "category": "Health", "state": state,
             "severity": severity, "reason": "observed", "summary": name, "system": "a",
             "peer": {"id": "a", "name": name, "cluster": name, "last_heard": now},
@@ -154,10 +154,10 @@ mod tests {
             r#"{% set text %}{{ summary }}{% endset %}["{{ text }}"]"#,
             r#"["{{ [summary] | join(", ") | replace("x", "y") }}"]"#,
         ] {
-            let body = Template::new(source, true).unwrap().render(&message).unwrap().unwrap();
+            let body = BodyTemplate::new(source, true).unwrap().render(&message).unwrap().unwrap();
             assert_eq!(serde_json::from_str::<[String; 1]>(&body).unwrap(), [r#"a","b\"#], "{source}");
         }
-        let plain = Template::new("{% if state == 'firing' %}{{ summary }}{% endif %}", false).unwrap();
+        let plain = BodyTemplate::new("{% if state == 'firing' %}{{ summary }}{% endif %}", false).unwrap();
         assert_eq!(plain.render(&message), Ok(Some(r#"a","b\"#.to_owned())));
         assert_eq!(plain.render(&Message::of(r#"{"state":"resolved"}"#)), Ok(None));
     }
@@ -175,7 +175,7 @@ mod tests {
             ("{{ 'x' * 300000 }}", "more than"),
             ("{% for a in range(999) %}{% for b in range(999) %}{% endfor %}{% endfor %}", "fuel"),
         ] {
-            let why = Template::new(source, true).expect_err(source);
+            let why = BodyTemplate::new(source, true).expect_err(source);
             assert!(why.contains(words), "{source}: {why}");
         }
     }

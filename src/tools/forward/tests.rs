@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::answer::Answer;
 use super::message::Message;
 use super::webhook::LANE_MAX;
-use super::{Audience, Forward, ForwardRules, Manner, Post, ReceiverKind};
-use crate::alert::State;
-use crate::check::Severity;
-use crate::daemon::Line;
-use crate::event::heartbeat::ActiveIncident;
-use crate::event::{AlertEvent, Heartbeat};
-use crate::stamp::Stamp;
+use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SendMode};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::watcher::daemon::Line;
 
 mod cuts;
 mod gaps;
@@ -111,7 +111,7 @@ impl Stage {
         for _ in 0..10_000 {
             let Some(post) = self.forward.next(at(self.now)) else { return };
             self.over.extend(
-                post.key.clone().filter(|_| self.forward.manner(post.receiver) == Manner::AlreadyOver),
+                post.key.clone().filter(|_| self.forward.send_mode(post.receiver) == SendMode::AlreadyOver),
             );
             let lines = self.forward.done(post.receiver, &answer(&post), at(self.now));
             self.tell(lines);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::{PAUSE_MAX, parked};
 use super::notice::with_own_id;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// The largest number of waiting events of one incident ...
 pub const LANE_MAX: usize = 16;
@@ -69,7 +69,7 @@ impl Lane {
 
 /// The events that wait for one webhook.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct WebhookQueue {
     lanes: BTreeMap<String, Lane>,
     /// The lane whose first event is being sent.
     on_the_way: Option<String>,
@@ -83,7 +83,7 @@ pub(super) struct Queue {
 
 /// The consequence of a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct RefusalEffect {
     /// The id of the refused event.
     pub(super) id: String,
     /// Whether it was refused before.
@@ -92,7 +92,7 @@ pub(super) struct Refusal {
     pub(super) replaced: bool,
 }
 
-impl Queue {
+impl WebhookQueue {
     pub(super) fn push(&mut self, delivery: Delivery, now: Stamp) {
         self.number += 1;
         self.bytes += delivery.body.len();
@@ -208,7 +208,7 @@ impl Queue {
     }
 
     /// Records that the current event was refused. Its lane waits, and the others continue.
-    pub(super) fn refused(&mut self, now: Stamp) -> Option<Refusal> {
+    pub(super) fn refused(&mut self, now: Stamp) -> Option<RefusalEffect> {
         let name = self.on_the_way.take()?;
         let lane = self.lanes.get_mut(&name)?;
         lane.refused = lane.refused.saturating_add(1);
@@ -221,7 +221,7 @@ impl Queue {
             let longest = if lane.is_critical() { PAUSE_MAX } else { parked() };
             lane.parked_until = Some(now.plus(if newer { AGAIN } else { longest }));
         }
-        Some(Refusal { id, again, replaced: again && newer })
+        Some(RefusalEffect { id, again, replaced: again && newer })
     }
 
     /// When the next event is due.

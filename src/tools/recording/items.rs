@@ -28,11 +28,11 @@ pub struct BadLine {
 }
 
 /// A JSON object and the line on which it starts.
-pub(crate) type Found<'a> = Result<(u64, &'a RawValue), BadLine>;
+pub(crate) type JsonObject<'a> = Result<(u64, &'a RawValue), BadLine>;
 
 /// Why a JSON object is no [`Item`].
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoItem {
+pub(crate) enum InvalidItem {
     #[error("the recording has format version {0}, and this metawatch reads version {VERSION}")]
     Newer(String),
     #[error("an answer of the monitoring port names no server, and cannot be combined with replies")]
@@ -99,7 +99,7 @@ impl<'a> Iterator for Items<'a> {
 
 impl<'a> Items<'a> {
     /// Returns the next object. Unless the text `is_whole`, it stops before one that goes on beyond the text.
-    pub(crate) fn next_value(&mut self, is_whole: bool) -> Option<Found<'a>> {
+    pub(crate) fn next_value(&mut self, is_whole: bool) -> Option<JsonObject<'a>> {
         loop {
             let rest = self.text[self.at..].trim_ascii_start();
             self.move_to(self.text.len() - rest.len());
@@ -198,22 +198,24 @@ fn explained(error: &serde_json::Error, line: u64) -> String {
     }
 }
 
-pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, NoItem> {
+pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidItem> {
     let neither = || {
-        NoItem::Other("neither a recorded epoch (`replies`) nor a reply of a server (`server`)".to_owned())
+        InvalidItem::Other(
+            "neither a recorded epoch (`replies`) nor a reply of a server (`server`)".to_owned(),
+        )
     };
     let kind: Kind<'_> = serde_json::from_str(value.get()).map_err(|_| neither())?;
     let version = kind.v.filter(|_| kind.replies.or(kind.epoch).is_some()).map(RawValue::get);
     if let Some(newer) =
         version.filter(|text| text.parse::<f64>().is_ok_and(|number| number > f64::from(VERSION)))
     {
-        return Err(NoItem::Newer(newer.chars().take(20).collect()));
+        return Err(InvalidItem::Newer(newer.chars().take(20).collect()));
     }
     match kind {
         Kind { replies: Some(_), answers, .. } => {
-            let mut epoch: Box<RecordedEpoch<'_>> =
-                serde_json::from_str(value.get()).map_err(|error| NoItem::Other(explained(&error, line)))?;
-            epoch.check().map_err(NoItem::Other)?;
+            let mut epoch: Box<RecordedEpoch<'_>> = serde_json::from_str(value.get())
+                .map_err(|error| InvalidItem::Other(explained(&error, line)))?;
+            epoch.check().map_err(InvalidItem::Other)?;
             // Damaged answers cost only a diagnosis.
             let answers: Vec<RecordedEvent<'_>> =
                 answers.and_then(|list| bounded(list).ok()).unwrap_or_default();
@@ -222,7 +224,7 @@ pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, NoItem> {
         }
         Kind { statsz: Some(_), server: Some(_), .. } => Ok(Item::Statsz(value)),
         Kind { server: Some(_), .. } => Ok(Item::Jsz(value)),
-        Kind { server_id: Some(_), .. } => Err(NoItem::OfMonitoringPort),
+        Kind { server_id: Some(_), .. } => Err(InvalidItem::OfMonitoringPort),
         _ => Err(neither()),
     }
 }

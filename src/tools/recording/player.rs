@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Item, RecordedEpoch, RecordingClock};
-use crate::diagnosis::{Question, Replies};
-use crate::event::Outgoing;
-use crate::pipeline::{FollowUp, Outcome, Pipeline, Settings, Step};
-use crate::stamp::{Stamp, parse_wall_ns};
+use crate::base::stamp::{Stamp, parse_wall_ns};
+use crate::decide::diagnosis::{Question, Replies};
+use crate::pipeline::{EpochResult, FollowUp, Pipeline, Settings, Step};
+use crate::publish::event::Outgoing;
 
 /// How many unreadable lines are reported per reason. Further ones are only counted.
 const BAD_LINES_TOLD: u32 = 5;
@@ -23,7 +23,7 @@ pub const SAMPLED_EPOCHS: usize = 200;
 /// Two requests by hand are at least this far apart, in nanoseconds.
 const REQUESTS_APART_NS: u64 = 500_000_000;
 /// How long the servers had to answer. This only matters for which servers count as missing.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// A recorder that asked the same questions has recorded their outcome after this time.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -62,14 +62,14 @@ impl BadLines {
 }
 
 /// When each server answered, by its own clock. The flag tells a reply to `STATSZ` from one to `JSZ`.
-type Answered<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
+type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 
 /// The epochs of a file, in its order. Replies without an epoch form one for each request.
 #[derive(Debug, Default)]
 pub struct RecordedEpochs<'a> {
     epochs: Vec<RecordedEpoch<'a>>,
     /// The senders in the last epoch, if it consists of such replies.
-    answered: Option<Answered<'a>>,
+    answered: Option<ReplyTimes<'a>>,
 }
 
 impl<'a> RecordedEpochs<'a> {
@@ -107,7 +107,7 @@ impl<'a> RecordedEpochs<'a> {
     /// Begins the epoch of a request that was answered at this time. It takes over replies of the last epoch
     /// that have the same time: a server that missed the last request may be the first to answer this one.
     fn begin(&mut self, at: Option<i64>) {
-        let (mut epoch, mut answered) = (RecordedEpoch::of_replies(), Answered::new());
+        let (mut epoch, mut answered) = (RecordedEpoch::of_replies(), ReplyTimes::new());
         if let (Some(_), Some(last), Some(at)) = (&self.answered, self.epochs.last_mut(), at) {
             while let Some(reply) = last.replies.last().copied()
                 && let Some((name, sent)) = sender(reply)
@@ -177,12 +177,12 @@ pub struct Player {
     next_number: u64,
     /// When replies without a time are assumed to have arrived, in nanoseconds since 1970.
     seen_ns: i64,
-    asking: Option<Asking>,
+    asking: Option<PendingFollowUps>,
 }
 
 /// Follow-up questions whose answers may come with a later epoch.
 #[derive(Debug)]
-struct Asking {
+struct PendingFollowUps {
     follow_up: FollowUp,
     since: Stamp,
     last: Step,
@@ -232,7 +232,7 @@ impl Player {
     }
 
     /// Does the same as [`Self::play`], and returns the whole result.
-    pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> Outcome {
+    pub(crate) fn run_epoch(&mut self, epoch: &RecordedEpoch<'_>) -> EpochResult {
         let diagnosed = self.answer(epoch).unwrap_or_default();
         self.epochs += 1;
         // A recording can hold several runs, and captures have no numbers. So each epoch gets its own number.
@@ -240,7 +240,7 @@ impl Player {
         self.next_number = number.saturating_add(1);
         let fallback = if epoch.opened_ns().is_some() { 0 } else { latest(epoch).unwrap_or(self.seen_ns) };
         let pipeline = &self.pipeline;
-        let plan = |opened| pipeline.plan(number, opened, PATIENCE);
+        let plan = |opened| pipeline.plan(number, opened, TIMEOUT);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
         let mut outcome = self.pipeline.run_epoch(&gathered);
         self.ask(&outcome.step);
@@ -254,7 +254,8 @@ impl Player {
         let open = self.asking.take().filter(|asking| now.since(asking.since) < ANSWERED_WITHIN);
         let open = open.map(|asking| (asking.follow_up, asking.since));
         let open = open.or_else(|| Some((self.pipeline.follow_ups(step)?, now)));
-        self.asking = open.map(|(follow_up, since)| Asking { follow_up, since, last: step.clone() });
+        self.asking =
+            open.map(|(follow_up, since)| PendingFollowUps { follow_up, since, last: step.clone() });
     }
 
     fn answer(&mut self, epoch: &RecordedEpoch<'_>) -> Option<Vec<Outgoing>> {
@@ -267,7 +268,7 @@ impl Player {
         }
         // The watcher has also asked about the servers' health, at times of its own.
         self.pipeline.take_meta_health(&replies);
-        let Asking { follow_up, last, .. } =
+        let PendingFollowUps { follow_up, last, .. } =
             self.asking.take_if(|asking| !asking.follow_up.questions.is_disjoint(&questions))?;
         let closed = last.view.epoch.closed;
         let at = parse_wall_ns(&first.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, closed));
@@ -330,7 +331,7 @@ mod tests {
             format!(r#"{{"server":{{"name":"{name}","time":"2026-11-22T20:00:{second:02}Z"}}}}"#)
         });
         let (text, mut epochs) = (text.concat(), RecordedEpochs::default());
-        crate::recording::items(text.as_bytes(), 1).flatten().for_each(|item| epochs.add(item));
+        crate::tools::recording::items(text.as_bytes(), 1).flatten().for_each(|item| epochs.add(item));
         let epochs = epochs.into_vec();
         assert_eq!(epochs.iter().map(|epoch| epoch.replies.len()).collect::<Vec<_>>(), [3, 1, 2]);
         assert_eq!(interval(&epochs), Some(Duration::from_secs(5)));

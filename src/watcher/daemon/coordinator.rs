@@ -11,12 +11,14 @@ use serde_json::value::RawValue;
 
 use super::Daemon;
 use super::effect::{Line, LinkNews};
-use crate::election::{Annex, Annexes, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity};
-use crate::outbox::Outbox;
+use crate::base::stamp::Stamp;
+use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::pipeline::Pipeline;
-use crate::replicated_state::{ReplicatedState, StateVersion};
-use crate::stamp::Stamp;
-use crate::view::{HistoryTimes, SavedHistory};
+use crate::publish::outbox::Outbox;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
+use crate::watcher::election::{
+    AuxState, AuxStates, Election, Notice, PeerMessage, Role, StateUpdate, WatcherIdentity,
+};
 
 /// After this many epochs in a row without any reply, a watcher lets another one be active.
 const BLIND_EPOCHS: u32 = 2;
@@ -337,12 +339,12 @@ impl Coordinator {
         self.election.keep(state, now)
     }
 
-    pub(super) fn keep_annex(&mut self, annex: Annex, content: Arc<RawValue>) {
-        self.election.keep_annex(annex, content);
+    pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
+        self.election.keep_aux_state(aux_state, content);
     }
 
-    pub(super) fn annexes(&mut self) -> &mut Annexes {
-        self.election.annexes()
+    pub(super) fn aux_states(&mut self) -> &mut AuxStates {
+        self.election.aux_states()
     }
 
     /// Returns, once, what the active watcher remembered of the servers, for use when this one starts

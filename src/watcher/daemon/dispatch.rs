@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::effect::{AlertLink, DeliveryReport, Effect, Line, LinkNews, Order, Published, Stored};
-use crate::event::heartbeat::ListDetails;
-use crate::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
-use crate::name::printable;
-use crate::outbox::{Dispatched, Outbox};
-use crate::stamp::Stamp;
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::publish::event::heartbeat::ListDetails;
+use crate::publish::event::{Fit, Heartbeat, Outgoing, fit_to, header_bytes};
+use crate::publish::outbox::{Dispatched, Outbox};
 
 /// The largest number of events that may wait for delivery.
 const OUTBOX_MAX: usize = 10_000;
@@ -46,7 +46,7 @@ pub enum Mode {
 
 /// Whether the server lets us publish on a kind of subject.
 #[derive(Clone, Copy, Debug, Default)]
-struct Gate {
+struct PublishPermission {
     /// When publishing was last refused, unless it has succeeded since or the connection is new.
     shut: Option<Stamp>,
     /// Publishing was refused and has not succeeded since, so events are tried one at a time.
@@ -54,7 +54,7 @@ struct Gate {
     logged: bool,
 }
 
-impl Gate {
+impl PublishPermission {
     fn is_open(&self, now: Stamp) -> bool {
         self.shut.is_none_or(|shut| now.since(shut) >= REFUSED_AGAIN)
     }
@@ -77,8 +77,8 @@ pub struct Dispatcher {
     link: AlertLink,
     /// Whether a batch is on its way over a connection of its own and not confirmed yet.
     busy: bool,
-    alerts: Gate,
-    heartbeats: Gate,
+    alerts: PublishPermission,
+    heartbeats: PublishPermission,
     /// Whether it was logged that copies of critical events may not be published.
     warned_critical: bool,
     /// The client did not accept events; retry at this time.
@@ -100,8 +100,8 @@ impl Dispatcher {
             prefix: prefix.to_owned(),
             link: AlertLink::default(),
             busy: false,
-            alerts: Gate::default(),
-            heartbeats: Gate::default(),
+            alerts: PublishPermission::default(),
+            heartbeats: PublishPermission::default(),
             warned_critical: false,
             paused: None,
             stopped: None,
@@ -420,7 +420,7 @@ mod tests {
     const FIRING: &str = include_str!("../../../tests/data/events/v1/meta_001-firing-reported.json");
 
     fn outgoing(incident: usize) -> Outgoing {
-        let mut event: crate::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
+        let mut event: crate::publish::event::AlertEvent = serde_json::from_str(FIRING).unwrap();
         event.incident = format!("i{incident}");
         event.id = format!("i{incident}.1");
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }

@@ -11,24 +11,24 @@ use crate::decide::diagnosis::Replies;
 use crate::decide::impact::{HealthAnswers, HealthRound};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::GateReport;
-use crate::observe::inventory::{Inventories, Survey, Surveyed};
+use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
 use crate::pipeline::FollowUp;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::outbox::Dispatched;
 use crate::publish::replicated_state::ReplicatedState;
-use crate::watcher::election::{Annex, PeerMessage};
+use crate::watcher::election::{AuxState, PeerMessage};
 
 /// Everything that can change the daemon. New inputs go here, because the public [`Wake`] cannot grow.
 #[derive(Debug)]
 pub(crate) enum Input {
     Wake(Wake),
-    AssetsRefreshed(Surveyed),
+    AssetsRefreshed(RefreshResult),
     HealthChecked(HealthAnswers),
     GateReported(GateReport),
     /// How many requests to the service were wrong themselves, since the start.
     MalformedRequests(u64),
-    /// The file of an annex was written, or the reason why not.
-    AnnexSaved(Annex, Result<(), String>),
+    /// The file of an auxiliary state was written, or the reason why not.
+    AuxStateSaved(AuxState, Result<(), String>),
 }
 
 /// Everything that the daemon asks for. New outputs go here, because the public [`Effect`] cannot grow.
@@ -36,13 +36,13 @@ pub(crate) enum Input {
 pub(crate) enum Output {
     Effect(Effect),
     /// List the assets of a group. There is no other refresh until [`Input::AssetsRefreshed`].
-    RefreshAssets(Survey),
+    RefreshAssets(InventoryRefresh),
     /// Ask servers for their health. There is no other round until [`Input::HealthChecked`].
     CheckHealth(HealthRound),
     /// From now on, give these to commands that ask.
     ServeInventories(Inventories),
-    /// Replace the file of an annex. It is not written again until [`Input::AnnexSaved`].
-    SaveAnnex(Annex, Arc<RawValue>),
+    /// Replace the file of an auxiliary state. It is not written again until [`Input::AuxStateSaved`].
+    SaveAuxState(AuxState, Arc<RawValue>),
 }
 
 /// Something that wakes the daemon.

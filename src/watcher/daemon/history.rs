@@ -1,15 +1,20 @@
 //! Keeps the history of incidents up to date, saved and shared.
 
-use super::{Annex, Daemon};
-use crate::publish::history::{Excerpt, NoMoment, Query};
-use crate::stamp::Stamp;
+use super::{AuxState, Daemon};
+use crate::base::stamp::Stamp;
+use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 
 /// How many of the newest waiting events are looked at: more than one epoch can add.
 const EVENTS_MAX: usize = 512;
 
 impl Daemon {
     /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
-    pub(crate) fn history(&self, query: &Query, limit: usize, now: Stamp) -> Result<Excerpt, NoMoment> {
+    pub(crate) fn history(
+        &self,
+        query: &HistoryQuery,
+        limit: usize,
+        now: Stamp,
+    ) -> Result<HistoryReply, InvalidTime> {
         self.incident_log.excerpt(query, limit, self.pipeline.system(), now)
     }
 
@@ -17,7 +22,7 @@ impl Daemon {
     /// if the active watcher dies before it has shared its history.
     pub(super) fn keep_history(&mut self, now: Stamp) {
         let mut news = false;
-        if let Some(other) = self.take_annex(Annex::Incidents) {
+        if let Some(other) = self.take_aux_state(AuxState::Incidents) {
             self.incident_log.merge(other);
             news = true;
         }
@@ -35,7 +40,7 @@ impl Daemon {
         if news {
             let mut log = std::mem::take(&mut self.incident_log);
             log.prune(now);
-            self.keep_annex(Annex::Incidents, &log);
+            self.keep_aux_state(AuxState::Incidents, &log);
             self.incident_log = log;
         }
     }

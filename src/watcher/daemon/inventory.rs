@@ -1,9 +1,9 @@
 //! The inventory of a watcher: the active one refreshes it, and all keep a copy.
 
-use super::{Annex, Daemon, EPOCHS_APART_MIN, Line, Output};
+use super::{AuxState, Daemon, EPOCHS_APART_MIN, Line, Output};
 use crate::base::stamp::Stamp;
 use crate::decide::impact::{HealthAnswers, HealthRound};
-use crate::observe::inventory::{Inventories, Survey, Surveyed};
+use crate::observe::inventory::{Inventories, InventoryRefresh, RefreshResult};
 
 impl Daemon {
     pub(super) fn advance_inventory(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
@@ -16,19 +16,19 @@ impl Daemon {
 
     /// Adopts a copy that has arrived, or has our own saved and shared. Returns the inventories if they are new.
     fn exchange_inventories(&mut self, now: Stamp) -> Option<Inventories> {
-        if let Some(arrived) = self.take_annex(Annex::Inventory) {
+        if let Some(arrived) = self.take_aux_state(AuxState::Inventory) {
             self.pipeline.keeper().adopt(arrived, now);
             return Some(self.pipeline.keeper().inventories().clone());
         }
         let keeper = self.pipeline.keeper();
         let changed = keeper.take_changed().then(|| keeper.inventories().clone())?;
         if self.is_active(now) {
-            self.keep_annex(Annex::Inventory, &changed);
+            self.keep_aux_state(AuxState::Inventory, &changed);
         }
         Some(changed)
     }
 
-    fn due_refresh(&mut self, now: Stamp) -> Option<Survey> {
+    fn due_refresh(&mut self, now: Stamp) -> Option<InventoryRefresh> {
         self.current(now).filter(|_| self.is_active(now))?;
         self.pipeline.keeper().due(&self.last.as_ref()?.step.view, now)
     }
@@ -47,14 +47,14 @@ impl Daemon {
         self.pipeline.keeper().health_checked(answers, now);
     }
 
-    pub(super) fn take_refresh(&mut self, surveyed: Surveyed, now: Stamp) {
-        let failure = surveyed.failures.first().map(|why| format!("the inventory is incomplete: {why}"));
-        let Surveyed { group, inventory, .. } = &surveyed;
+    pub(super) fn take_refresh(&mut self, refreshed: RefreshResult, now: Stamp) {
+        let failure = refreshed.failures.first().map(|why| format!("the inventory is incomplete: {why}"));
+        let RefreshResult { group, inventory, .. } = &refreshed;
         let assets: u64 = inventory.placements.iter().map(|it| it.totals()).map(|(a, b)| a + b).sum();
         self.lines.push(Line::debug(format!("the inventory of {group} has {assets} streams and consumers")));
         let is_first = !self.pipeline.assets().contains_key(group);
         // One failure is usual when a server stops.
-        let lasts = self.pipeline.keeper().surveyed(surveyed, now) == 2;
+        let lasts = self.pipeline.keeper().refreshed(refreshed, now) == 2;
         self.lines.extend(failure.map(|text| if lasts { Line::warn(text) } else { Line::debug(text) }));
         if (is_first || assets > 0) && self.pipeline.alert_table().active().next().is_some() {
             self.bring_forward(self.opened.plus(EPOCHS_APART_MIN), now);

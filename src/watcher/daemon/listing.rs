@@ -10,9 +10,9 @@ use crate::publish::event::heartbeat::{EntryDetails, ListDetails, worst_first};
 
 /// The summaries of the critical alerts in the last heartbeat, by incident, each with the seq of its alert then.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Summaries(BTreeMap<String, (u64, String)>);
+pub(super) struct ListedSummaries(BTreeMap<String, (u64, String)>);
 
-impl Summaries {
+impl ListedSummaries {
     /// Returns the details for the heartbeat of the pipeline's last step.
     pub(super) fn details(&mut self, pipeline: &Pipeline, step: &Step) -> ListDetails {
         let mut before = std::mem::take(&mut self.0);

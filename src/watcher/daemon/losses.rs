@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::Daemon;
 use crate::base::log::Line;
-use crate::epoch::{Ended, EpochData};
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Ended, EpochData};
 
 /// The shortest time between two log lines about the same kind.
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
@@ -152,13 +152,13 @@ struct Count {
 
 /// The counts since the start.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct LossCounters {
     counts: BTreeMap<LossKind, Count>,
     /// They are no loss, and count only as refused.
     pub(super) malformed_requests: u64,
 }
 
-impl Losses {
+impl LossCounters {
     /// Adds this many losses.
     pub(super) fn add(&mut self, kind: LossKind, more: u64) {
         if more > 0 {
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn every_loss_is_counted_and_told_at_its_begin_and_then_once_a_minute() {
-        let mut losses = Losses::default();
+        let mut losses = LossCounters::default();
         let mut logged = Vec::new();
         for second in 0..130 {
             losses.add(LossKind::Requests, 1);
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn totals_only_rise_and_what_is_not_lost_is_not_told() {
-        let mut losses = Losses::default();
+        let mut losses = LossCounters::default();
         losses.raise(LossKind::Recorded, 0);
         losses.raise(LossKind::Replies, 5);
         losses.raise(LossKind::Replies, 3);

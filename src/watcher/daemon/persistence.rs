@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::effect::Line;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// How long publishing waits at most for the new state file.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// After a failure, the next attempt waits for the end of an epoch, but not longer than this: a reserve runs
 /// no epochs.
 const REST_MAX: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ impl Persistence {
             return;
         }
         let waited = now.since(*self.since.get_or_insert(now));
-        if self.saving && waited >= PATIENCE {
+        if self.saving && waited >= TIMEOUT {
             self.fail("the disk does not answer", lines);
         }
         self.resting &= waited < REST_MAX;
@@ -132,7 +132,7 @@ impl Persistence {
     /// When to stop waiting for a disk that does not answer.
     pub(super) fn next_due(&self) -> Option<Stamp> {
         let since = self.since.filter(|_| self.saving && !self.failing)?;
-        Some(since.plus(PATIENCE))
+        Some(since.plus(TIMEOUT))
     }
 }
 

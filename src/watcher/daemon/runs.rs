@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Annex, Daemon, Phase};
+use super::{AuxState, Daemon, Phase};
 use crate::base::stamp::Stamp;
 use crate::observe::view::SavedRuns;
 use crate::watcher::election::Role;
@@ -23,7 +23,7 @@ pub(super) struct KeptRuns {
 impl Daemon {
     /// Call this before an epoch opens.
     pub(super) fn recall_runs(&mut self, now: Stamp) {
-        if let Some(saved) = self.take_annex(Annex::Runs) {
+        if let Some(saved) = self.take_aux_state(AuxState::Runs) {
             self.pipeline.history().recall_runs(saved, now);
             // The active watcher's copy has replaced our file, and may lack a crash that only we have seen.
             self.kept_runs.confirmed = None;
@@ -41,7 +41,7 @@ impl Daemon {
         };
         let Some(runs) = runs else { return };
         if self.kept_runs.shared.as_ref().is_none_or(|last| runs.is_news_after(last)) {
-            self.keep_annex(Annex::Runs, &runs);
+            self.keep_aux_state(AuxState::Runs, &runs);
             (self.kept_runs.shared, self.kept_runs.confirmed) = (Some(runs), Some(now));
         } else if self.is_confirmation_due(now) && !is_stopped {
             self.confirm_runs(&runs, now);
@@ -55,7 +55,7 @@ impl Daemon {
         }
         self.kept_runs.newest = None;
         if self.is_confirmation_due(now) && self.coordinator.active_sees_servers(now) {
-            let held = self.coordinator.annexes().held(Annex::Runs);
+            let held = self.coordinator.aux_states().held(AuxState::Runs);
             if let Some(runs) = held.and_then(|held| serde_json::from_str::<SavedRuns>(held.get()).ok()) {
                 self.confirm_runs(&runs.confirmed(now), now);
             }
@@ -69,7 +69,7 @@ impl Daemon {
     fn confirm_runs(&mut self, runs: &SavedRuns, now: Stamp) {
         self.kept_runs.confirmed = Some(now);
         if let Ok(content) = serde_json::value::to_raw_value(runs) {
-            self.coordinator.annexes().refresh(Annex::Runs, content.into());
+            self.coordinator.aux_states().refresh(AuxState::Runs, content.into());
         }
     }
 }

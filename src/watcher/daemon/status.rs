@@ -5,15 +5,15 @@ use std::time::Duration;
 use super::Daemon;
 use super::effect::Line;
 use super::losses::LossKind;
-use crate::election::Role;
-use crate::event::heartbeat::Status;
-use crate::pipeline::{Outcome, Step};
+use crate::base::stamp::Stamp;
+use crate::observe::view::ClusterView;
+use crate::pipeline::{EpochResult, Step};
 use crate::present::assessment::{Assessment, reasons};
-use crate::stamp::Stamp;
-use crate::status::numbers::{LeaderChanges, Numbers, Seen};
-use crate::status::vitals::Vitals;
-use crate::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
-use crate::view::ClusterView;
+use crate::present::status::numbers::{LeaderChanges, Numbers, Seen};
+use crate::present::status::vitals::Vitals;
+use crate::present::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals};
+use crate::publish::event::heartbeat::Status;
+use crate::watcher::election::Role;
 
 /// Older results are not shown as current. As for heartbeats, the limit is four intervals if that is longer.
 const FRESH: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ impl Daemon {
         self.current_outcome(now).map(|outcome| &outcome.step)
     }
 
-    pub(crate) fn current_outcome(&self, now: Stamp) -> Option<&Outcome> {
+    pub(crate) fn current_outcome(&self, now: Stamp) -> Option<&EpochResult> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
         let last = self.last_outcome().filter(|last| now.since(last.step.view.epoch.closed) <= limit);
         last.filter(|_| self.coordinator.collects(now))

@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use super::{Daemon, Phase};
-use crate::election::Role;
-use crate::name::printable;
-use crate::stamp::Stamp;
+use crate::base::name::printable;
+use crate::base::stamp::Stamp;
+use crate::watcher::election::Role;
 
 /// How often a watcher that is not ready yet asks for more time to start ...
 const START_REPORTED_EVERY: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ impl Daemon {
 
 /// What was reported so far.
 #[derive(Clone, Debug, Default)]
-struct Reported {
+struct ReportedProblems {
     ready: bool,
     stopping: bool,
     status: String,
@@ -82,13 +82,13 @@ struct Reported {
 pub struct Supervision {
     /// The timeout of the service manager's watchdog, if it has one.
     watchdog: Option<Duration>,
-    reported: Reported,
+    reported: ReportedProblems,
 }
 
 impl Supervision {
     /// Creates a reporter. `watchdog` is the timeout of the service manager's watchdog, if it has one.
     pub fn new(watchdog: Option<Duration>) -> Self {
-        Self { watchdog, reported: Reported::default() }
+        Self { watchdog, reported: ReportedProblems::default() }
     }
 
     /// Passes the message that is due, if any, to `send`. If `send` returns false, the message is repeated

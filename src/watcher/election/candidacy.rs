@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::timing::SETTLE;
 use super::{Election, LEADERLESS_UNITS_MAX, Notice, PeerMessage, Role};
-use crate::replicated_state::COUNT_MAX;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::publish::replicated_state::COUNT_MAX;
 
 impl Election {
     /// Advances the candidacy while no watcher is active.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::annex::Offers;
-use crate::replicated_state::{ReplicatedState, StateVersion};
-use crate::stamp::Stamp;
+use super::aux_state::Offers;
+use crate::base::stamp::Stamp;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
 /// The largest part in bytes, even if the server accepts more, so that other messages can go in between. A
 /// line of 1 Mbit/s takes half a second for it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::timing::Timing;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// The largest number of claims that are tracked.
 const CLAIMS_MAX: usize = 8;
@@ -21,7 +21,7 @@ const HEARTBEAT_MIN: Duration = Duration::from_secs(6);
 const HEARTBEATS_REQUIRED_FOR: Duration = Duration::from_secs(600);
 /// After this many claims in a row that ended without a single heartbeat, no such claim is believed.
 const STRIKES_MAX: u32 = 3;
-/// Each time this watcher rejects a claim, it doubles its patience, at most this many times. Otherwise
+/// Each time this watcher rejects a claim, it doubles its timeout, at most this many times. Otherwise
 /// watchers would keep replacing each other where messages arrive but heartbeats do not.
 const DOUBLINGS_MAX: u32 = 5;
 
@@ -147,8 +147,7 @@ impl Claims {
         let wary = self.requires_heartbeats(now);
         let counts = |claim: &&Claim| {
             let alive = now.since(claim.at) <= timing.with(claim.message.interval_ms).silence();
-            let backed =
-                claim.backed.is_some_and(|at| now.since(at) <= patience(&claim.message, interval, 0));
+            let backed = claim.backed.is_some_and(|at| now.since(at) <= timeout(&claim.message, interval, 0));
             alive && (!wary || backed || self.trusted_standbys.contains(&claim.message.instance))
         };
         self.claims
@@ -167,7 +166,7 @@ impl Claims {
         // The time in which none could arrive does not count.
         let since = self.backed.filter(|_| self.receives_heartbeats).unwrap_or(now);
         let heard = leader.backed.map_or(since, |at| at.max(since));
-        let limit = patience(&leader.message, interval, self.doublings);
+        let limit = timeout(&leader.message, interval, self.doublings);
         let (name, distrusted) = (leader.message.name.clone(), leader.message.instance.clone());
         self.backed = Some(heard);
         if !self.receives_heartbeats || now.since(heard) <= limit {
@@ -183,7 +182,7 @@ impl Claims {
 
 /// How long an active watcher may send no heartbeat. The longer of its interval and ours counts, up to four
 /// times ours.
-fn patience(message: &PeerMessage, interval: Duration, doublings: u32) -> Duration {
+fn timeout(message: &PeerMessage, interval: Duration, doublings: u32) -> Duration {
     let theirs = Duration::from_millis(message.interval_ms).min(interval * 4);
     (theirs.max(interval) * HEARTBEATS_MISSED).max(HEARTBEAT_MIN) * 2_u32.pow(doublings)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::message::PeerMessage;
 use super::timing::Timing;
 use super::{Role, STANDBYS};
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// The largest number of other watchers that are tracked.
 const MEMBERS_MAX: usize = 4_096;
@@ -18,7 +18,7 @@ const NAMED_UNITS: u32 = 3;
 const BLIND_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
-struct Member {
+struct OtherWatcher {
     role: Role,
     server: String,
     sees_servers: bool,
@@ -32,13 +32,13 @@ struct Member {
 
 /// All other watchers that were heard recently.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Members {
-    members: BTreeMap<String, Member>,
+pub(super) struct OtherWatchers {
+    members: BTreeMap<String, OtherWatcher>,
     /// The named standbys, and since when they have been named.
     named: Vec<(String, Stamp)>,
 }
 
-impl Members {
+impl OtherWatchers {
     /// Handles a message of another watcher. Returns false if there is no room for that watcher.
     pub(super) fn receive(&mut self, message: &PeerMessage, now: Stamp) -> bool {
         if message.leaving {
@@ -54,7 +54,7 @@ impl Members {
             Role::Reserve => known.filter(|at| now.since(*at) <= BLIND_FOR),
             Role::Joining | Role::Standby | Role::Candidate | Role::Active => None,
         };
-        let member = Member {
+        let member = OtherWatcher {
             role: message.role,
             server: message.server.clone(),
             sees_servers: message.sees_servers && blind_at.is_none(),
@@ -96,7 +96,7 @@ impl Members {
     /// Whether any standby reports that it sees the servers. With `or_unfit`, one that cannot save its state
     /// or was refused counts, too.
     pub(super) fn has_working_standby(&self, or_unfit: bool) -> bool {
-        let works = |member: &Member| member.sees_servers || (or_unfit && member.unfit);
+        let works = |member: &OtherWatcher| member.sees_servers || (or_unfit && member.unfit);
         let mut standbys = self.named.iter().filter_map(|(name, _)| self.members.get(name));
         standbys.any(|member| member.role == Role::Standby && works(member))
     }
@@ -149,7 +149,7 @@ impl Members {
         });
         let Some((crowded, _)) = crowded else { return };
         taken.extend(self.named.iter().filter_map(|(name, _)| Some(self.members.get(name)?.server.as_str())));
-        let helps = |member: &Member| {
+        let helps = |member: &OtherWatcher| {
             member.sees_servers && !member.server.is_empty() && !taken.contains(member.server.as_str())
         };
         if self.members.values().any(helps) {

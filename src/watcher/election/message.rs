@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chunk::Chunk;
 use super::{Role, STANDBYS};
-use crate::replicated_state::{COUNT_MAX, NAME_MAX, StateVersion};
+use crate::publish::replicated_state::{COUNT_MAX, NAME_MAX, StateVersion};
 
 /// The version of the messages. Messages of other versions are refused.
 pub const MESSAGE_VERSION: u32 = 3;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::timing::{ANSWER_WINDOW, SUBSCRIBED_WITHIN};
 use super::{CANDIDATES_MAX, Chunk, Election, PeerMessage, Role, StateUpdate};
-use crate::replicated_state::StateVersion;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::publish::replicated_state::StateVersion;
 
 impl Election {
     /// Records a heartbeat of this instance.

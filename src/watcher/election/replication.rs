@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::StateUpdate;
-use super::annex::Annexes;
+use super::aux_state::AuxStates;
 use super::chunk::{Chunk, Reassembled, Reassembly, TooLarge, split_state};
 use super::message::{PeerMessage, StateRequest};
 use super::timing::Timing;
-use crate::event::Extended;
-use crate::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
-use crate::stamp::Stamp;
-use crate::view::{HistoryTimes, SavedHistory};
+use crate::base::stamp::Stamp;
+use crate::observe::view::{HistoryTimes, SavedHistory};
+use crate::publish::event::Extended;
+use crate::publish::replicated_state::{COUNT_MAX, ReplicatedState, StateVersion};
 
 /// How many states are kept until they are merged.
 const UNMERGED_MAX: usize = 4;
@@ -25,7 +25,7 @@ const IN_VAIN_UNITS: u32 = 10;
 
 /// A request for a state.
 #[derive(Clone, Debug)]
-struct Asking {
+struct PendingStateRequest {
     request: StateRequest,
     since: Stamp,
 }
@@ -34,7 +34,7 @@ struct Asking {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replication {
     state: ReplicatedState,
-    pub(super) annexes: Annexes,
+    pub(super) aux_states: AuxStates,
     /// What this active watcher remembers of the servers.
     history: Option<SavedHistory>,
     /// When a change of that memory was last sent to others.
@@ -55,7 +55,7 @@ pub(super) struct Replication {
     to_all: Option<(Stamp, usize)>,
     /// The version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
-    asking: Option<Asking>,
+    asking: Option<PendingStateRequest>,
     /// The versions that nobody delivered, and since when they are not requested.
     in_vain: VecDeque<(StateVersion, Stamp)>,
     from_active: Reassembly,
@@ -177,7 +177,7 @@ impl Replication {
             }
         }
         self.renew();
-        (self.asking, self.asked, self.annexes.has_lost_file) = (None, false, false);
+        (self.asking, self.asked, self.aux_states.has_lost_file) = (None, false, false);
         let unmerged = std::mem::take(&mut self.unmerged);
         let versions = unmerged.iter().flat_map(|state| state.merged_versions.iter().chain(&state.version));
         versions.cloned().collect::<Vec<_>>().into_iter().for_each(|version| self.learn(version));
@@ -201,14 +201,14 @@ impl Replication {
         now: Stamp,
     ) -> (StateUpdate, bool) {
         let is_held = self.state.version.as_ref() == Some(&chunk.version);
-        if is_held && !self.annexes.is_lacking() {
+        if is_held && !self.aux_states.is_lacking() {
             return (StateUpdate::Nothing, true);
         }
         match self.from_active.take(sender, chunk, now) {
             Reassembled::NotYet => (StateUpdate::Nothing, true),
             Reassembled::Refused => (StateUpdate::Nothing, false),
             Reassembled::Whole(mut state, offers) => {
-                self.annexes.receive(offers);
+                self.aux_states.receive(offers);
                 if is_held {
                     return (StateUpdate::Nothing, true);
                 }
@@ -264,7 +264,7 @@ impl Replication {
                 (StateUpdate::Nothing, false)
             }
             Reassembled::Whole(mut state, offers) => {
-                self.annexes.inherit(offers, active);
+                self.aux_states.inherit(offers, active);
                 self.asking = None;
                 state.history = None;
                 (self.join(*state, active), true)
@@ -289,13 +289,13 @@ impl Replication {
         StateUpdate::Nothing
     }
 
-    /// Whether a watcher with the same state may have annexes that this one has lost.
-    pub(super) fn wants_annexes(&self) -> bool {
-        self.annexes.has_lost_file && self.version().is_some()
+    /// Whether a watcher with the same state may have auxiliary states that this one has lost.
+    pub(super) fn wants_aux_states(&self) -> bool {
+        self.aux_states.has_lost_file && self.version().is_some()
     }
 
     /// Requests a state that the sender of this message holds and that is not part of ours, one at a time. Our
-    /// own version is requested only for the annexes that come with it.
+    /// own version is requested only for the auxiliary states that come with it.
     pub(super) fn request_missing_state(&mut self, message: &PeerMessage, now: Stamp) {
         if self.asking.is_some() {
             return;
@@ -304,13 +304,13 @@ impl Replication {
         let is_kept = |version: &StateVersion| self.unmerged.iter().any(|state| state.includes(version));
         let is_in_vain = |version: &StateVersion| self.in_vain.iter().any(|(vain, _)| vain == version);
         let is_wanted = |version: &StateVersion| {
-            !self.state.includes(version) || (self.wants_annexes() && self.version() == Some(version))
+            !self.state.includes(version) || (self.wants_aux_states() && self.version() == Some(version))
         };
         let missing = held.filter(|version| is_wanted(version) && !is_kept(version) && !is_in_vain(version));
         let has_room = self.unmerged.len() < UNMERGED_MAX;
         if let Some(version) = missing.max().filter(|_| has_room) {
             let request = StateRequest { holder: message.instance.clone(), version: version.clone() };
-            self.asking = Some(Asking { request, since: now });
+            self.asking = Some(PendingStateRequest { request, since: now });
         }
     }
 
@@ -348,7 +348,7 @@ impl Replication {
     /// Records that another watcher lacks the state.
     pub(super) fn ask(&mut self) {
         self.asked = true;
-        self.annexes.ask();
+        self.aux_states.ask();
     }
 
     /// Whether the standbys lack the latest version.
@@ -371,7 +371,7 @@ impl Replication {
         if self.changed {
             return Some(has_rested(Duration::ZERO));
         }
-        let wanted = self.changed_for_all || self.asked || self.annexes.has_unsent();
+        let wanted = self.changed_for_all || self.asked || self.aux_states.has_unsent();
         (wanted && has_rested(timing.pace() / 2)).then_some(true)
     }
 
@@ -390,7 +390,7 @@ impl Replication {
         limit: usize,
         now: Stamp,
     ) -> Result<Vec<Chunk>, TooLarge> {
-        let offers = self.annexes.offers(!self.changed);
+        let offers = self.aux_states.offers(!self.changed);
         self.sent(to_all);
         let Some(version) = self.state.version.clone() else { return Ok(Vec::new()) };
         self.state.history = self.history.take();

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use super::{Election, PeerMessage, Role};
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
 
 /// How many units two watchers must ignore each other before a third takes over. Longer than any candidacy.
 const CONTESTED_UNITS: u32 = 2;
@@ -21,9 +21,9 @@ const BEHIND_UNITS_MAX: u32 = 15;
 
 /// A condition that lasts as long as messages keep showing it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Spell(Option<(Stamp, Stamp)>);
+struct OngoingCondition(Option<(Stamp, Stamp)>);
 
-impl Spell {
+impl OngoingCondition {
     fn extend(&mut self, by: Duration, now: Stamp) {
         let since = self.0.filter(|(_, until)| !now.has_reached(*until)).map_or(now, |(since, _)| since);
         self.0 = Some((since, now.plus(by)));
@@ -39,13 +39,13 @@ impl Spell {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rivals {
     /// We hear an active watcher ourselves.
-    heard: Spell,
+    heard: OngoingCondition,
     /// Only a standby hears one.
-    vouched: Spell,
+    vouched: OngoingCondition,
     /// Somebody does not follow the watcher that we follow.
-    contested: Spell,
+    contested: OngoingCondition,
     /// Somebody may have published events that we do not know.
-    behind: Spell,
+    behind: OngoingCondition,
     bridged: Option<Stamp>,
 }
 
@@ -68,7 +68,7 @@ impl Election {
         let (unit, is_active) = (self.timing.with(message.interval_ms).unit, message.role == Role::Active);
         if is_active {
             self.rivals.heard.extend(unit, now);
-            self.rivals.vouched = Spell::default();
+            self.rivals.vouched = OngoingCondition::default();
         } else if message.vouches() && self.role != Role::Active && self.rivals.heard.age(now).is_none() {
             self.rivals.vouched.extend(unit, now);
         }
@@ -92,8 +92,8 @@ impl Election {
     /// Takes over from two watchers that do not hear each other, if it is time.
     pub(super) fn bridge(&mut self, now: Stamp) {
         let Some(place) = self.standby_index() else { return };
-        let patience = self.timing.unit * CONTESTED_UNITS + self.timing.turn_of(place) * 4;
-        let is_due = self.rivals.contested.age(now).is_some_and(|age| age > patience);
+        let timeout = self.timing.unit * CONTESTED_UNITS + self.timing.turn_of(place) * 4;
+        let is_due = self.rivals.contested.age(now).is_some_and(|age| age > timeout);
         let has_rested = self.rivals.bridged.is_none_or(|at| now.since(at) > BRIDGE_REST);
         if is_due && has_rested && self.sees_servers && self.fit && self.is_leased(now) {
             self.rivals.bridged = Some(now);

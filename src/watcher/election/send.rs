@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::message::WATCHERS_MAX;
 use super::{Audience, Chunk, Election, MESSAGE_VERSION, PeerMessage, Role, TooLarge, UNMERGED_UNITS};
-use crate::event::Extended;
-use crate::replicated_state::{ReplicatedState, StateVersion};
-use crate::stamp::{Stamp, millis};
+use crate::base::stamp::{Stamp, millis};
+use crate::publish::event::Extended;
+use crate::publish::replicated_state::{ReplicatedState, StateVersion};
 
 impl Election {
     /// Makes the next message due at this time at the latest.
@@ -22,7 +22,7 @@ impl Election {
         let leader = || self.claims.leader(self.timing, self.interval, now);
         let lacks = |version: &Option<StateVersion>| {
             (version.is_some() && version.as_ref() != self.replication.version())
-                || self.replication.annexes.is_lacking()
+                || self.replication.aux_states.is_lacking()
         };
         let follows = matches!(self.role, Role::Standby | Role::Reserve);
         let sees_servers = self.sees_servers || self.role == Role::Reserve;
@@ -46,7 +46,7 @@ impl Election {
             version: self.replication.version().cloned(),
             unmerged: self.replication.unmerged().cloned(),
             lacks_state: (follows && leader().is_some_and(|leader| lacks(&leader.message.version)))
-                || (self.role == Role::Candidate && self.replication.wants_annexes()),
+                || (self.role == Role::Candidate && self.replication.wants_aux_states()),
             resigns: self.resigned,
             leaving: false,
             standbys: if active || self.leader_in_earshot(now).is_some() {
@@ -133,7 +133,7 @@ impl Election {
         limit: usize,
     ) -> Result<Vec<PeerMessage>, TooLarge> {
         let Some(version) = &state.version else { return Ok(Vec::new()) };
-        let whole = Extended { base: state, more: self.replication.annexes.all() };
+        let whole = Extended { base: state, more: self.replication.aux_states.all() };
         let chunks = super::chunk::split_state(&whole, version, overhead, limit)?;
         Ok(with_chunks(message, Audience::Electors, chunks))
     }
@@ -157,7 +157,7 @@ impl Election {
 /// The largest size of a message in bytes, without the text of its part.
 fn overhead(message: &PeerMessage) -> usize {
     // The shell fills in the server, whose name has at most this length.
-    let server = "x".repeat(crate::replicated_state::NAME_MAX);
+    let server = "x".repeat(crate::publish::replicated_state::NAME_MAX);
     let version =
         message.version.clone().unwrap_or(StateVersion { term: 0, revision: 0, writer: server.clone() });
     let chunk = Chunk { version, index: usize::MAX, count: usize::MAX, text: String::new() };

@@ -359,17 +359,17 @@ fn whoever_begins_asks_for_the_highest_version_it_has_heard_of_first() {
 }
 
 #[test]
-fn an_annex_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again() {
+fn an_aux_state_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again() {
     let (mut active, mut late) = (election("a", 0), election("b", 1));
     assert_eq!(pass(&mut active, 0, 2_000), Role::Active);
     let content = |text: String| Arc::from(serde_json::value::to_raw_value(&text).unwrap());
-    active.keep_annex(Annex::Inventory, content("x".repeat(5_000)));
+    active.keep_aux_state(AuxState::Inventory, content("x".repeat(5_000)));
     let mut large = 0;
     for millis in (2_050..30_000).step_by(50) {
         let now = at(millis);
         if millis == 20_000 {
-            assert_eq!(late.annexes().take_unread(Annex::Inventory).unwrap().get().len(), 5_002);
-            active.keep_annex(Annex::Incidents, content("closed".to_owned()));
+            assert_eq!(late.aux_states().take_unread(AuxState::Inventory).unwrap().get().len(), 5_002);
+            active.keep_aux_state(AuxState::Incidents, content("closed".to_owned()));
         }
         let mut messages = active.state_messages(now, 2_048).transpose().unwrap().unwrap_or_default();
         large += usize::from(messages.len() > 1);
@@ -386,13 +386,13 @@ fn an_annex_reaches_a_late_joiner_despite_a_lost_part_and_is_then_not_sent_again
             late.receive(message, now);
         }
     }
-    assert_eq!(late.annexes().take_unread(Annex::Incidents).unwrap().get(), r#""closed""#);
-    assert!(late.annexes().take_unread(Annex::Inventory).is_none());
+    assert_eq!(late.aux_states().take_unread(AuxState::Incidents).unwrap().get(), r#""closed""#);
+    assert!(late.aux_states().take_unread(AuxState::Inventory).is_none());
     assert_eq!((late.version(), late.refused()), (active.version(), 0));
 }
 
 #[test]
-fn a_newcomer_that_takes_over_before_the_standby_gets_the_annexes() {
+fn a_newcomer_that_takes_over_before_the_standby_gets_the_aux_states() {
     let exchange = |mut both: [&mut Election; 2], from: i64, to: i64| {
         for now in (from..to).step_by(50).map(at) {
             let mut messages = Vec::new();
@@ -410,16 +410,16 @@ fn a_newcomer_that_takes_over_before_the_standby_gets_the_annexes() {
     };
     let (mut first, mut standby) = (election("a", 0), election("b", 1));
     pass(&mut first, 0, 2_000);
-    for annex in Annex::ALL {
-        first.keep_annex(annex, serde_json::value::to_raw_value(&7).unwrap().into());
+    for aux_state in AuxState::ALL {
+        first.keep_aux_state(aux_state, serde_json::value::to_raw_value(&7).unwrap().into());
     }
     exchange([&mut first, &mut standby], 2_050, 20_000);
     let me = WatcherIdentity::new("c".into(), "c".into(), 2);
     let mut newcomer = Election::new(me, INTERVAL, ReplicatedState::default(), at(20_000));
     exchange([&mut newcomer, &mut standby], 20_000, 30_000);
     assert_eq!(newcomer.role(), Role::Active);
-    for annex in Annex::ALL {
-        assert_eq!(newcomer.annexes().take_unread(annex).unwrap().get(), "7");
+    for aux_state in AuxState::ALL {
+        assert_eq!(newcomer.aux_states().take_unread(aux_state).unwrap().get(), "7");
     }
 }
 

@@ -122,9 +122,9 @@ impl Timing {
 
 /// A random number generator that is a plain value: the same seed gives the same numbers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chance(u64);
+pub(super) struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }

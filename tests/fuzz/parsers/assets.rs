@@ -7,20 +7,20 @@ use super::targets::check_message;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
 use crate::decide::impact;
-use crate::decide::stop_gate::{Request, Safety, Stop, fixture};
-use crate::observe::census::fixture::World;
-use crate::observe::census::{Census, Envelope, Gateways, Reply, Target};
+use crate::decide::stop_gate::{GateRequest, Safety, StopRequest, fixture};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::asset_snapshot::{ApiReply, AssetListReply, AssetSnapshot, Gateways, TargetServer};
 use crate::observe::gate_reports::GateReport;
-use crate::observe::inventory::{Inventories, Survey};
+use crate::observe::inventory::{Inventories, InventoryRefresh};
 use crate::observe::view::{self, History};
-use crate::publish::history::{IncidentLog, Query};
+use crate::publish::history::{HistoryQuery, IncidentLog};
 use crate::support::pipeline;
 use crate::tools::asset_reports::ImpactList;
 use crate::tools::forward::{Forward, ForwardRules, ReceiverKind};
 use crate::tools::stop_report::StopReport;
 
-fn world() -> World {
-    World::new(3, &[("R1", &[3]), ("R2", &[2, 3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])])
+fn world() -> FakeCluster {
+    FakeCluster::new(3, &[("R1", &[3]), ("R2", &[2, 3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])])
 }
 
 /// Returns lists of s3 that fit the others of [`world`], one of a real server, and its other replies.
@@ -44,34 +44,34 @@ pub(super) fn reply(sample: &[u8], input: &[u8]) -> bool {
     let view = view::merge(&gathered, &mut history, &Rules::default());
     let group = &view.groups[0];
     let (own, others): (Vec<_>, Vec<_>) =
-        Target::all_of(group).into_iter().partition(|target| target.name.as_str() == "s3");
-    let sound = world.census(Census::new(world.now), &others);
-    let mut censuses = [input, if input.len().is_multiple_of(2) { input } else { sample }].map(|list| {
-        let mut census = sound.clone();
-        census.add(&own[0], Reply::read(list));
-        census
+        TargetServer::all_of(group).into_iter().partition(|target| target.name.as_str() == "s3");
+    let sound = world.snapshot(AssetSnapshot::new(world.now), &others);
+    let mut snapshots = [input, if input.len().is_multiple_of(2) { input } else { sample }].map(|list| {
+        let mut snapshot = sound.clone();
+        snapshot.add(&own[0], AssetListReply::read(list));
+        snapshot
     });
-    let is_listed = censuses[0].failures.is_empty();
-    censuses[0].add_voters(&own[0], ["AKEY".into()], Envelope::read(input).map(|reply| vec![reply]));
-    Envelope::<Gateways>::read(input).map(|reply| reply.has_gateway_to(&own[0].cluster)).ok();
+    let is_listed = snapshots[0].failures.is_empty();
+    snapshots[0].add_voters(&own[0], ["AKEY".into()], ApiReply::read(input).map(|reply| vec![reply]));
+    ApiReply::<Gateways>::read(input).map(|reply| reply.has_gateway_to(&own[0].cluster)).ok();
 
-    let (stop, mut lists) = (Stop { any: true, ..Stop::default() }, censuses.iter().cycle());
+    let (stop, mut lists) = (StopRequest { any: true, ..StopRequest::default() }, snapshots.iter().cycle());
     #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
     let evidence = fixture::gather(&mut world, &stop, |world, request| match request {
-        Request::Lists(census, ..) => *census = lists.next().expect("a census").clone(),
-        Request::Explain(census, streams) => {
+        GateRequest::Lists(snapshot, ..) => *snapshot = lists.next().expect("a snapshot").clone(),
+        GateRequest::Explain(snapshot, streams) => {
             for (target, key, _) in streams {
-                Envelope::read(input).map(|reply| census.add_health(target.peer, key, reply)).ok();
+                ApiReply::read(input).map(|reply| snapshot.add_health(target.peer, key, reply)).ok();
             }
         }
         other => fixture::answer(world, other),
     });
-    let ruling = evidence.ruling(&stop);
-    assert!(is_listed || ruling.safety() == Safety::Unknown);
-    let surveyed = Survey::new(group, None).finish(&censuses[0], &censuses[1]);
-    let inventories = Inventories::from([(surveyed.group, surveyed.inventory)]);
+    let decision = evidence.decision(&stop);
+    assert!(is_listed || decision.safety() == Safety::Unknown);
+    let refreshed = InventoryRefresh::new(group, None).finish(&snapshots[0], &snapshots[1]);
+    let inventories = Inventories::from([(refreshed.group, refreshed.inventory)]);
     let reports = impact::reports(&inventories, &view, &[], &Default::default(), true);
-    let text = StopReport::new(&stop, &ruling).text() + &ImpactList::new(&view, &reports).text();
+    let text = StopReport::new(&stop, &decision).text() + &ImpactList::new(&view, &reports).text();
     text.lines().for_each(check_message);
     serde_json::from_slice::<Inventories>(&samples::json(&inventories)).expect("its own inventory");
     is_listed
@@ -86,11 +86,11 @@ pub(super) fn documents() -> Vec<Vec<u8>> {
     let (mut world, mut pipeline) = (world(), pipeline(SECOND));
     world.store(3, "R3", [1, 1_000, 700]);
     let step = pipeline.step(&world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout)));
-    let survey = Survey::new(&step.view.groups[0], None);
-    let census = world.census(survey.begin(world.now), &survey.targets);
-    let surveyed = survey.finish(&census, &census);
+    let refresh = InventoryRefresh::new(&step.view.groups[0], None);
+    let snapshot = world.snapshot(refresh.begin(world.now), &refresh.targets);
+    let refreshed = refresh.finish(&snapshot, &snapshot);
     let report = r#"{"groups":["default"],"flags_hash":"q","open":false,"reasons":["r"],"asset_count":1,"assets":[["A/B","why"]]}"#;
-    let own = [samples::json(&Inventories::from([(surveyed.group, surveyed.inventory)])), report.into()];
+    let own = [samples::json(&Inventories::from([(refreshed.group, refreshed.inventory)])), report.into()];
     let released = ["run.state.inventory", "run.state.incidents", "run.state.runs", "forward.state"];
     released.map(content).into_iter().chain(own).collect()
 }
@@ -122,9 +122,9 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
         world.dead = dead.into_iter().collect();
         let step = pipeline.step(&world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout)));
         ImpactList::new(&step.view, pipeline.assets()).text();
-        if let Some(survey) = pipeline.keeper().due(&step.view, world.now) {
-            let census = world.census(survey.begin(world.now), &survey.targets);
-            pipeline.keeper().surveyed(survey.finish(&census, &census), world.now);
+        if let Some(refresh) = pipeline.keeper().due(&step.view, world.now) {
+            let snapshot = world.snapshot(refresh.begin(world.now), &refresh.targets);
+            pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), world.now);
         }
     }
     true
@@ -133,6 +133,6 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
 fn incidents(log: IncidentLog, now: Stamp) {
     let mut own = IncidentLog::default();
     own.merge(log);
-    own.excerpt(&Query::default(), 4_096, None, now).expect("an excerpt");
+    own.excerpt(&HistoryQuery::default(), 4_096, None, now).expect("an excerpt");
     own.prune(now);
 }

@@ -30,7 +30,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "recordings", samples: samples::recordings, run: file },
     Target { name: "files", samples: samples::operator_files, run: file },
     Target { name: "states", samples: samples::states, run: state },
-    Target { name: "annexes", samples: assets::documents, run: assets::document },
+    Target { name: "aux_states", samples: assets::documents, run: assets::document },
     Target { name: "peers", samples: samples::peer_messages, run: peer_messages },
     Target { name: "events", samples: samples::events, run: event },
     Target { name: "words", samples: || WORDS.map(Into::into).into(), run: word },

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::driver::{ask, evidence};
 use super::system::{ASKED, Cut, Domain, Failure, Server, Stream, System, Watcher};
-use crate::decide::stop_gate::{Safety, Stop};
+use crate::decide::stop_gate::{Safety, StopRequest};
 
 /// Returns domains of three servers with an idle stream. s3 leads, and the gate connects to it.
 fn system(domains: usize) -> System {
@@ -25,8 +25,8 @@ fn system(domains: usize) -> System {
     }
 }
 
-fn stop(server: &str) -> Stop {
-    Stop { servers: vec![server.to_owned()], ..Stop::default() }
+fn stop(server: &str) -> StopRequest {
+    StopRequest { servers: vec![server.to_owned()], ..StopRequest::default() }
 }
 
 #[test]
@@ -40,7 +40,10 @@ fn a_cut_forbids_the_stop_of_the_third_server_but_not_of_its_ends() {
         assert_eq!(answer["summary"], "NOT OK to stop s3: s1 and s2 do not hear each other", "{answer:#}");
         assert_eq!(answer["cut"], json!([{"group": "d0", "between": ["s1", "s2"]}]));
         assert_eq!(ask(&mut cut.clone(), &stop("s1"))["code"], 0);
-        assert_eq!(ask(&mut cut, &Stop { any: true, ..Stop::default() })["may_not_stop"], json!(["s3"]));
+        assert_eq!(
+            ask(&mut cut, &StopRequest { any: true, ..StopRequest::default() })["may_not_stop"],
+            json!(["s3"])
+        );
     }
 }
 
@@ -63,7 +66,7 @@ fn a_server_in_lame_duck_mode_is_called_so() {
 
 #[test]
 fn a_blocked_domain_is_reported_for_itself_only() {
-    let (mut system, any) = (system(3), Stop { any: true, ..Stop::default() });
+    let (mut system, any) = (system(3), StopRequest { any: true, ..StopRequest::default() });
     system.domains[1].streams[0].behind = Some(0);
     let reports = evidence(&mut system, &any).unwrap().reports(&any);
     let told: Vec<_> = reports.iter().map(|it| (it.groups[0].as_str(), it.open, it.asset_count)).collect();
@@ -73,11 +76,11 @@ fn a_blocked_domain_is_reported_for_itself_only() {
 #[test]
 fn five_domains_take_little_longer_than_one_and_an_ok_expires() {
     let mut system = system(5);
-    let ruling = evidence(&mut system, &stop("s1")).unwrap().ruling(&stop("s1"));
+    let decision = evidence(&mut system, &stop("s1")).unwrap().decision(&stop("s1"));
     assert!(system.now < ASKED + 3_000, "{}", system.now);
-    assert_eq!(ruling.clone().answered_at(system.stamp()).safety(), Safety::Safe);
+    assert_eq!(decision.clone().answered_at(system.stamp()).safety(), Safety::Safe);
     system.now += 2_000;
-    assert_eq!(ruling.answered_at(system.stamp()).safety(), Safety::Unknown);
+    assert_eq!(decision.answered_at(system.stamp()).safety(), Safety::Unknown);
 }
 
 #[test]

@@ -6,69 +6,71 @@ use serde_json::{Value, json};
 
 use super::system::{self, Stream, System, name};
 use crate::base::name::Name;
-use crate::decide::stop_gate::{Evidence, Gathering, Request, Ruling, Stop, Watcher};
-use crate::observe::census::{Census, HealthCheck, Sample, Target};
+use crate::decide::stop_gate::{
+    EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherAnswer,
+};
+use crate::observe::asset_snapshot::{AssetSnapshot, HealthCheck, Sample, TargetServer};
 use crate::tools::stop_report::StopReport;
 
 /// Returns the answer as `--format json` prints it.
-pub(super) fn ask(system: &mut System, stop: &Stop) -> Value {
-    let ruling = evidence(system, stop).map(|evidence| evidence.ruling(stop).answered_at(system.stamp()));
-    let ruling = ruling.unwrap_or_else(|| Ruling::cannot_tell("no reply".to_owned()));
-    json!(StopReport::new(stop, &ruling))
+pub(super) fn ask(system: &mut System, stop: &StopRequest) -> Value {
+    let decision = evidence(system, stop).map(|evidence| evidence.decision(stop).answered_at(system.stamp()));
+    let decision = decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()));
+    json!(StopReport::new(stop, &decision))
 }
 
-pub(super) fn evidence(system: &mut System, stop: &Stop) -> Option<Evidence> {
-    let mut gathering = Gathering::new(vec![stop.clone()]);
+pub(super) fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEvidence> {
+    let mut collector = EvidenceCollector::new(vec![stop.clone()]);
     loop {
-        gathering.advance(system.stamp());
-        match gathering.request(system.stamp()) {
+        collector.advance(system.stamp());
+        match collector.request(system.stamp()) {
             Some(request) => answer(system, request)?,
-            None => return gathering.finish(),
+            None => return collector.finish(),
         }
     }
 }
 
-fn answer(system: &mut System, request: Request<'_>) -> Option<()> {
+fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
     match request {
-        Request::Wait(until) => system.wait_until(until),
-        Request::Epoch(polls) => {
+        GateRequest::Wait(until) => system.wait_until(until),
+        GateRequest::Epoch(polls) => {
             let epoch = system.epoch(|number, now, timeout| polls.plan(number, now, timeout))?;
             polls.receive(&epoch);
         }
-        Request::Lists(census, targets, _) => {
+        GateRequest::Lists(snapshot, targets, _) => {
             for target in targets {
-                census.add(target, system.list(target));
+                snapshot.add(target, system.list(target));
                 system.now += system.list_time;
             }
         }
         // The simulated Raft groups have no stale voters, and a missing replica blocks without a reason, too.
-        Request::Voters(..) | Request::SystemGroups(..) | Request::Explain(..) => system.now += 5,
-        Request::Health(census, targets) => {
-            targets.iter().for_each(|target| check_health(system, census, target))
+        GateRequest::Voters(..) | GateRequest::SystemGroups(..) | GateRequest::Explain(..) => system.now += 5,
+        GateRequest::Health(snapshot, targets) => {
+            targets.iter().for_each(|target| check_health(system, snapshot, target))
         }
-        Request::Sample(census, targets, scope) => {
+        GateRequest::Sample(snapshot, targets, scope) => {
             system.now += 50;
             let mut sample = Sample::default();
             for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
                 sample.add(target, system.list(target));
             }
             system.now += system.list_time;
-            census.add_sample(sample);
+            snapshot.add_sample(sample);
         }
-        Request::Watcher(watcher) => {
+        GateRequest::Watcher(watcher) => {
             let asked = system.stamp();
             *watcher = match system.watcher {
-                system::Watcher::Absent => Watcher::Absent(String::new()),
-                system::Watcher::Forbidden => Watcher::Forbidden(String::new()),
+                system::Watcher::Absent => WatcherAnswer::Absent(String::new()),
+                system::Watcher::Forbidden => WatcherAnswer::Forbidden(String::new()),
                 system::Watcher::Answers => {
-                    Watcher::Heard { alerts: serde_json::from_value(system.alerts()).unwrap(), asked }
+                    WatcherAnswer::Heard { alerts: serde_json::from_value(system.alerts()).unwrap(), asked }
                 }
-                system::Watcher::Hangs => Watcher::Silent,
+                system::Watcher::Hangs => WatcherAnswer::Silent,
             };
             system.now += if system.watcher == system::Watcher::Hangs { 3_000 } else { 2 };
         }
-        Request::Heartbeats(payloads) => payloads.iter().for_each(|payload| heartbeat(system, payload)),
-        Request::PollThroughEach(routes, runs) => {
+        GateRequest::Heartbeats(payloads) => payloads.iter().for_each(|payload| heartbeat(system, payload)),
+        GateRequest::PollThroughEach(routes, runs) => {
             let sent = system.stamp();
             let mut is_late = false;
             for through in 0..system.domains[0].servers.len() {
@@ -85,9 +87,9 @@ fn answer(system: &mut System, request: Request<'_>) -> Option<()> {
     Some(())
 }
 
-fn check_health(system: &mut System, census: &mut Census, target: &Target) {
+fn check_health(system: &mut System, snapshot: &mut AssetSnapshot, target: &TargetServer) {
     let Some(place @ (domain, server)) = system.answerer(target) else {
-        return census.failures.push("no health check".to_owned());
+        return snapshot.failures.push("no health check".to_owned());
     };
     let (own, mut reply) = (&system.domains[domain], system.envelope(place));
     let is_broken =
@@ -95,7 +97,7 @@ fn check_health(system: &mut System, census: &mut Census, target: &Target) {
     let error = |stream: &Stream| json!({"type": "STREAM", "account": "APP", "stream": stream.name, "error": "stream write error: no space"});
     let errors: Vec<Value> = own.streams.iter().filter(is_broken).map(error).collect();
     reply["data"] = json!({"status": if errors.is_empty() { "ok" } else { "error" }, "errors": errors});
-    census.faults.add_check(target.peer, HealthCheck::read(reply.to_string().as_bytes(), &target.run));
+    snapshot.faults.add_check(target.peer, HealthCheck::read(reply.to_string().as_bytes(), &target.run));
 }
 
 fn heartbeat(system: &mut System, payload: &str) {

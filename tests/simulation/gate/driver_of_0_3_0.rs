@@ -9,40 +9,40 @@ use serde_json::{Value, json};
 
 use super::system::{System, Watcher};
 use crate::base::rules::Rules;
-use crate::decide::stop_gate::{Evidence, Ruling, Stop, may_miss_a_distant_member};
-use crate::observe::census::{Census, Target};
+use crate::decide::stop_gate::{GateEvidence, GateDecision, StopRequest, may_miss_a_distant_member};
+use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::epoch::Plan;
 use crate::observe::view::{self, ClusterView, History};
 use crate::tools::asset_reports::StopReport;
 
-pub(super) fn ask(system: &mut System, stop: &Stop) -> Value {
+pub(super) fn ask(system: &mut System, stop: &StopRequest) -> Value {
     let alerts = if system.watcher == Watcher::Answers { system.alerts() } else { json!([]) };
     let alerts: Vec<_> = serde_json::from_value(alerts).unwrap();
-    let ruling = evidence(system, stop).map(|evidence| evidence.judge(stop, &alerts));
-    json!(StopReport::new(stop, &ruling.unwrap_or_else(|| Ruling::cannot_tell("no reply".to_owned()))))
+    let decision = evidence(system, stop).map(|evidence| evidence.judge(stop, &alerts));
+    json!(StopReport::new(stop, &decision.unwrap_or_else(|| GateDecision::cannot_tell("no reply".to_owned()))))
 }
 
-fn evidence(system: &mut System, stop: &Stop) -> Option<Evidence> {
+fn evidence(system: &mut System, stop: &StopRequest) -> Option<GateEvidence> {
     let (mut history, mut groups) = (History::default(), BTreeMap::new());
     let first = view(system, &mut history)?;
     for group in stop.groups(&first).unwrap_or_default() {
-        let targets = Target::all_of(group);
-        let earlier = census(system, &targets);
+        let targets = TargetServer::all_of(group);
+        let earlier = snapshot(system, &targets);
         let gap = system.stamp().plus(Duration::from_millis(300));
         system.wait_until(earlier.began.plus(Duration::from_millis(1_100)).max(gap));
-        let later = census(system, if earlier.failures.is_empty() { &targets } else { &[] });
+        let later = snapshot(system, if earlier.failures.is_empty() { &targets } else { &[] });
         groups.insert(group.key.clone(), ([earlier, later], view(system, &mut history)?));
     }
-    Some(Evidence { view: first, groups })
+    Some(GateEvidence { view: first, groups })
 }
 
-fn census(system: &mut System, targets: &[Target]) -> Census {
-    let mut census = Census::new(system.stamp());
+fn snapshot(system: &mut System, targets: &[TargetServer]) -> AssetSnapshot {
+    let mut snapshot = AssetSnapshot::new(system.stamp());
     for target in targets {
-        census.add(target, system.list(target));
+        snapshot.add(target, system.list(target));
         system.now += system.list_time;
     }
-    census
+    snapshot
 }
 
 fn view(system: &mut System, history: &mut History) -> Option<ClusterView> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::base::name::PeerId;
 use crate::base::stamp::Stamp;
-use crate::observe::census::{Reply, Target};
+use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::observe::epoch::{Epoch, EpochData, EpochInput, Plan};
 use crate::support::Random;
 
@@ -246,7 +246,7 @@ impl System {
     }
 
     /// Returns the server of a target, if its reply arrives.
-    pub(super) fn answerer(&mut self, target: &Target) -> Option<Place> {
+    pub(super) fn answerer(&mut self, target: &TargetServer) -> Option<Place> {
         let place = self.places().into_iter().find(|place| self.run(*place) == target.run.as_str())?;
         (self.reaches(self.entry, place) && !self.is_lost()).then_some(place)
     }
@@ -274,9 +274,9 @@ impl System {
     }
 
     /// Returns a server's list of its streams, at this moment.
-    pub(super) fn list(&mut self, target: &Target) -> Result<Reply, String> {
+    pub(super) fn list(&mut self, target: &TargetServer) -> Result<AssetListReply, String> {
         let place = self.answerer(target).ok_or("no reply")?;
-        Reply::read(self.jsz(place, true).to_string().as_bytes())
+        AssetListReply::read(self.jsz(place, true).to_string().as_bytes())
     }
 
     /// Carries out an epoch; `None` if nobody answers.

@@ -9,7 +9,7 @@ pub(super) const GRACE: u64 = 2_000;
 
 /// What an OK promises nothing about, by its own words.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Excuses {
+pub(super) struct StatedLimits {
     /// The time up to which it knows of cuts.
     pub(super) routes_until: u64,
     pub(super) write_errors: bool,
@@ -20,10 +20,10 @@ pub(super) fn dangers(
     system: &System,
     domain: usize,
     stopping: &[usize],
-    excuses: Excuses,
+    stated_limits: StatedLimits,
 ) -> BTreeSet<&'static str> {
     let mut dangers = BTreeSet::new();
-    let case = Case { domain: &system.domains[domain], stopping, time: system.now - GRACE, excuses };
+    let case = Case { domain: &system.domains[domain], stopping, time: system.now - GRACE, stated_limits };
     let all: Vec<usize> = (0..case.domain.servers.len()).collect();
     dangers.extend(case.lacks_quorum(&all, |_| None));
     for stream in case.domain.streams.iter().filter(|stream| stream.life.is_none()) {
@@ -50,7 +50,7 @@ struct Case<'a> {
     domain: &'a Domain,
     stopping: &'a [usize],
     time: u64,
-    excuses: Excuses,
+    stated_limits: StatedLimits,
 }
 
 impl Case<'_> {
@@ -62,7 +62,7 @@ impl Case<'_> {
 
     fn failure(&self, server: usize) -> &'static str {
         let is_recent = self.domain.servers[server].failure.is_some_and(|(_, since)| since >= ASKED);
-        if is_recent { "a death during the gathering" } else { "an earlier death" }
+        if is_recent { "a death while the gate asks" } else { "an earlier death" }
     }
 
     fn flaw(&self, stream: &Stream, server: usize) -> Option<&'static str> {
@@ -80,7 +80,7 @@ impl Case<'_> {
     fn cannot_store(&self, stream: &Stream, server: usize) -> Option<&'static str> {
         let own = &self.domain.servers[server];
         let full = own.is_full.then_some("a full server");
-        let broken = (own.cannot_write && !self.excuses.write_errors).then_some("a write error");
+        let broken = (own.cannot_write && !self.stated_limits.write_errors).then_some("a write error");
         full.or(broken).filter(|_| !stream.in_memory)
     }
 
@@ -94,7 +94,7 @@ impl Case<'_> {
         let fault = |server| self.absence(server).or_else(|| flaw(server));
         let sound: Vec<usize> = staying().filter(|server| fault(*server).is_none()).collect();
         let connects = |one: &usize| {
-            sound.iter().all(|other| self.domain.connects(*one, *other, self.excuses.routes_until))
+            sound.iter().all(|other| self.domain.connects(*one, *other, self.stated_limits.routes_until))
         };
         // A domain has one cut at most, which costs one of its ends.
         let is_cut = !sound.iter().all(connects);

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::node::stamp;
 use super::story::Story;
-use crate::observe::census::{Reply, Target};
-use crate::observe::inventory::Survey;
+use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
+use crate::observe::inventory::InventoryRefresh;
 use crate::watcher::daemon::Input;
 
 pub(super) struct Stream {
@@ -24,7 +24,7 @@ impl Story {
         }
     }
 
-    fn list_assets(&self, target: &Target) -> Result<Reply, String> {
+    fn list_assets(&self, target: &TargetServer) -> Result<AssetListReply, String> {
         let group = &self.world.groups[0];
         let server = group.servers.iter().find(|server| server.name == target.name.as_str()).unwrap();
         let mut reply: Value = serde_json::from_str(&group.jsz(server).ok_or("no reply")?).unwrap();
@@ -38,19 +38,19 @@ impl Story {
         let own = self.streams.iter().enumerate().filter(|(_, stream)| stream.members.contains(&server.name));
         let streams: Value = own.map(detail).collect();
         reply["data"]["account_details"] = json!([{"id": "APP", "name": "APP", "stream_detail": streams}]);
-        let reply = Reply::read(reply.to_string().as_bytes())?;
+        let reply = AssetListReply::read(reply.to_string().as_bytes())?;
         if reply.is_from(&target.run) { Ok(reply) } else { Err("another run replied".to_owned()) }
     }
 
-    pub(super) fn refresh_assets(&mut self, who: usize, survey: Survey) {
+    pub(super) fn refresh_assets(&mut self, who: usize, refresh: InventoryRefresh) {
         let node = &self.nodes[who];
-        let mut snapshot = survey.begin(stamp(self.now, node.skew));
-        for target in &survey.targets {
+        let mut snapshot = refresh.begin(stamp(self.now, node.skew));
+        for target in &refresh.targets {
             snapshot.add(
                 target,
                 if node.blind { Err("no connection".to_owned()) } else { self.list_assets(target) },
             );
         }
-        self.process(who, Input::AssetsRefreshed(survey.finish(&snapshot, &snapshot)));
+        self.process(who, Input::AssetsRefreshed(refresh.finish(&snapshot, &snapshot)));
     }
 }

@@ -8,7 +8,7 @@ use metawatch::event::AlertEvent;
 use super::node::stamp;
 use super::story::Story;
 use super::{SERVERS, promises};
-use crate::publish::history::Query;
+use crate::publish::history::HistoryQuery;
 
 const LASTS: i64 = 25_000;
 
@@ -174,7 +174,8 @@ fn a_history_whose_file_was_lost_lists_what_is_open() {
     story.start_again(0);
     story.calm(4_000);
     let node = &story.nodes[0];
-    let listed = node.daemon.history(&Query::default(), usize::MAX, stamp(story.now, node.skew)).unwrap();
+    let listed =
+        node.daemon.history(&HistoryQuery::default(), usize::MAX, stamp(story.now, node.skew)).unwrap();
     let listed: Vec<_> =
         listed.incidents.iter().map(|it| (&it.incident, it.name.as_str(), it.is_open())).collect();
     assert_eq!(listed, [(&story.arrived[0].2.event.incident, "s2", true)]);

@@ -9,10 +9,12 @@ use serde_json::Value;
 use super::node::stamp;
 use super::story::Story;
 use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Audience, Forward, ForwardRules, Manner, Post, ReceiverKind, SavedForward};
+use crate::tools::forward::{
+    Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward, SendMode,
+};
 
 /// A webhook that drops repeated keys, and PagerDuty.
-pub(super) const PAGERS: [Audience; 2] = [Audience::Program, Audience::Pager];
+pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];
 
 /// What a watcher publishes.
 #[derive(Clone)]
@@ -47,14 +49,14 @@ pub(super) struct Pagers {
 }
 
 impl Pagers {
-    fn receive(&mut self, post: Post, manner: Manner, at: i64) {
-        let is_webhook = PAGERS[post.receiver] == Audience::Program;
-        if manner == Manner::Probe || (is_webhook && !self.keys.insert(post.key.unwrap())) {
+    fn receive(&mut self, post: Post, send_mode: SendMode, at: i64) {
+        let is_webhook = PAGERS[post.receiver] == ReceiverAudience::Program;
+        if send_mode == SendMode::Probe || (is_webhook && !self.keys.insert(post.key.unwrap())) {
             return;
         }
         let body: Value = serde_json::from_str(&post.body).unwrap();
         let key = (post.receiver, body["incident"].as_str().unwrap_or("quiet").to_owned());
-        let is_over = manner == Manner::AlreadyOver;
+        let is_over = send_mode == SendMode::AlreadyOver;
         // PagerDuty pages for all that it gets. The webhook knows what is part of a lost quorum.
         let is_folded = is_webhook && !body["quorum_incident"].is_null();
         if body["state"] == "resolved" || (is_over && !is_webhook) {
@@ -108,7 +110,7 @@ impl Story {
             while let Some(post) = forward.next(now) {
                 let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
                 if *reaches_pagers {
-                    self.pagers.receive(post, forward.manner(receiver), self.now);
+                    self.pagers.receive(post, forward.send_mode(receiver), self.now);
                     answer = Answer::Status { code: 200, retry_after: None };
                 }
                 forward.done(receiver, &answer, now);

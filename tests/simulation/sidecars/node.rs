@@ -16,12 +16,12 @@ use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 use serde_json::value::RawValue;
 
-use super::files::AnnexFiles;
+use super::files::AuxStateFiles;
 use super::{INTERVAL, START};
 use crate::decide::impact::InventoryOptions;
-use crate::observe::inventory::Survey;
+use crate::observe::inventory::InventoryRefresh;
 use crate::simulation::model::World;
-use crate::watcher::daemon::{Annex, Config};
+use crate::watcher::daemon::{AuxState, Config};
 
 /// What the tasks of a watcher are about to do.
 pub(super) enum Pending {
@@ -29,8 +29,8 @@ pub(super) enum Pending {
     Connect,
     Epoch(Box<Plan>, Stamp),
     Write(ReplicatedState),
-    WriteAnnex(Annex, Arc<RawValue>),
-    RefreshAssets(Box<Survey>),
+    WriteAuxState(AuxState, Arc<RawValue>),
+    RefreshAssets(Box<InventoryRefresh>),
     CheckHealth,
     /// The subject and the payload of what a server announces.
     Announcement(String, String),
@@ -79,7 +79,7 @@ pub(super) struct Node {
     pub(super) generation: u64,
     /// The state that a restart finds.
     pub(super) disk: ReplicatedState,
-    pub(super) files: AnnexFiles,
+    pub(super) files: AuxStateFiles,
     /// The server that it is connected to while that runs.
     pub(super) server: Option<String>,
     /// What servers have announced since the last epoch.
@@ -99,7 +99,7 @@ impl Node {
         now: i64,
         skew: i64,
         disk: ReplicatedState,
-        files: AnnexFiles,
+        files: AuxStateFiles,
         way: Way,
     ) -> Self {
         let life = AlertRules { flap_window: way.flap_window, ..AlertRules::default() };

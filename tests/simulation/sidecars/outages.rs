@@ -1,7 +1,7 @@
 //! Planned stops and crashes of servers, seen by one to five watchers with a planned grace and an inventory.
 //!
-//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their annex writes fail, hang
-//! or are lost. [`super::promises`] judges the result.
+//! Meanwhile the watchers crash, stop, freeze and go blind, alone or all at once. Their auxiliary state writes
+//! fail, hang or are lost. [`super::promises`] judges the result.
 
 mod cases;
 

@@ -11,8 +11,8 @@ use metawatch::event::Outgoing;
 use super::node::stamp;
 use super::outages::{GRACE, Outage, Trial};
 use super::story::Story;
-use crate::decide::impact::Counts;
-use crate::publish::history::Query;
+use crate::decide::impact::ImpactCounts;
+use crate::publish::history::HistoryQuery;
 
 /// The clocks of two watchers differ by up to this much.
 const SKEW: i64 = 4_000;
@@ -22,7 +22,7 @@ const GAP: i64 = 8_000;
 const DETECTION: i64 = 4_000;
 /// After this long, the inventory has a new stream, even if a takeover came between.
 const LISTED_WITHIN: i64 = 20_000;
-/// An annex write takes less than this on a healthy disk.
+/// An auxiliary state write takes less than this on a healthy disk.
 const WRITTEN_WITHIN: i64 = 200;
 
 type Verdict = Result<(), String>;
@@ -93,7 +93,7 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
             streams.filter(|it| it.members.contains(&outage.server) && it.created <= outage.time.start);
         let count =
             |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.members.len())).count() as u64;
-        let truth = Counts { unavailable: count(1..3), no_margin: count(3..4) };
+        let truth = ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) };
         let is_listed =
             held.clone().all(|it| it.created == 0 || it.created + LISTED_WITHIN < outage.time.start);
         let mut events = events_of(trial, outage);
@@ -131,7 +131,8 @@ pub(super) fn history(story: &Story, blackouts: &[Range<i64>]) -> Verdict {
         merged.extend(event.merged.iter().map(String::as_str));
     }
     for node in story.nodes.iter().filter(|node| node.running) {
-        let listed = node.daemon.history(&Query::default(), usize::MAX, stamp(story.now, node.skew)).unwrap();
+        let listed =
+            node.daemon.history(&HistoryQuery::default(), usize::MAX, stamp(story.now, node.skew)).unwrap();
         for (id, (seq, at)) in &last {
             let listed: Vec<u64> =
                 listed.incidents.iter().filter(|it| it.incident == *id).map(|it| it.seq).collect();

@@ -11,7 +11,7 @@ use metawatch::replicated_state::{ReplicatedState, StateVersion};
 use metawatch::stamp::Stamp;
 
 use super::assets::Stream;
-use super::files::AnnexFiles;
+use super::files::AuxStateFiles;
 use super::forwarders::{Forwarder, Message, Pagers};
 use super::node::{Node, Pending, Way, stamp};
 use super::stalls::Cut;
@@ -31,7 +31,7 @@ pub(super) struct Fault {
 pub(super) struct Story {
     pub(super) seed: u64,
     pub(super) random: Random,
-    /// Decides how long annex writes and asset refreshes take.
+    /// Decides how long auxiliary state writes and asset refreshes take.
     pub(super) delays: Random,
     pub(super) now: i64,
     pub(super) order: u64,
@@ -103,7 +103,7 @@ impl Story {
                     random.below(200) as i64,
                     skew,
                     ReplicatedState::default(),
-                    AnnexFiles::default(),
+                    AuxStateFiles::default(),
                     way,
                 )
             })
@@ -284,10 +284,12 @@ impl Story {
         for output in outputs {
             match output {
                 Output::Effect(effect) => self.carry_out(who, effect, now),
-                Output::SaveAnnex(annex, content) => self.start_annex_write(who, annex, content),
-                Output::RefreshAssets(survey) => {
+                Output::SaveAuxState(aux_state, content) => {
+                    self.start_aux_state_write(who, aux_state, content)
+                }
+                Output::RefreshAssets(refresh) => {
                     let after = self.delays.below(800) as i64;
-                    self.later(who, after, Pending::RefreshAssets(Box::new(survey)));
+                    self.later(who, after, Pending::RefreshAssets(Box::new(refresh)));
                 }
                 Output::CheckHealth(_) => self.later(who, 1, Pending::CheckHealth),
                 Output::ServeInventories(_) => {}
@@ -361,8 +363,10 @@ impl Story {
                 node.disk = state;
                 Wake::Saved(Ok(()))
             }
-            Pending::WriteAnnex(annex, content) => return self.end_annex_write(who, annex, content),
-            Pending::RefreshAssets(survey) => return self.refresh_assets(who, *survey),
+            Pending::WriteAuxState(aux_state, content) => {
+                return self.end_aux_state_write(who, aux_state, content);
+            }
+            Pending::RefreshAssets(refresh) => return self.refresh_assets(who, *refresh),
             Pending::CheckHealth => return self.process(who, Input::HealthChecked(Ok(Default::default()))),
             Pending::Announcement(subject, payload) => {
                 node.announcements.push((now, subject, payload));

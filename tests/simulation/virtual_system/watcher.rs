@@ -148,8 +148,8 @@ impl Watcher {
         if let (Some(writer), Some(group)) = (&mut self.writer, &self.replies.group) {
             writer.epoch(&self.heard, group);
         }
-        let patience = Duration::from_millis(self.now - opened);
-        if patience > TIMEOUT + OVERSLEPT {
+        let timeout = Duration::from_millis(self.now - opened);
+        if timeout > TIMEOUT + OVERSLEPT {
             gathered.counts.dropped += 1;
         }
         let mut step = self.pipeline.step(&gathered);
@@ -338,15 +338,14 @@ impl Watcher {
     fn connect(&mut self, timeline: &Timeline) {
         let (system, now) = (&timeline.system, timeline.system.now);
         if let Some(own) = self.server {
-            let patience = match system.servers[own].process {
+            let timeout = match system.servers[own].process {
                 Process::Runs if system.runs(own) => None,
                 Process::Runs | Process::Gone => Some(0),
                 Process::LameDuck => Some(1_000),
                 Process::Frozen => Some(self.interval * 5 / 2),
             };
-            self.silent_since = patience.map(|_| self.silent_since.unwrap_or(now));
-            let over =
-                patience.zip(self.silent_since).is_some_and(|(patience, since)| now >= since + patience);
+            self.silent_since = timeout.map(|_| self.silent_since.unwrap_or(now));
+            let over = timeout.zip(self.silent_since).is_some_and(|(timeout, since)| now >= since + timeout);
             if over || timeline.watcher_blind {
                 (self.server, self.silent_since) = (None, None);
                 self.answers.clear();

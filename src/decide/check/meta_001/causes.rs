@@ -3,40 +3,40 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::{Case, Fact, Fact::*, Facts, says_it_is_out, write_error};
+use crate::base::name::{Name, join_some, printable};
+use crate::base::rules::STANDING_EPOCHS_MIN;
+use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::check::CauseKind as Kind;
-use crate::decide::check::Situation::{self, Plain};
+use crate::decide::check::ProbableCause::{self, Plain};
 use crate::decide::check::unreachable::deaf_end;
-use crate::name::{Name, join_some, printable};
 use crate::observe::view::ROUTE_TIMEOUT_MIN;
-use crate::rules::STANDING_EPOCHS_MIN;
-use crate::stamp::{Stamp, human_duration};
-use crate::view::{Answer, Contact, MESH_MAX, PeerView, Route};
+use crate::observe::view::{Answer, Contact, MESH_MAX, PeerView, Route};
 
 /// Words one reason for a cause, if it applies.
 type Reason = fn(&Case<'_>) -> Option<String>;
-type Row = (Situation, &'static [Fact], &'static [Fact], &'static [Reason]);
+type Row = (ProbableCause, &'static [Fact], &'static [Fact], &'static [Reason]);
 
 #[rustfmt::skip]
 pub(super) const CAUSES: &[Row] = &[
-    // situation                        needs all of                   unless one of  reasons
+    // probable cause                   needs all of                   unless one of  reasons
     (Plain(Kind::DamagedId),            &[BadId],                      &[],           &[bad_id]),
-    (Situation::CannotWrite,            &[CannotWrite],                &[],           &[failed_write, still_leads, lost]),
-    (Situation::ListDisputed,           &[ListDisputed],               &[],           &[disputed, answers]),
+    (ProbableCause::CannotWrite,            &[CannotWrite],                &[],           &[failed_write, still_leads, lost]),
+    (ProbableCause::ListDisputed,           &[ListDisputed],               &[],           &[disputed, answers]),
     (Plain(Kind::Unlisted),             &[Unlisted],                   &[],           &[follows, not_in_list]),
-    (Situation::LameDuck,               &[LameDuck],                   &[],           &[lame_duck, answers]),
+    (ProbableCause::LameDuck,               &[LameDuck],                   &[],           &[lame_duck, answers]),
     (Plain(Kind::FlagContradicted),     &[DefiesFlag],                 &[],           &[flagged_in_contact, answers]),
     (Plain(Kind::JetstreamDisabled),    &[AnswersOff],                 &[],           &[off, full, lost, started_off]),
-    (Situation::Renamed,                &[NamesChanged],               LIVES,         &[silence, new_names]),
-    (Situation::OutOfSight,             &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
-    (Situation::WithoutRoutes,          &[RepliesDirectly],            &[Answers],    &[replies_directly, unrouted]),
+    (ProbableCause::Renamed,                &[NamesChanged],               LIVES,         &[silence, new_names]),
+    (ProbableCause::OutOfSight,             &[WeAreCutOff],                &[Announced],  &[silence, no_routes]),
+    (ProbableCause::WithoutRoutes,          &[RepliesDirectly],            &[Answers],    &[replies_directly, unrouted]),
     (Plain(Kind::Ghost),                &[LongGone],                   LIVES,         &[long_gone]),
     (Plain(Kind::Replaced),             &[HasSuccessor],               LIVES,         &[silence, successors]),
     (Plain(Kind::Stopping),             &[StopKnown],                  &[],           &[stop]),
     (Plain(Kind::DownBeforeTerm),       &[Flagged, NeverHeard],        &[Answers],    &[before_term, silence]),
-    (Situation::Overloaded,             &[Overloaded],                 &[],           &[silence, held, flood]),
-    (Situation::CutOffFromLeader,       &[AnswersStatsz, Unheard],     &[Answers],    &[only_statsz, lost]),
+    (ProbableCause::Overloaded,             &[Overloaded],                 &[],           &[silence, held, flood]),
+    (ProbableCause::CutOffFromLeader,       &[AnswersStatsz, Unheard],     &[Answers],    &[only_statsz, lost]),
     (Plain(Kind::MonitoringStuck),      &[AnswersStatsz],              &[Answers],    &[silence, heard, only_statsz]),
-    (Situation::Busy,                   &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
+    (ProbableCause::Busy,                   &[Busy],                       &[ContactLost],&[silence, heard, held, received]),
     (Plain(Kind::HiddenFromUs),         &[OtherSignOfLife],            &[Answers],    &[silence, heard, has_routes]),
     (Plain(Kind::PartlyCutOff),         &[ContactLost, OthersReceive], &[Answers],    &[silence, lost, received]),
     (Plain(Kind::FrozenOrPartitioned),  &[RoutesHeld],                 &[Answers],    &[silence, lost, held, standstill]),
@@ -45,16 +45,16 @@ pub(super) const CAUSES: &[Row] = &[
     (Plain(Kind::CrashedOrUnreachable), &[RoutesClosed],               &[Answers],    &[silence, closed]),
     (Plain(Kind::CrashedOrUnreachable), &[],                           &[Answers],    &[silence, no_stop, away, hearsay]),
     (Plain(Kind::Unknown),              &[ComingBack],                 &[Unheard],    &[coming_back]),
-    (Situation::CutOffFromLeader,       &[ContactLost],                &[],           &[answers_only_us, own_word]),
-    (Situation::CrashLoop,              &[Looping],                    &[],           &[looping]),
+    (ProbableCause::CutOffFromLeader,       &[ContactLost],                &[],           &[answers_only_us, own_word]),
+    (ProbableCause::CrashLoop,              &[Looping],                    &[],           &[looping]),
 ];
 const OTHERWISE: Row = (Plain(Kind::Unknown), &[], &[], &[|_| say("the cause is not known")]);
 /// A peer with a sign of life is never gone for good: the advice for that is to remove it.
 const LIVES: &[Fact] = &[Answers, OtherSignOfLife, OthersReceive];
 
-/// Returns the most likely situation of a peer that there is evidence against, the reasons, and a headline if
+/// Returns the probable cause of a peer that there is evidence against, the reasons, and a headline if
 /// the usual one of its cause would mislead.
-pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<String>) {
+pub(super) fn most_likely(case: &Case<'_>) -> (ProbableCause, Vec<String>, Option<String>) {
     let (peer, shown, mut facts) = (case.peer, &*case.peer.symptoms, case.facts);
     facts.set(Answers, peer.answer != Answer::None);
     facts.set(AnswersOff, peer.answer == Answer::Disabled);
@@ -85,39 +85,39 @@ pub(super) fn most_likely(case: &Case<'_>) -> (Situation, Vec<String>, Option<St
     facts.set(NamesChanged, new_names(case).is_some());
     facts.set(ListDisputed, facts.has(AnswersAsMember) && history.has_two_leader_answers(group));
     let matches = |(_, needs, unless, _): &&Row| facts.matches(Facts::of(needs), Facts::of(unless));
-    let (situation, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
+    let (probable_cause, _, _, reasons) = *CAUSES.iter().find(matches).unwrap_or(&OTHERWISE);
     let because = reasons.iter().filter_map(|reason| reason(case)).chain(removed_in_vain(case)).collect();
-    (situation, because, headline(situation, case).map(|words| format!("{} {words}", peer.label())))
+    (probable_cause, because, headline(probable_cause, case).map(|words| format!("{} {words}", peer.label())))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the usual headline fits the others")]
-fn headline(situation: Situation, case: &Case<'_>) -> Option<String> {
-    match situation {
-        Situation::ListDisputed => Some(format!("answers, but {}", disputed(case)?)),
-        Situation::OutOfSight | Plain(Kind::HiddenFromUs) if case.facts.has(WeAreCutOff) => {
+fn headline(probable_cause: ProbableCause, case: &Case<'_>) -> Option<String> {
+    match probable_cause {
+        ProbableCause::ListDisputed => Some(format!("answers, but {}", disputed(case)?)),
+        ProbableCause::OutOfSight | Plain(Kind::HiddenFromUs) if case.facts.has(WeAreCutOff) => {
             Some(format!("is out of sight ({})", no_routes(case)?))
         }
         Plain(Kind::HiddenFromUs) => {
             let own = deaf_end(case.group, case.peer, case.context)?.label();
             Some(format!("does not reach {own}, but the leader hears it (their route is probably cut)"))
         }
-        Situation::Busy | Situation::Overloaded => {
+        ProbableCause::Busy | ProbableCause::Overloaded => {
             say("runs, but does not answer in time (probably overloaded)")
         }
-        Situation::LameDuck if case.facts.has(Announced) => say("is stopping (lame duck mode)"),
-        Situation::LameDuck => say("is stopping (probably in lame duck mode)"),
+        ProbableCause::LameDuck if case.facts.has(Announced) => say("is stopping (lame duck mode)"),
+        ProbableCause::LameDuck => say("is stopping (probably in lame duck mode)"),
         // What answers may be another server of the same name.
-        Situation::CutOffFromLeader if case.facts.has(Unheard) && !case.facts.has(AnswersAsMember) => {
+        ProbableCause::CutOffFromLeader if case.facts.has(Unheard) && !case.facts.has(AnswersAsMember) => {
             say("is offline (the leader has lost contact with it)")
         }
-        Situation::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
-        Situation::CannotWrite => say("cannot write to its disk"),
+        ProbableCause::CutOffFromLeader => say("runs, but the leader has lost contact with it"),
+        ProbableCause::CannotWrite => say("cannot write to its disk"),
         Plain(Kind::JetstreamDisabled) if case.facts.has(OutOfStorage) => {
             say("has a full disk, and has switched JetStream off")
         }
-        Situation::WithoutRoutes => say("runs, but has no routes to the other servers"),
-        Situation::Renamed => say("is offline (probably renamed)"),
-        Situation::CrashLoop => say("runs again, but is in a crash loop"),
+        ProbableCause::WithoutRoutes => say("runs, but has no routes to the other servers"),
+        ProbableCause::Renamed => say("is offline (probably renamed)"),
+        ProbableCause::CrashLoop => say("runs again, but is in a crash loop"),
         _ => None,
     }
 }

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use self::Fact::*;
-use crate::check::announced::STARTING_MAX;
-use crate::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
-use crate::check::unreachable::deaf_end;
-use crate::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
-use crate::rules::{
+use crate::base::rules::{
     HEARD_LATELY, LEADER_HEARTBEAT, LEADERLESS_MIN, LED_MIN, LOST_CONTACT_ALONE_FACTOR, SILENCE_MIN,
     SILENT_EPOCHS_MIN, STANDING_EPOCHS_MIN, STANDSTILL_MIN, UNLISTED_MIN,
 };
-use crate::stamp::Stamp;
-use crate::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
-use crate::wire::{AnnouncementKind, Row, answers_in_lame_duck_mode};
+use crate::base::stamp::Stamp;
+use crate::decide::check::announced::STARTING_MAX;
+use crate::decide::check::returning::{has_returned, is_behind_a_catch_up, may_miss_heartbeats};
+use crate::decide::check::unreachable::deaf_end;
+use crate::decide::check::{Context, Finding, Verdict, Witness, meta_103, meta_104};
+use crate::observe::view::{Answer, Contact, GroupView, MESH_MAX, MetaHealth, PeerView, Streak};
+use crate::observe::wire::{AnnouncementKind, Row, answers_in_lame_duck_mode};
 
 /// Each fact is defined by the line that sets it, and described in `docs/internals/how-it-decides.md`.
 #[rustfmt::skip]

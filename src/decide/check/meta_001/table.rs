@@ -1,9 +1,9 @@
 //! The rule of META_001. The first row that matches gives the verdict.
 
 use super::facts::{Fact, Fact::*, Facts};
-use crate::check::Grounds;
-use crate::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
-use crate::rules::Basis;
+use crate::base::rules::Basis;
+use crate::decide::check::Grounds;
+use crate::decide::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Rule] = &[

@@ -1,7 +1,7 @@
 use super::facts::{Fact, Fact::*, Facts};
 use super::{causes, table};
-use crate::check::{CauseKind, Grounds, Verdict};
-use crate::rules::Basis;
+use crate::base::rules::Basis;
+use crate::decide::check::{CauseKind, Grounds, Verdict};
 
 #[rustfmt::skip]
 const PLAIN: &[Fact] = &[
@@ -54,8 +54,8 @@ fn the_table_equals_the_released_rule_on_all_combinations_of_its_facts() {
 fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
     for sign in [Answers, OtherSignOfLife, OthersReceive] {
         // A row that the sign excludes by itself cannot match, whatever the other facts are.
-        for (situation, needs, unless, _) in causes::CAUSES {
-            let kind = situation.kind();
+        for (probable_cause, needs, unless, _) in causes::CAUSES {
+            let kind = probable_cause.kind();
             let mut facts = Facts::of(needs);
             facts.set(sign, true);
             let is_gone = matches!(kind, CauseKind::Ghost | CauseKind::Replaced);
@@ -67,8 +67,8 @@ fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
 #[test]
 fn no_peer_that_answers_is_frozen_or_crashed() {
     use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
-    for (situation, _, unless, _) in causes::CAUSES {
-        let kind = situation.kind();
+    for (probable_cause, _, unless, _) in causes::CAUSES {
+        let kind = probable_cause.kind();
         let is_down = matches!(kind, Crashed | CrashedOrUnreachable | FrozenOrPartitioned);
         assert!(!is_down || Facts::of(unless).has(Answers), "{kind}");
     }
@@ -102,13 +102,14 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/internals/causes.md");
     causes::CAUSES
         .iter()
-        .map(|(situation, ..)| situation.kind())
+        .map(|(probable_cause, ..)| probable_cause.kind())
         .for_each(|kind| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
 }
 
 #[test]
 fn the_runbook_has_one_part_for_each_cause() {
-    let mut possible: Vec<_> = causes::CAUSES.iter().map(|(situation, ..)| situation.topic()).collect();
+    let mut possible: Vec<_> =
+        causes::CAUSES.iter().map(|(probable_cause, ..)| probable_cause.topic()).collect();
     possible.sort();
     possible.dedup();
     let runbook = read("docs/runbook.md");

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::is_settled;
-use crate::observe::census::{Asset, AssetKey, Census};
+use crate::observe::asset_snapshot::{Asset, AssetKey, AssetSnapshot};
 use crate::observe::replication::JudgedAsset;
 
 /// The streams that have a consumer ahead of them, by account and stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ConsumersAhead(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Overtaken>>);
+pub(crate) struct ConsumersAhead(BTreeMap<Arc<str>, BTreeMap<Arc<str>, StreamBehindConsumer>>);
 
 /// A stream that has a consumer ahead of it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Overtaken {
+pub(crate) struct StreamBehindConsumer {
     pub(crate) last_sequence: u64,
     /// The stream sequence up to which each such consumer has delivered.
     pub(crate) consumers: BTreeMap<Arc<str>, u64>,
@@ -27,16 +27,16 @@ pub(crate) struct Overtaken {
 impl ConsumersAhead {
     /// Whether a consumer seems to be ahead. A server reads a stream before its consumers, so a message that
     /// arrives in between looks the same. Only a later list of the streams tells.
-    pub(crate) fn are_suspected(census: &Census) -> bool {
+    pub(crate) fn are_suspected(snapshot: &AssetSnapshot) -> bool {
         let is_ahead = |(key, consumer): (&AssetKey, &Asset)| {
             consumer.delivered.is_some_and(|delivered| {
-                last_sequence(census, &key.stream()).is_some_and(|last| delivered > last)
+                last_sequence(snapshot, &key.stream()).is_some_and(|last| delivered > last)
             })
         };
-        census.assets.iter().any(is_ahead)
+        snapshot.assets.iter().any(is_ahead)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (AssetKey, &Overtaken)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AssetKey, &StreamBehindConsumer)> {
         self.0.iter().flat_map(|(account, streams)| {
             streams.iter().map(|(stream, overtaken)| {
                 (AssetKey { account: account.clone(), stream: stream.clone(), consumer: None }, overtaken)
@@ -44,11 +44,11 @@ impl ConsumersAhead {
         })
     }
 
-    fn get(&self, key: &AssetKey) -> Option<&Overtaken> {
+    fn get(&self, key: &AssetKey) -> Option<&StreamBehindConsumer> {
         self.0.get(&key.account)?.get(&key.stream)
     }
 
-    fn set(&mut self, key: &AssetKey, overtaken: Overtaken) {
+    fn set(&mut self, key: &AssetKey, overtaken: StreamBehindConsumer) {
         self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), overtaken);
     }
 
@@ -59,12 +59,12 @@ impl ConsumersAhead {
         }
     }
 
-    /// Compares the consumers in the first census with their stream in both. When that first proves a loss, it
+    /// Compares the consumers in the first snapshot with their stream in both. When that first proves a loss, it
     /// returns the highest sequence that was delivered.
     pub(crate) fn follow(
         &mut self,
         stream: &JudgedAsset<'_>,
-        [first, later]: [&Census; 2],
+        [first, later]: [&AssetSnapshot; 2],
         before: &Self,
     ) -> Option<u64> {
         let key = stream.key;
@@ -83,11 +83,11 @@ impl ConsumersAhead {
         let highest = *consumers.values().max()?;
         let earlier = before.get(key);
         let is_confirmed = earlier.is_some() || stream.replicas.len() == 1;
-        self.set(key, Overtaken { last_sequence, consumers, is_confirmed });
+        self.set(key, StreamBehindConsumer { last_sequence, consumers, is_confirmed });
         (is_confirmed && !earlier.is_some_and(|it| it.is_confirmed)).then_some(highest)
     }
 
-    /// Whether the next survey decides about this stream.
+    /// Whether the next refresh decides about this stream.
     pub(crate) fn doubts(&self, key: &AssetKey) -> bool {
         self.get(key).is_some_and(|it| !it.is_confirmed)
     }
@@ -98,7 +98,7 @@ impl ConsumersAhead {
 }
 
 /// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages again.
-fn last_sequence(census: &Census, stream: &AssetKey) -> Option<u64> {
-    let stream = census.assets.get(stream).filter(|stream| !stream.config.is_mirror)?;
+fn last_sequence(snapshot: &AssetSnapshot, stream: &AssetKey) -> Option<u64> {
+    let stream = snapshot.assets.get(stream).filter(|stream| !stream.config.is_mirror)?;
     stream.replicas.iter().map(|replica| replica.sequence).max()
 }

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
-use crate::observe::census::{Census, Target};
+use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::view::{Answer, GroupView};
 
 /// What the epochs have shown of the processes that listed their streams.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Continuity {
-    runs: BTreeMap<PeerId, Run>,
+pub(crate) struct ProcessContinuity {
+    runs: BTreeMap<PeerId, ServerProcess>,
     /// When one of them last answered.
     seen_ns: i64,
     /// Whether none of them answered in the last epoch.
@@ -24,7 +24,7 @@ pub(crate) struct Continuity {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Run {
+struct ServerProcess {
     id: Name,
     /// How many streams it listed, and how many fewer it has reported since.
     streams: u64,
@@ -33,18 +33,26 @@ struct Run {
     was_away: bool,
 }
 
-impl Continuity {
-    /// Begins anew with the servers of a census.
-    pub(crate) fn of(census: &Census) -> Self {
-        let runs = census.servers.iter().map(|(peer, server)| {
-            (*peer, Run { id: server.run.clone(), streams: server.totals.0, given_up: 0, was_away: false })
+impl ProcessContinuity {
+    /// Begins anew with the servers of a snapshot.
+    pub(crate) fn of(snapshot: &AssetSnapshot) -> Self {
+        let runs = snapshot.servers.iter().map(|(peer, server)| {
+            (
+                *peer,
+                ServerProcess {
+                    id: server.run.clone(),
+                    streams: server.totals.0,
+                    given_up: 0,
+                    was_away: false,
+                },
+            )
         });
-        Self { runs: runs.collect(), seen_ns: census.began.wall_ns(), has_ended: false }
+        Self { runs: runs.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
     }
 
     /// Takes in an epoch. Returns whether a server has given up a stream, which is worth saving.
     pub(crate) fn follow(&mut self, group: &GroupView, now_ns: i64) -> bool {
-        let answering = |peer: PeerId, run: &Run| {
+        let answering = |peer: PeerId, run: &ServerProcess| {
             group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
         };
         self.has_ended = self.runs.iter().all(|(peer, run)| answering(*peer, run).is_none());
@@ -58,7 +66,8 @@ impl Continuity {
                 run.was_away |= group.led && !group.quorum_gone();
                 continue;
             };
-            let fewer = Target::totals_of(peer).map_or(0, |(streams, _)| run.streams.saturating_sub(streams));
+            let fewer =
+                TargetServer::totals_of(peer).map_or(0, |(streams, _)| run.streams.saturating_sub(streams));
             has_given_up |= fewer > run.given_up;
             (run.given_up, run.was_away) = (run.given_up.max(fewer), false);
         }
@@ -66,9 +75,10 @@ impl Continuity {
     }
 
     /// Whether every server has restarted since, and no inventory has seen an old and a new one run together.
-    pub(crate) fn is_broken(&self, census: &Census) -> bool {
-        let has_stayed =
-            |(peer, run): (&PeerId, &Run)| census.servers.get(peer).is_some_and(|it| it.run == run.id);
+    pub(crate) fn is_broken(&self, snapshot: &AssetSnapshot) -> bool {
+        let has_stayed = |(peer, run): (&PeerId, &ServerProcess)| {
+            snapshot.servers.get(peer).is_some_and(|it| it.run == run.id)
+        };
         self.has_ended && !self.runs.is_empty() && !self.runs.iter().any(has_stayed)
     }
 

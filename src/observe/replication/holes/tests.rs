@@ -3,15 +3,15 @@ use serde_json::json;
 use super::*;
 use crate::base::rules::Rules;
 use crate::decide::stop_gate::fixture::{answer, gather};
-use crate::decide::stop_gate::{Request, Ruling, Safety, Stop};
-use crate::observe::census::Target;
-use crate::observe::census::fixture::World;
-use crate::observe::inventory::{BROKEN_AFTER, Survey};
+use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
+use crate::observe::asset_snapshot::TargetServer;
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::inventory::{BROKEN_AFTER, InventoryRefresh};
 use crate::observe::replication::{ReplicaState, doubts, judge};
 use crate::observe::view::{self, History};
 use crate::support::{Random, tries};
 
-type Edit = fn(&mut World);
+type Edit = fn(&mut FakeCluster);
 /// The first and the last sequence and the number of messages on s1, s2 and s3.
 type Stores = [[u64; 3]; 3];
 
@@ -19,21 +19,27 @@ type Stores = [[u64; 3]; 3];
 struct Compared {
     /// The servers whose replica has holes.
     holed: Vec<u8>,
-    excuse: Option<Excuse>,
+    explanation: Option<Explanation>,
     samples: usize,
     failures: usize,
-    /// Whether an inventory would have looked beyond its first census.
+    /// Whether an inventory would have looked beyond its first snapshot.
     had_doubts: bool,
 }
 
-/// Takes two censuses and the samples. `before` changes the world for the list with this number.
-fn take(world: &World, targets: &[Target], mut before: impl FnMut(&mut World, usize)) -> [Census; 2] {
+/// Takes two snapshots and the samples. `before` changes the world for the list with this number.
+fn take(
+    world: &FakeCluster,
+    targets: &[TargetServer],
+    mut before: impl FnMut(&mut FakeCluster, usize),
+) -> [AssetSnapshot; 2] {
     let mut at = |list| {
-        let mut world = World { now: world.now.plus(Duration::from_secs(list as u64)), ..world.clone() };
+        let mut world =
+            FakeCluster { now: world.now.plus(Duration::from_secs(list as u64)), ..world.clone() };
         before(&mut world, list);
         world
     };
-    let [earlier, mut later] = [at(0), at(1)].map(|world| world.census(Census::new(world.now), targets));
+    let [earlier, mut later] =
+        [at(0), at(1)].map(|world| world.snapshot(AssetSnapshot::new(world.now), targets));
     while let Some(scope) = sample_wanted(&earlier, &later) {
         later.add_sample(at(later.samples + 2).sample(&scope, targets));
     }
@@ -41,65 +47,65 @@ fn take(world: &World, targets: &[Target], mut before: impl FnMut(&mut World, us
 }
 
 /// Compares the replicas of a stream that s1 leads.
-fn compare(setup: impl Fn(&mut World), before: impl FnMut(&mut World, usize)) -> Compared {
-    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+fn compare(setup: impl Fn(&mut FakeCluster), before: impl FnMut(&mut FakeCluster, usize)) -> Compared {
+    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut world);
     let mut history = History::default();
     let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-    let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+    let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
     let [earlier, later] = take(&world, &targets, before);
     let stream = judge(&earlier, &later).next().unwrap();
     let has_holes =
         |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
     Compared {
         holed: (1..=3).filter(has_holes).collect(),
-        excuse: stream.excuse,
+        explanation: stream.explanation,
         samples: later.samples,
         failures: later.failures.len(),
         had_doubts: doubts(&earlier).is_some(),
     }
 }
 
-fn store(world: &mut World, stores: Stores) {
+fn store(world: &mut FakeCluster, stores: Stores) {
     (1..).zip(stores).for_each(|(server, counts)| world.store(server, "S", counts));
 }
 
-fn interest(world: &mut World) {
+fn interest(world: &mut FakeCluster) {
     world.change_all("S", "/config/retention", "interest");
 }
 
-fn work_queue(world: &mut World) {
+fn work_queue(world: &mut FakeCluster) {
     world.change_all("S", "/config/retention", "workqueue");
 }
 
-fn consumer(world: &mut World, ack_floor: u64, waiting: u64) {
+fn consumer(world: &mut FakeCluster, ack_floor: u64, waiting: u64) {
     world.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", ack_floor);
     world.change(1, "S", "/consumer_detail/0/num_pending", waiting);
 }
 
-fn filtered(world: &mut World) {
+fn filtered(world: &mut FakeCluster) {
     world.change_all("S", "/consumer_detail/0/config/filter_subject", "rare");
 }
 
-fn gives_up(world: &mut World) {
+fn gives_up(world: &mut FakeCluster) {
     world.change_all("S", "/consumer_detail/0/config/max_deliver", 2);
     world.change_all("S", "/consumer_detail/0/num_redelivered", 34);
 }
 
-fn bucket(world: &mut World) {
+fn bucket(world: &mut FakeCluster) {
     world.change_all("S", "/config/allow_rollup_hdrs", true);
     world.change_all("S", "/config/max_msgs_per_subject", 5);
     world.change_all("S", "/state/num_subjects", 300);
 }
 
-fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], excuse: Option<Excuse>) {
+fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], explanation: Option<Explanation>) {
     let found = compare(|world| edits.iter().for_each(|edit| edit(world)), |world, _| store(world, stores));
-    assert_eq!((&*found.holed, found.excuse, found.samples), (holed, excuse, 0), "{what}");
+    assert_eq!((&*found.holed, found.explanation, found.samples), (holed, explanation, 0), "{what}");
 }
 
 #[test]
-fn only_acknowledgements_excuse_a_difference_in_a_queue() {
-    let acked = Some(Excuse::Acknowledged);
+fn only_acknowledgements_explanation_a_difference_in_a_queue() {
+    let acked = Some(Explanation::Acknowledged);
     let (drained, flowing): (Edit, Edit) = (|it| consumer(it, 702, 0), |it| consumer(it, 699, 1));
     let (unread, backlog): (Edit, Edit) = (|it| consumer(it, 0, 316), |it| consumer(it, 400, 302));
     let skipped = [[1, 316, 316], [1, 316, 177], [1, 316, 177]];
@@ -142,7 +148,7 @@ fn only_acknowledgements_excuse_a_difference_in_a_queue() {
 
 #[test]
 fn purged_revisions_that_came_back_are_no_hole() {
-    let purged = Some(Excuse::Purged);
+    let purged = Some(Explanation::Purged);
     let messages = |all: [u64; 3]| all.map(|messages| [1, 2820, messages]);
     expect("one crash", &[bucket], messages([1014, 1014, 1018]), &[], purged);
     expect("two crashes", &[bucket], messages([1014, 1018, 1018]), &[], purged);
@@ -162,7 +168,7 @@ fn purged_revisions_that_came_back_are_no_hole() {
 fn expired_messages_that_one_replica_keeps_are_no_hole_of_the_others() {
     let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
     let messages = |all: [u64; 3]| all.map(|messages| [6, 2680, messages]);
-    expect("one keeps them", &[ttls], messages([476, 484, 476]), &[], Some(Excuse::Expired));
+    expect("one keeps them", &[ttls], messages([476, 484, 476]), &[], Some(Explanation::Expired));
     expect("one lacks some", &[ttls], messages([484, 484, 476]), &[3], None);
 }
 
@@ -205,8 +211,8 @@ fn traffic_neither_hides_a_hole_nor_makes_one() {
 
 #[test]
 fn streams_that_leave_no_room_for_a_hole_need_no_sample() {
-    type Counts = fn(u64) -> [u64; 3];
-    let kinds: [(&str, Edit, Counts); 5] = [
+    type ReplicaCounts = fn(u64) -> [u64; 3];
+    let kinds: [(&str, Edit, ReplicaCounts); 5] = [
         ("growing", |_| {}, |last| [1, last, last]),
         ("a ring", |_| {}, |last| [last - 4_999, last, 5_000]),
         ("a hot key", |_| {}, |last| [1, last, 700]),
@@ -231,40 +237,43 @@ fn swinging(list: usize) -> Stores {
 #[test]
 fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
     let found = compare(interest, |world, list| store(world, swinging(list)));
-    assert_eq!((found.holed, found.excuse, found.samples), (vec![], Some(Excuse::Traffic), SAMPLES_MAX));
+    assert_eq!(
+        (found.holed, found.explanation, found.samples),
+        (vec![], Some(Explanation::Traffic), SAMPLES_MAX)
+    );
 
-    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     interest(&mut world);
     let (mut history, mut inventory) = (History::default(), None);
     let mut is_broken_after = |stores: fn(usize) -> Stores| {
         world.now = world.now.plus(BROKEN_AFTER);
         let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-        let survey = Survey::new(
+        let refresh = InventoryRefresh::new(
             &view::merge(&gathered, &mut history, &Rules::default()).groups[0],
             inventory.as_ref(),
         );
-        let [earlier, later] = take(&world, &survey.targets, |world, list| store(world, stores(list)));
-        let placements = &inventory.insert(survey.finish(&earlier, &later).inventory).placements;
+        let [earlier, later] = take(&world, &refresh.targets, |world, list| store(world, stores(list)));
+        let placements = &inventory.insert(refresh.finish(&earlier, &later).inventory).placements;
         placements.iter().any(|placement| placement.condition.is_broken())
     };
     let holed: fn(usize) -> Stores = |_| [[1, 900, 700], [1, 900, 700], [1, 900, 692]];
-    let surveys = [holed, swinging, holed, holed, swinging, swinging, |_| [[1, 900, 700]; 3]];
-    assert_eq!(surveys.map(&mut is_broken_after), [true, false, true, true, true, true, false]);
+    let refreshes = [holed, swinging, holed, holed, swinging, swinging, |_| [[1, 900, 700]; 3]];
+    assert_eq!(refreshes.map(&mut is_broken_after), [true, false, true, true, true, true, false]);
 }
 
 /// Asks whether s2 may stop, while a stream has these counts in each list.
-fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> Ruling {
-    let mut world = World::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
+    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut world);
-    let (stop, mut list) = (Stop { servers: vec!["s2".to_owned()], ..Stop::default() }, 0);
+    let (stop, mut list) = (StopRequest { servers: vec!["s2".to_owned()], ..StopRequest::default() }, 0);
     let evidence = gather(&mut world, &stop, |world, request| {
-        if matches!(request, Request::Lists(..) | Request::Sample(..)) {
+        if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
             store(world, stores(list));
             list += 1;
         }
         answer(world, request);
     });
-    evidence.ruling(&stop)
+    evidence.decision(&stop)
 }
 
 #[test]
@@ -316,12 +325,16 @@ fn a_stream_that_another_one_reads_is_an_origin() {
         ("/config/sources", json!([{"name": "X"}]), false),
     ];
     for (pointer, value, is_origin) in cases {
-        let mut world = World::new(3, &[("S", &[1]), ("T", &[2])]);
+        let mut world = FakeCluster::new(3, &[("S", &[1]), ("T", &[2])]);
         world.change_all("T", pointer, value);
         let mut history = History::default();
         let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
-        let targets = Target::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
-        let census = world.census(Census::new(world.now), &targets);
-        assert_eq!(judge(&census, &census).map(|it| it.is_origin).collect::<Vec<_>>(), [is_origin, false]);
+        let targets =
+            TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
+        let snapshot = world.snapshot(AssetSnapshot::new(world.now), &targets);
+        assert_eq!(
+            judge(&snapshot, &snapshot).map(|it| it.is_origin).collect::<Vec<_>>(),
+            [is_origin, false]
+        );
     }
 }

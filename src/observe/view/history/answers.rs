@@ -6,11 +6,11 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use super::{History, LATENESS_MAX, ServerHistory};
-use crate::epoch::{EpochData, REPLIES_MAX, Respondent, ServerKey};
-use crate::name::Name;
-use crate::stamp::Stamp;
-use crate::view::load::RunHistory;
-use crate::wire::{JetStream, Server};
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, REPLIES_MAX, Respondent, ServerKey};
+use crate::observe::view::load::RunHistory;
+use crate::observe::wire::{JetStream, Server};
 
 impl ServerHistory {
     fn of(server: &Server, last_heard: Stamp, delay: Duration, member: bool) -> Self {

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::History;
-use crate::epoch::{EpochData, Plan, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::view::Streak;
-use crate::wire::{Reply, Server};
+use crate::base::name::{Name, PeerId};
+use crate::observe::epoch::{EpochData, Plan, ServerKey};
+use crate::observe::view::Streak;
+use crate::observe::wire::{Reply, Server};
 
 /// At most this many groups are followed into another domain at once.
 const MOVES_MAX: usize = 16;
@@ -22,10 +22,10 @@ const ARRIVED_MIN: (u32, Duration) = (5, Duration::from_secs(10));
 
 /// The groups that are changing their domain, by key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DomainMoves(BTreeMap<Name, Move>);
+pub(super) struct DomainMoves(BTreeMap<Name, DomainMove>);
 
 #[derive(Clone, Debug, Default)]
-struct Move {
+struct DomainMove {
     old: Name,
     new: Name,
     members: BTreeSet<PeerId>,
@@ -39,7 +39,7 @@ fn key(domain: &Name, peer: PeerId) -> ServerKey {
     ServerKey { domain: domain.clone(), peer }
 }
 
-impl Move {
+impl DomainMove {
     /// Whether a name answers under both domains. These are two sites from one template, not one group.
     fn has_namesakes(&self, gathered: &EpochData) -> bool {
         self.members
@@ -69,7 +69,7 @@ impl Move {
 impl DomainMoves {
     /// Makes a plan wait for the members under the domain that they have now.
     pub(super) fn redirect(&self, mut plan: Plan) -> Plan {
-        for Move { old, new, moved, .. } in self.0.values() {
+        for DomainMove { old, new, moved, .. } in self.0.values() {
             let keys = plan.expected.iter_mut().map(|(key, _)| key);
             keys.filter(|key| key.domain == *old && moved.contains(&key.peer))
                 .for_each(|key| key.domain = new.clone());
@@ -121,7 +121,7 @@ impl DomainMoves {
             };
             if group.clusters.contains(&server.cluster) && self.0.len() < MOVES_MAX {
                 let (old, new) = (before.domain.clone(), server.domain.clone());
-                self.0.entry(key.clone()).or_insert(Move { old, new, ..Move::default() });
+                self.0.entry(key.clone()).or_insert(DomainMove { old, new, ..DomainMove::default() });
             }
         }
         phantoms
@@ -165,7 +165,7 @@ impl History {
 
     /// Returns a note about each moving group.
     pub(crate) fn notes_on_domains(&self) -> impl Iterator<Item = (&Name, String)> {
-        self.moves.0.iter().map(|(key, Move { new, moved, members, .. })| {
+        self.moves.0.iter().map(|(key, DomainMove { new, moved, members, .. })| {
             let domain = if new.is_empty() { "no domain".to_owned() } else { format!("the domain `{new}`") };
             let (moved, members) = (moved.len(), members.len());
             (key, format!("{moved} of {members} members of meta group {key} answer with {domain}"))

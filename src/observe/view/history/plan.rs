@@ -5,24 +5,24 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{ANSWERED_MIN, GroupHistory, History, OUTSIDER_EXPECTED, ServerHistory};
-use crate::epoch::{Expected, Plan, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::view::mesh::MESH_MAX;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Expected, Plan, ServerKey};
+use crate::observe::view::mesh::MESH_MAX;
 
-/// The minimum and usual patience: how long an epoch waits for a server that answered the last one.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
-/// The patience as a multiple of the slowest known answer.
-const PATIENCE_FACTOR: u32 = 5;
+/// The minimum and usual reply timeout: how long an epoch waits for a server that answered the last one.
+const REPLY_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The reply timeout as a multiple of the slowest known answer.
+const REPLY_TIMEOUT_FACTOR: u32 = 5;
 /// At most this many servers outside every leader's list are awaited: those with the most answers in a row.
 const OUTSIDERS_AWAITED_MAX: usize = 64;
 /// At most this many domains are asked for their routes one by one. Every server receives every request, and
 /// then applies its filter (nats-server `server/events.go`, `filterRequest`).
 const STATSZ_DOMAINS_MAX: usize = 8;
 /// How often the servers of a healthy system are asked for their routes.
-const SURVEY_EVERY: Duration = Duration::from_secs(10);
-/// How long the one survey of a single check waits for routes after the last other reply.
-const SURVEY_SETTLE: Duration = Duration::from_millis(250);
+const ROUTE_CHECK_EVERY: Duration = Duration::from_secs(10);
+/// How long the one route check of a single check waits for routes after the last other reply.
+const ROUTE_CHECK_SETTLE: Duration = Duration::from_millis(250);
 
 impl History {
     /// Returns the plan of the next epoch: who should answer, whom to wait for, and for how long at most.
@@ -45,31 +45,35 @@ impl History {
             meant.map(|(_, delay)| *delay).max().unwrap_or_default()
         };
         // Servers that are not awaited must not make the epoch longer.
-        let patience =
-            if learning { timeout } else { PATIENCE_MIN.max(slowest(true) * PATIENCE_FACTOR).min(timeout) };
+        let patience = if learning {
+            timeout
+        } else {
+            REPLY_TIMEOUT_MIN.max(slowest(true) * REPLY_TIMEOUT_FACTOR).min(timeout)
+        };
         // A silent server gets the time that it needed itself, whatever the others need. Otherwise one slow
         // server would delay every alert.
         let settle = slowest(false) * 2;
         domains.extend(self.domains_in_doubt());
-        if self.is_survey_due(now) {
+        if self.is_route_check_due(now) {
             domains.extend(self.group_of.keys());
         }
         let (ask_statsz, statsz_domains) = (!domains.is_empty(), self.statsz_domains(domains));
-        let settle = if self.survey_wanted { settle.max(SURVEY_SETTLE) } else { settle };
+        let settle = if self.route_check_wanted { settle.max(ROUTE_CHECK_SETTLE) } else { settle };
         self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 
     /// A missing route between two other servers shows in no answer to `JSZ`.
-    pub(super) fn is_survey_due(&self, now: Stamp) -> bool {
+    pub(super) fn is_route_check_due(&self, now: Stamp) -> bool {
         self.servers.len() <= MESH_MAX
-            && (self.survey_wanted || self.surveyed.is_some_and(|last| now.since(last) >= SURVEY_EVERY))
+            && (self.route_check_wanted
+                || self.routes_checked.is_some_and(|last| now.since(last) >= ROUTE_CHECK_EVERY))
     }
 
-    /// Makes a survey due, if it can show anything. Returns whether it can.
+    /// Makes a route check due, if it can show anything. Returns whether it can.
     #[cfg(feature = "shell")]
-    pub(crate) fn survey_next(&mut self) -> bool {
-        self.survey_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
-        self.survey_wanted
+    pub(crate) fn check_routes_next(&mut self) -> bool {
+        self.route_check_wanted = (3..=MESH_MAX).contains(&self.servers.len()) && !self.groups.is_empty();
+        self.route_check_wanted
     }
 
     /// Returns the domains in which a member of a group has missed the last epoch, or may lack routes.
@@ -116,7 +120,7 @@ impl History {
 
     /// Returns every server that should answer. The epoch waits for the members that a leader lists, and for
     /// the most constant of the others. Servers and members are ordered, so one pass matches them.
-    fn expected(&self, now: Stamp) -> (Vec<(ServerKey, Expected)>, Delays) {
+    fn expected(&self, now: Stamp) -> (Vec<(ServerKey, Expected)>, ReplyDelays) {
         let constant = |server: &ServerHistory| server.missed == 0 && server.answered >= ANSWERED_MIN;
         let somebody_is = self.servers().any(|(_, server)| constant(server));
         let mut expected = Vec::with_capacity(self.servers.len());
@@ -150,7 +154,7 @@ impl History {
 }
 
 /// How long servers take to answer, each with its index among the expected ones.
-type Delays = Vec<(usize, Duration)>;
+type ReplyDelays = Vec<(usize, Duration)>;
 
 /// Whether a server is expected even if it belongs to no group.
 fn is_expected(server: &ServerHistory, now: Stamp) -> bool {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::{History, ServerHistory};
-use crate::epoch::ServerKey;
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::view::mesh::Mesh;
-use crate::view::restarts::Restarts;
-use crate::view::trackers::Trackers;
-use crate::view::{Answer, GroupView, MetaHealth, PeerView, Route};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::ServerKey;
+use crate::observe::view::mesh::RouteMesh;
+use crate::observe::view::restarts::Restarts;
+use crate::observe::view::trackers::Trackers;
+use crate::observe::view::{Answer, GroupView, MetaHealth, PeerView, Route};
 
 impl History {
     fn server_of(&self, group: &GroupView, peer: PeerId) -> Option<&ServerHistory> {
@@ -29,7 +29,7 @@ impl History {
         Some(&self.group(&group.key)?.restarts)
     }
 
-    pub(crate) fn mesh(&self, group: &GroupView) -> Option<&Mesh> {
+    pub(crate) fn mesh(&self, group: &GroupView) -> Option<&RouteMesh> {
         Some(&self.group(&group.key)?.mesh)
     }
 

@@ -1,6 +1,6 @@
 //! What must outlive a watcher that restarts together with its server: the last run of each member, what it
 //! stored, and the recent restarts. Without it, such a watcher sees no crash loop, no emptied volume and
-//! no blackout.
+//! no total outage.
 //!
 //! Every watcher saves its own copy, and adds those of the others to it. A restart is known by the run that it
 //! ended, so it counts once.
@@ -11,13 +11,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{GroupHistory, History};
-use crate::name::{Name, PeerId};
-use crate::stamp::Stamp;
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::view::blackouts::{Recollection, SavedBlackout};
-use crate::view::mesh::MESH_MAX;
-use crate::view::restarts::{LOOP_WINDOW, Restarts};
-use crate::view::stores::Member;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::view::mesh::MESH_MAX;
+use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
+use crate::observe::view::stores::MemberStore;
+use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
 
 /// A copy is renewed after this long, even if only the stored amounts have changed.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
@@ -42,15 +42,15 @@ pub(crate) struct SavedRuns {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct GroupRuns {
     leader: Option<PeerId>,
-    members: BTreeMap<PeerId, Member>,
-    restarts: Saved,
+    members: BTreeMap<PeerId, MemberStore>,
+    restarts: TrackerFields,
     #[serde(flatten)]
-    blackout: SavedBlackout,
+    total_outage: SavedTotalOutage,
 }
 
 /// What a copy says about a group, until an epoch merges that group.
 #[derive(Clone, Debug)]
-pub(super) struct Recalled {
+pub(super) struct RestoredRuns {
     runs: GroupRuns,
     /// Whether a run that has ended since counts as a crash.
     counts_crashes: bool,
@@ -70,9 +70,13 @@ impl SavedRuns {
     pub(crate) fn is_news_after(&self, last: &Self) -> bool {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
-                && one.blackout.facts() == other.blackout.facts()
+                && one.total_outage.facts() == other.total_outage.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
-                && one.members.values().map(Member::facts).eq(other.members.values().map(Member::facts))
+                && one
+                    .members
+                    .values()
+                    .map(MemberStore::facts)
+                    .eq(other.members.values().map(MemberStore::facts))
         };
         Duration::from_nanos(self.at_ns.abs_diff(last.at_ns)) >= RENEWED_AFTER
             || self.stopped != last.stopped
@@ -95,7 +99,7 @@ impl History {
                     leader: group.changes.last_leader(),
                     members,
                     restarts: group.restarts.save(now),
-                    blackout: self.blackouts.save(key, now),
+                    total_outage: self.total_outages.save(key, now),
                 },
             ))
         };
@@ -117,8 +121,8 @@ impl History {
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
             let was_stopped = saved.stopped;
-            self.blackouts
-                .recall(&key, Recollection { saved: &runs.blackout, runs: ids, times, was_stopped });
+            self.total_outages
+                .recall(&key, SavedGroupState { saved: &runs.total_outage, runs: ids, times, was_stopped });
             let known = self.groups.get_mut(&key);
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
@@ -126,13 +130,13 @@ impl History {
             }
             known.into_iter().for_each(|group| group.settled = false);
             let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
-            self.recalled.insert(key, Recalled { runs, counts_crashes, times });
+            self.recalled.insert(key, RestoredRuns { runs, counts_crashes, times });
         }
     }
 
     /// Hands what was recalled to a group that is about to be merged.
     pub(super) fn deliver_recalled(&mut self, key: &Name, group: &mut GroupHistory) {
-        let Some(Recalled { runs, counts_crashes, times }) = self.recalled.remove(key) else { return };
+        let Some(RestoredRuns { runs, counts_crashes, times }) = self.recalled.remove(key) else { return };
         group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
         for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
             group.restarts.expect_run(*peer, member.facts().0.clone(), runs.leader == Some(*peer));

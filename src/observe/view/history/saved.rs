@@ -11,17 +11,17 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    ANSWERED_MIN, CLUSTERS_MAX, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, PeerHistory, ServerHistory,
-    Tenure,
+    ANSWERED_MIN, CLUSTERS_MAX, GATEWAYS_MAX, GROUPS_MAX, GroupHistory, History, LeaderTerm, PeerHistory,
+    ServerHistory,
 };
-use crate::epoch::{REPLIES_MAX, ServerKey};
-use crate::name::{Name, PeerId};
-use crate::stamp::{Stamp, millis};
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::view::contact::TermStart;
-use crate::view::load::RunHistory;
-use crate::view::restarts::Restarts;
-use crate::view::{Streak, UnagreedRemoval};
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, millis};
+use crate::observe::epoch::{REPLIES_MAX, ServerKey};
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::view::contact::TermStart;
+use crate::observe::view::load::RunHistory;
+use crate::observe::view::restarts::Restarts;
+use crate::observe::view::{Streak, UnagreedRemoval};
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
 const SAVED_VERSION: u32 = 1;
@@ -31,7 +31,7 @@ const BYTES_MAX: usize = 4 << 20;
 const PEER_BYTES: usize = 64;
 /// A document in which a group is larger than this is rejected.
 const SIZE_MAX: u64 = 100_000;
-/// Shorter delays are not saved, because they do not change the patience.
+/// Shorter delays are not saved, because they do not change the reply timeout.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// What one watcher remembers of the servers, for the watchers that may continue in its place.
@@ -83,7 +83,7 @@ struct SavedGroup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unagreed: Option<(u64, u64, BTreeSet<PeerId>)>,
     #[serde(flatten)]
-    restarts: Saved,
+    restarts: TrackerFields,
     peers: Vec<SavedPeer>,
 }
 
@@ -104,7 +104,7 @@ struct SavedPeer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     server: Option<SavedServer>,
     #[serde(flatten)]
-    trackers: Saved,
+    trackers: TrackerFields,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ impl SavedHistory {
     pub fn tells_the_same(&self, other: &Self) -> bool {
         self.groups.len() == other.groups.len()
             && self.gateways == other.gateways
-            && self.groups.iter().zip(&other.groups).all(|(one, other)| one.tells_the_same(other))
+            && self.groups.iter().zip(&other.groups).all(|(one, other)| one.equals_ignoring_ages(other))
     }
 }
 
@@ -164,7 +164,7 @@ impl SavedGroup {
             && self.peers.iter().all(|peer| peer.id.is_some() || peer.name.is_some())
     }
 
-    fn tells_the_same(&self, other: &Self) -> bool {
+    fn equals_ignoring_ages(&self, other: &Self) -> bool {
         let of = |group: &Self| {
             let is_unheard = group.unheard_ms.is_some();
             (group.listed, group.size, group.rescue, group.leader, is_unheard, group.peers.len())
@@ -172,7 +172,7 @@ impl SavedGroup {
         of(self) == of(other)
             && self.unagreed.as_ref().map(|held| &held.2) == other.unagreed.as_ref().map(|held| &held.2)
             && (&self.key, &self.domain, &self.clusters) == (&other.key, &other.domain, &other.clusters)
-            && self.peers.iter().zip(&other.peers).all(|(one, other)| one.tells_the_same(other))
+            && self.peers.iter().zip(&other.peers).all(|(one, other)| one.equals_ignoring_ages(other))
     }
 
     fn of(key: &Name, group: &GroupHistory, history: &History, now: Stamp) -> Self {
@@ -227,7 +227,7 @@ impl SavedGroup {
             size: self.size.map(|(size, _)| size),
             quorum: self.size.map(|(_, quorum)| quorum),
             rescue: self.rescue,
-            tenure: self.leader.map(|leader| Tenure {
+            tenure: self.leader.map(|leader| LeaderTerm {
                 leader: Some(leader),
                 began: self
                     .led_ms
@@ -271,13 +271,17 @@ impl SavedPeer {
             outside: !group.members.contains(&id),
             unmet: !peer.known_to_leader,
             server: server.map(|server| SavedServer::of(server, history, now)),
-            trackers: if peer.trackers.is_default() { Saved::default() } else { peer.trackers.save(now) },
+            trackers: if peer.trackers.is_default() {
+                TrackerFields::default()
+            } else {
+                peer.trackers.save(now)
+            },
         }
     }
 
-    fn tells_the_same(&self, other: &Self) -> bool {
+    fn equals_ignoring_ages(&self, other: &Self) -> bool {
         (self.id, &self.name, self.outside, self.unmet) == (other.id, &other.name, other.outside, other.unmet)
-            && self.trackers.tells_the_same(&other.trackers)
+            && self.trackers.equals_ignoring_ages(&other.trackers)
             && self.server.as_ref().map(SavedServer::facts) == other.server.as_ref().map(SavedServer::facts)
     }
 

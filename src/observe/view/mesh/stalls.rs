@@ -23,7 +23,7 @@ const DOUBT: Duration = Duration::from_secs(4);
 
 /// What one server has received from another.
 #[derive(Clone, Copy, Debug)]
-struct Count {
+struct ReceivedCount {
     messages: u64,
     /// Since when it has stood still while both servers ran; `None` until it has been seen to grow.
     since: Option<Stamp>,
@@ -34,9 +34,9 @@ struct Count {
 
 /// The counts, by receiver and sender.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stalls(BTreeMap<[PeerId; 2], Count>);
+pub(super) struct RouteStalls(BTreeMap<[PeerId; 2], ReceivedCount>);
 
-impl Stalls {
+impl RouteStalls {
     pub(super) fn is_stalled(&self, receiver: PeerId, sender: PeerId) -> bool {
         self.0.get(&[receiver, sender]).is_some_and(|count| count.is_stalled)
     }
@@ -59,20 +59,23 @@ impl Stalls {
     ) {
         let ends = [receiver.id, sender.id];
         let (before, Some(messages)) = (self.0.remove(&ends), messages) else { return };
-        let mut count = Count { messages, since: None, is_in_doubt: false, is_stalled: false };
+        let mut count = ReceivedCount { messages, since: None, is_in_doubt: false, is_stalled: false };
         match before {
             None => {}
             Some(before) if before.messages != messages => count.since = Some(gathered.closed),
             // The routes to a server that is frozen or cut off from all others stand still, too.
             Some(before) if !super::runs(sender) => {
-                count =
-                    Count { since: before.since.and(Some(gathered.closed)), is_in_doubt: false, ..before };
+                count = ReceivedCount {
+                    since: before.since.and(Some(gathered.closed)),
+                    is_in_doubt: false,
+                    ..before
+                };
             }
             Some(before) => {
                 let idle = before.since.map_or(Duration::ZERO, |since| gathered.opened.since(since));
                 let limit = idle_max(sender, receiver);
                 let is_stalled = before.is_stalled || idle > limit;
-                count = Count { is_in_doubt: idle + DOUBT > limit, is_stalled, ..before };
+                count = ReceivedCount { is_in_doubt: idle + DOUBT > limit, is_stalled, ..before };
             }
         }
         self.0.insert(ends, count);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::{Stamp, millis};
-use crate::observe::view::ages::{HistoryTimes, Saved};
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::{GroupView, PeerView};
 
 /// From this many stops in a row on, they are not planned. A change and its rollback are two.
@@ -77,12 +77,12 @@ impl Stops {
         other.0.into_iter().for_each(|stop| self.insert(stop));
     }
 
-    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
         let all = self.0.iter().map(|stop| (millis(now.since(stop.at)), stop.peer, &stop.run, stop.upgraded));
         saved.put("stops", all.collect::<Vec<_>>());
     }
 
-    pub(super) fn restore(saved: &Saved, at: HistoryTimes) -> Self {
+    pub(super) fn restore(saved: &TrackerFields, at: HistoryTimes) -> Self {
         let mut stops = Self::default();
         for (age, peer, run, upgraded) in saved.get::<Vec<_>>("stops").into_iter().take(KEPT_MAX) {
             stops.insert(Stop { at: at.ago(age), peer, run, upgraded });

@@ -1,20 +1,20 @@
 //! The announcement of a stop. It remains valid until another run of the peer answers.
 
-use crate::name::Name;
-use crate::stamp::Stamp;
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::wire::AnnouncementKind::{self, Lameduck, Shutdown};
+use crate::base::name::Name;
+use crate::base::stamp::Stamp;
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::wire::AnnouncementKind::{self, Lameduck, Shutdown};
 
 const FIELDS: [(&str, AnnouncementKind); 2] = [("shutdown_ms", Shutdown), ("lameduck_ms", Lameduck)];
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Announcement {
+pub(crate) struct AnnouncementTracker {
     made: Option<(Stamp, AnnouncementKind)>,
     /// The run that is in lame duck mode. It may go on answering until it exits.
     lame_duck: Option<Name>,
 }
 
-impl Announcement {
+impl AnnouncementTracker {
     pub(crate) fn get(&self) -> Option<(Stamp, AnnouncementKind)> {
         self.made
     }
@@ -36,14 +36,14 @@ impl Announcement {
         }
     }
 
-    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
         for (field, kind) in FIELDS {
             saved.put_time(field, self.made.filter(|(_, own)| *own == kind).map(|(at, _)| at), now);
         }
         saved.put("lameduck_run", self.lame_duck.as_ref());
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
         self.made = FIELDS.into_iter().find_map(|(field, kind)| Some((saved.time(field, at)?, kind)));
         self.lame_duck = self.made.and(saved.get("lameduck_run"));
     }

@@ -1,14 +1,14 @@
 //! The `offline` flag in the leader's list: how long it has stood, and whom it is meant for.
 
-use crate::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, STANDING_EPOCHS_MIN};
-use crate::stamp::Stamp;
-use crate::view::ages::Saved;
-use crate::view::contact::contact_in_term;
-use crate::view::sighting::Sighting;
-use crate::view::{Answer, Symptoms};
+use crate::base::rules::{ANNOUNCED_FLAG_MAX, NAMESAKE_FLAG_MAX, STANDING_EPOCHS_MIN};
+use crate::base::stamp::Stamp;
+use crate::observe::view::ages::TrackerFields;
+use crate::observe::view::contact::contact_in_term;
+use crate::observe::view::sighting::Sighting;
+use crate::observe::view::{Answer, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Flag {
+pub(crate) struct OfflineFlagTracker {
     state: State,
     /// When another server with its name recently announced a stop.
     namesake_stopped: Option<Stamp>,
@@ -24,7 +24,7 @@ enum State {
     Set { epochs: u32, announced: bool },
 }
 
-impl Flag {
+impl OfflineFlagTracker {
     pub(crate) fn is_set(&self) -> bool {
         self.state != State::Clear
     }
@@ -86,13 +86,13 @@ impl Flag {
         (symptoms.flag_epochs, symptoms.flag_announced) = self.standing();
     }
 
-    pub(super) fn save(&self, saved: &mut Saved) {
+    pub(super) fn save(&self, saved: &mut TrackerFields) {
         let (epochs, announced) = self.standing();
         saved.put("flag_epochs", epochs);
         saved.put("flag_announced", announced);
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields) {
         if let Some(epochs @ 1..) = saved.get::<Option<u32>>("flag_epochs") {
             self.state = State::Set { epochs, announced: saved.get("flag_announced") };
         }

@@ -1,11 +1,11 @@
 //! Whether a peer runs with its JetStream off, and what is known of the reason.
 
-use crate::name::Name;
-use crate::rules::{STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
-use crate::stamp::{Stamp, millis};
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::view::sighting::Sighting;
-use crate::view::{Answer, Symptoms};
+use crate::base::name::Name;
+use crate::base::rules::{STANDING_EPOCHS_MIN, STORAGE_SAID_MAX};
+use crate::base::stamp::{Stamp, millis};
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::view::sighting::Sighting;
+use crate::observe::view::{Answer, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct JetStreamOff {
@@ -50,13 +50,13 @@ impl JetStreamOff {
         symptoms.out_of_storage = self.full.as_ref().map(|(.., stream)| stream.clone());
     }
 
-    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
         saved.put("full", self.full.as_ref().map(|(at, run, stream)| (millis(now.since(*at)), run, stream)));
         saved.put("off_since_start", self.since_start);
         saved.put("off_while_listed", self.was_listed());
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
         self.full = saved.get::<Option<_>>("full").map(|(age, run, stream)| (at.ago(age), run, stream));
         self.since_start = saved.get("off_since_start");
         self.listed_epochs = saved.get::<bool>("off_while_listed").then_some(STANDING_EPOCHS_MIN);

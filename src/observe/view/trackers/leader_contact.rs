@@ -1,11 +1,11 @@
 //! Since when the leader has had no contact to a peer, or has not called it current.
 
-use super::silence::Silence;
-use crate::stamp::Stamp;
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::view::contact::contact_in_term;
-use crate::view::sighting::Sighting;
-use crate::view::{Answer, Contact, Streak, Symptoms};
+use super::silence::SilenceTracker;
+use crate::base::stamp::Stamp;
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::view::contact::contact_in_term;
+use crate::observe::view::sighting::Sighting;
+use crate::observe::view::{Answer, Contact, Streak, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LeaderContact {
@@ -23,7 +23,7 @@ impl LeaderContact {
         self.none_since = None;
     }
 
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>, silence: &Silence) -> Contact {
+    pub(crate) fn update(&mut self, seen: &Sighting<'_>, silence: &SilenceTracker) -> Contact {
         let Sighting { gathered, rules, group, answer, .. } = *seen;
         let Some(row) = seen.row else {
             let behind = self.behind.filter(|_| answer == Answer::None);
@@ -62,11 +62,11 @@ impl LeaderContact {
         (self.none_since, self.behind) = (None, None);
     }
 
-    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
         saved.put_time("no_contact_ms", self.none_since, now);
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
         self.none_since = saved.time("no_contact_ms", at);
     }
 }

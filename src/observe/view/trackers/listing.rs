@@ -1,17 +1,17 @@
 //! Whether the leader's complete list has a peer.
 
-use crate::view::ages::Saved;
-use crate::view::sighting::Sighting;
-use crate::view::{Answer, Streak, Symptoms};
+use crate::observe::view::ages::TrackerFields;
+use crate::observe::view::sighting::Sighting;
+use crate::observe::view::{Answer, Streak, Symptoms};
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Listing {
+pub(crate) struct PeerListTracker {
     absent_epochs: u32,
     unlisted: Option<Streak>,
     said_removed: bool,
 }
 
-impl Listing {
+impl PeerListTracker {
     pub(crate) fn said_removed(&self) -> bool {
         self.said_removed
     }
@@ -48,11 +48,11 @@ impl Listing {
         self.unlisted = None;
     }
 
-    pub(super) fn save(&self, saved: &mut Saved) {
+    pub(super) fn save(&self, saved: &mut TrackerFields) {
         saved.put("said_removed", self.said_removed);
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields) {
         self.said_removed = saved.get("said_removed");
     }
 }

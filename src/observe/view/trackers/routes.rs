@@ -9,17 +9,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::silence::Silence;
-use crate::epoch::EpochData;
-use crate::name::Name;
-use crate::rules::{
+use super::silence::SilenceTracker;
+use crate::base::name::Name;
+use crate::base::rules::{
     DISCONNECTED_MIN, HEARD_LATELY, RECONNECT_MAX, SILENCE_MIN, STANDING_EPOCHS_MIN, STANDSTILL_MIN,
 };
-use crate::stamp::Stamp;
-use crate::view::Symptoms;
-use crate::view::ages::Saved;
-use crate::view::sighting::Sighting;
-use crate::wire::Server;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::view::Symptoms;
+use crate::observe::view::ages::TrackerFields;
+use crate::observe::view::sighting::Sighting;
+use crate::observe::wire::Server;
 
 /// Servers close a route after two unanswered pings, 30 s apart by default (nats-server `server/client.go`).
 pub(crate) const ROUTE_TIMEOUT_MIN: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ const COUNTED_MAX: usize = 256;
 const FLOOD_MIN: u128 = 500;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Routes {
+pub(crate) struct RouteTracker {
     state: State,
     /// The same as the answering servers see it, even if they may be the ones that are cut off.
     our_side: State,
@@ -44,7 +44,7 @@ pub(crate) struct Routes {
     outlived_pings: bool,
     flooded: bool,
     /// How many messages each run of a server has received from it.
-    received: BTreeMap<Name, Count>,
+    received: BTreeMap<Name, TrafficCounter>,
     /// The cluster of the servers that held a route to it, if it had not answered by then.
     cluster: Option<Name>,
 }
@@ -74,7 +74,7 @@ impl State {
     }
 
     /// Takes in an epoch that shows no connection.
-    fn on_lost(&mut self, gathered: &EpochData, silence: &Silence) {
+    fn on_lost(&mut self, gathered: &EpochData, silence: &SilenceTracker) {
         let EpochData { opened, closed, .. } = *gathered;
         let (since, epochs) = self.lost().unwrap_or((opened, 0));
         // The silence of a peer that was only hidden from us does not show how long it has been gone. Any
@@ -89,7 +89,7 @@ impl State {
 
 /// The counter of one run of a server.
 #[derive(Clone, Debug, PartialEq)]
-struct Count {
+struct TrafficCounter {
     server: Name,
     messages: u64,
     /// The end of the first epoch that showed this number.
@@ -100,7 +100,7 @@ struct Count {
     grew: bool,
 }
 
-impl Routes {
+impl RouteTracker {
     pub(crate) fn cluster(&self) -> Option<&Name> {
         self.cluster.as_ref()
     }
@@ -119,7 +119,7 @@ impl Routes {
     }
 
     /// A server holds a connection to the peer, or the peer itself has answered `STATSZ` (`lives`).
-    pub(crate) fn on_held(&mut self, lives: bool, silence: &Silence) {
+    pub(crate) fn on_held(&mut self, lives: bool, silence: &SilenceTracker) {
         // If all connections to the peer had closed, it was not frozen: it is being started.
         let reopened = self.closed_epochs >= STANDING_EPOCHS_MIN;
         (self.state, self.our_side, self.were_held) = (State::Open, State::Open, lives || !reopened);
@@ -136,7 +136,7 @@ impl Routes {
     }
 
     /// No server that answers holds a connection to the peer.
-    pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &Silence) {
+    pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &SilenceTracker) {
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
             // The fault began before the first request that it swallowed.
             let lasted = seen.gathered.closed.since(streak.since) + seen.rules.interval * 2;
@@ -184,7 +184,7 @@ impl Routes {
                 (known.grew, known.messages, known.since) = (known.messages < messages, messages, since);
             }
         } else if self.received.len() < COUNTED_MAX {
-            let count = Count { server: by.name.clone(), messages, since, until, grew: false };
+            let count = TrafficCounter { server: by.name.clone(), messages, since, until, grew: false };
             self.received.insert(by.id.clone(), count);
         }
     }
@@ -193,7 +193,7 @@ impl Routes {
         symptoms.disconnected_epochs = self.lost().map_or(0, |(_, epochs)| epochs);
         (symptoms.routes_held, symptoms.routes_closed) = (self.were_held, self.were_lost);
         let lately = |at| seen.gathered.opened.since(at) <= HEARD_LATELY;
-        for Count { server, since, until, grew, .. } in self.received.values() {
+        for TrafficCounter { server, since, until, grew, .. } in self.received.values() {
             if *grew && lately(*since) {
                 symptoms.still_receive.insert(server.clone());
             } else if lately(*until) && until.since(*since) > HEARD_LATELY {
@@ -207,12 +207,12 @@ impl Routes {
         *self = Self { were_held, went_stale, cluster: self.cluster.take(), ..Self::default() };
     }
 
-    pub(super) fn save(&self, saved: &mut Saved) {
+    pub(super) fn save(&self, saved: &mut TrackerFields) {
         saved.put("cluster_by_routes", self.cluster());
         saved.put("routes_stale", self.went_stale);
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields) {
         self.cluster = saved.get("cluster_by_routes");
         self.went_stale = saved.get("routes_stale");
     }

@@ -1,18 +1,18 @@
 //! Since when a peer has not answered, and until when it gave other signs of life.
 
-use crate::epoch::EpochData;
-use crate::rules::{HEARD_LATELY, SILENCE_MIN};
-use crate::stamp::{Stamp, millis};
-use crate::view::ages::{HistoryTimes, Saved};
-use crate::view::contact::leader_still_hears;
-use crate::view::sighting::Sighting;
-use crate::view::{Answer, Streak, Symptoms};
+use crate::base::rules::{HEARD_LATELY, SILENCE_MIN};
+use crate::base::stamp::{Stamp, millis};
+use crate::observe::epoch::EpochData;
+use crate::observe::view::ages::{HistoryTimes, TrackerFields};
+use crate::observe::view::contact::leader_still_hears;
+use crate::observe::view::sighting::Sighting;
+use crate::observe::view::{Answer, Streak, Symptoms};
 
 const STATSZ: (&str, &str) = ("answers_statsz", "statsz_ms");
 const HEARD: (&str, &str) = ("leader_hears", "leader_heard_ms");
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Silence {
+pub(crate) struct SilenceTracker {
     streak: Option<Streak>,
     /// Whether we were blind for so long during the streak that the peer may have been back.
     interrupted: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Silence {
     down_since: Option<Stamp>,
 }
 
-impl Silence {
+impl SilenceTracker {
     pub(crate) fn streak(&self) -> Option<Streak> {
         self.streak
     }
@@ -92,7 +92,7 @@ impl Silence {
         (self.streak, self.down_since) = (None, None);
     }
 
-    pub(super) fn save(&self, saved: &mut Saved, now: Stamp) {
+    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
         saved.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
         saved.put_time("down_ms", self.down_since, now);
         // A sign of life in the last epoch has no age: it holds for as long as the document is confirmed.
@@ -105,7 +105,7 @@ impl Silence {
         }
     }
 
-    pub(super) fn restore(&mut self, saved: &Saved, at: HistoryTimes) {
+    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
         let streak: Option<(u64, u32)> = saved.get("silent_ms");
         self.streak = streak.map(|(age, epochs)| Streak { since: at.ago(age), until: at.confirmed, epochs });
         self.down_since = saved.time("down_ms", at);

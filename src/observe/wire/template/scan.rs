@@ -2,7 +2,7 @@
 
 use super::token::{ignored_string, number, string};
 use super::{Gap, Text, Value};
-use crate::wire::UsageField;
+use crate::observe::wire::UsageField;
 
 /// Values nested deeper than this are left to the decoder.
 const DEPTH_MAX: u8 = 16;

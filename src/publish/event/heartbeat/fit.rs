@@ -1,7 +1,7 @@
 //! Cuts a heartbeat to the size that its server accepts.
 
 use super::{Heartbeat, ListDetails};
-use crate::event::truncate::{Fit, List, shortened};
+use crate::publish::event::truncate::{Fit, TruncatableField, shortened};
 
 /// Shortens a heartbeat to `limit` bytes. `headers` is the size of its headers in bytes.
 pub fn fit_heartbeat(heartbeat: &mut Heartbeat, headers: usize, limit: usize) -> Fit {
@@ -31,7 +31,7 @@ impl ListDetails {
     /// Removes the least important entry. Returns the name under which `left_out` counts it.
     fn cut(&mut self, heartbeat: &mut Heartbeat) -> Option<&'static str> {
         let Heartbeat { active, notes, groups, epoch, .. } = heartbeat;
-        let mut lists: [(&str, &mut dyn List); 3] =
+        let mut lists: [(&str, &mut dyn TruncatableField); 3] =
             [("notes", notes), ("missing", &mut epoch.missing), ("groups", groups)];
         // The incidents are cut last: who missed an event learns of it only from them.
         (lists.iter_mut().find_map(|(name, list)| list.drop_last().then_some(*name)))

@@ -16,7 +16,7 @@ const STEADY_FOR: Duration = Duration::from_secs(3);
 
 /// How long the messages of one watcher take, plus the unknown difference of the clocks, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Delay {
+pub(super) struct DeliveryDelay {
     usual: Option<i128>,
     /// The delay of the late heartbeats, and when the first of them arrived.
     late: Option<(i128, Duration)>,
@@ -26,7 +26,7 @@ fn delay_of(timestamp: &str, now: Duration) -> Option<i128> {
     Some(i128::try_from(now.as_nanos()).ok()? - i128::from(parse_wall_ns(timestamp)?))
 }
 
-impl Delay {
+impl DeliveryDelay {
     /// Whether a message with this timestamp that arrives now is late.
     pub(super) fn is_late(&self, timestamp: &str, now: Duration) -> bool {
         let both = delay_of(timestamp, now).zip(self.usual);
@@ -54,7 +54,7 @@ mod tests {
     /// Returns which of these heartbeats are late. Each has the second in which it was written, and that of its
     /// arrival.
     fn late(heartbeats: &[(i64, u64)]) -> Vec<i64> {
-        let mut delay = Delay::default();
+        let mut delay = DeliveryDelay::default();
         let is_late = |(written, arrived): &&(i64, u64)| {
             let timestamp = Stamp::new(0, (1_795_380_222 + written) * 1_000_000_000).to_string();
             delay.record(&timestamp, Duration::from_secs(*arrived));

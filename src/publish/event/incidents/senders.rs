@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::FIRST_WITHIN;
-use super::delay::Delay;
-use crate::alert::State;
-use crate::event::EventGroup;
-use crate::rules::UNSHOWN_MAX;
+use super::delay::DeliveryDelay;
+use crate::base::rules::UNSHOWN_MAX;
+use crate::decide::alert::State;
+use crate::publish::event::EventGroup;
 
 /// The largest number of watchers of one system that are followed.
 const SENDERS_MAX: usize = 32;
@@ -71,7 +71,7 @@ struct HeartbeatSender {
     turns: BTreeMap<String, u32>,
     /// The watchers that are active at the same time, without either knowing of the other.
     rivals: BTreeSet<String>,
-    delay: Delay,
+    delay: DeliveryDelay,
 }
 
 impl System {
@@ -118,7 +118,7 @@ impl System {
     }
 
     /// How long to wait for a heartbeat before it is overdue.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         let spacing = self.spacings.iter().max().copied().unwrap_or_default();
         let promised = self.promised.min(INTERVAL_MAX).saturating_mul(4);
         spacing.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(promised)
@@ -126,14 +126,14 @@ impl System {
 
     /// When the next heartbeat is overdue.
     pub(super) fn quiet_at(&self) -> Duration {
-        self.last.saturating_add(self.patience())
+        self.last.saturating_add(self.timeout())
     }
 
     /// Whether this is the silent system `other` under another id: the two share one, and this one began when
     /// that one fell silent. While one watcher takes over from another, both may be heard for a moment.
     /// Twins are heard side by side for as long as an upgrade takes.
     pub(super) fn continues(&self, other: &Self) -> bool {
-        let began_then = self.began.saturating_add(other.patience()) >= other.last;
+        let began_then = self.began.saturating_add(other.timeout()) >= other.last;
         let names = |one: &Self, two: &Self| one.twin.as_ref().is_some_and(|twin| two.ids.contains(twin));
         let are_twins = names(self, other) || names(other, self);
         !self.quiet && (are_twins || (began_then && !self.ids.is_disjoint(&other.ids)))
@@ -149,7 +149,7 @@ impl System {
     /// Whether this watcher has sent more than one heartbeat, and is not overdue.
     pub(super) fn hears(&self, instance: &str, now: Duration) -> bool {
         let sender = self.senders.get(instance);
-        sender.is_some_and(|it| it.last > it.began && now.saturating_sub(it.last) <= self.patience())
+        sender.is_some_and(|it| it.last > it.began && now.saturating_sub(it.last) <= self.timeout())
     }
 
     /// Records a heartbeat. Returns true if it ends a silence that was reported.
@@ -175,9 +175,9 @@ impl System {
     /// Records that this watcher is active. Returns, once, the name of another active watcher if neither
     /// knows of the other.
     pub(super) fn record_sender(&mut self, instance: &str, name: &str, now: Duration) -> Option<String> {
-        let patience = self.patience();
+        let timeout = self.timeout();
         let before = self.senders.get(instance).map(|sender| sender.last);
-        let since = before.filter(|before| now.saturating_sub(*before) <= patience);
+        let since = before.filter(|before| now.saturating_sub(*before) <= timeout);
         let between: Vec<(String, String)> = self
             .senders
             .iter()
@@ -211,7 +211,7 @@ impl System {
 
     /// Returns how long the messages of a watcher usually take. A new one is measured against the one that was heard
     /// last. If their clocks differ, its first messages seem late.
-    pub(super) fn delay_of(&self, instance: &str) -> Delay {
+    pub(super) fn delay_of(&self, instance: &str) -> DeliveryDelay {
         let last = || self.senders.values().max_by_key(|sender| sender.last);
         self.senders.get(instance).or_else(last).map(|sender| sender.delay).unwrap_or_default()
     }
@@ -254,7 +254,7 @@ impl System {
     pub(super) fn follows(&self, instance: &str, other: &str, reported: Duration, now: Duration) -> bool {
         let heard = self.senders.get(other).map_or(reported, |other| other.last.max(reported));
         let rivals = self.senders.get(instance).is_some_and(|sender| sender.rivals.contains(other));
-        !rivals && now.saturating_sub(heard) > self.patience()
+        !rivals && now.saturating_sub(heard) > self.timeout()
     }
 
     /// Whether `instance` would list an incident that `other` reported last if it were still open. A watcher
@@ -278,7 +278,7 @@ impl System {
 }
 
 impl HeartbeatSender {
-    fn new(name: &str, delay: Delay, now: Duration) -> Self {
+    fn new(name: &str, delay: DeliveryDelay, now: Duration) -> Self {
         Self {
             name: name.to_owned(),
             began: now,

@@ -20,7 +20,8 @@ const OLD: Watcher = Watcher(None, "old", 0);
 impl Watcher {
     /// The time on its clock when the receiver's clock shows `second`.
     fn time(self, second: u64) -> String {
-        crate::stamp::Stamp::new(0, (1_795_380_222 + second as i64 + self.2) * 1_000_000_000).to_string()
+        crate::base::stamp::Stamp::new(0, (1_795_380_222 + second as i64 + self.2) * 1_000_000_000)
+            .to_string()
     }
 
     fn event(self, seq: u64, state: State, second: u64) -> AlertEvent {

@@ -7,28 +7,28 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Description, duration_ms};
-use crate::decide::check::{CauseKind, Situation};
+use crate::decide::check::{CauseKind, ProbableCause};
 
 /// How many causes of one outage are compared.
 const CAUSES_MAX: usize = 4;
 
 /// The causes of an outage that is not over, in the order in which they were given.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Causes(Vec<Given>);
+pub(super) struct CauseHistory(Vec<CauseSpan>);
 
 /// The events in a row that gave one cause.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Given {
+struct CauseSpan {
     /// The time of the first of them.
     at: String,
     /// What the last of them says.
     description: Description,
 }
 
-impl Causes {
+impl CauseHistory {
     /// Returns the cause of one event.
     pub(super) fn one(at: String, description: Description) -> Self {
-        Self(vec![Given { at, description }])
+        Self(vec![CauseSpan { at, description }])
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -49,7 +49,7 @@ impl Causes {
         // What is milder never describes an outage, however long it has lasted.
         let gravest = all.iter().map(|given| given.description.gravity()).max();
         all.retain(|given| Some(given.description.gravity()) == gravest);
-        let mut joined: Vec<Given> = Vec::new();
+        let mut joined: Vec<CauseSpan> = Vec::new();
         for mut given in std::mem::take(all) {
             while let Some(earlier) = joined.pop_if(|earlier| given.replaces(earlier)) {
                 given.at = given.at.min(earlier.at);
@@ -73,7 +73,7 @@ impl Causes {
     }
 }
 
-impl Given {
+impl CauseSpan {
     /// Whether it repeats the cause before it, or corrects it.
     fn replaces(&self, earlier: &Self) -> bool {
         let (cause, before) = (self.description.cause.as_deref(), earlier.description.cause.as_deref());
@@ -83,7 +83,7 @@ impl Given {
         let shows_with_time = [CauseKind::Replaced, CauseKind::Renamed, CauseKind::Ghost];
         cause == before
             || was_running
-            || cause == Some(Situation::CANNOT_WRITE)
+            || cause == Some(ProbableCause::CANNOT_WRITE)
             || shows_with_time.into_iter().any(|kind| is(cause, kind))
     }
 }

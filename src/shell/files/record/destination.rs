@@ -4,7 +4,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::Opened;
+use super::OpenFile;
 use crate::shell::atomic_file::open_itself;
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub(super) fn open(path: &Path, max_bytes: Option<u64>) -> io::Result<Opened<Self>> {
+    pub(super) fn open(path: &Path, max_bytes: Option<u64>) -> io::Result<OpenFile<Self>> {
         let stream = own_stream(path).transpose()?;
         let is_stream = stream.is_some();
         let mut file = stream.map_or_else(|| append_to(path), Ok)?;
@@ -30,7 +30,7 @@ impl Destination {
             file.seek(SeekFrom::End(-1))?;
             file.read_exact(&mut last)?;
         }
-        Ok(Opened { file: Self { file, path: path.to_owned(), max_bytes }, within_line: last != *b"\n" })
+        Ok(OpenFile { file: Self { file, path: path.to_owned(), max_bytes }, within_line: last != *b"\n" })
     }
 
     fn make_room(&mut self, bytes: u64) -> io::Result<()> {

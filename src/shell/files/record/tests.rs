@@ -2,8 +2,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::*;
-use crate::epoch::Ended;
-use crate::recording::{Item, items};
+use crate::observe::epoch::Ended;
+use crate::tools::recording::{Item, items};
 
 fn job(raw: Capture) -> Job {
     let opened = Stamp::new(0, 1_795_380_222_300_000_000);
@@ -62,13 +62,13 @@ impl Disk {
         String::from_utf8(self.0.borrow().0.clone()).unwrap()
     }
 
-    fn writer(&self) -> LineWriter<Self, impl FnMut() -> io::Result<Opened<Self>> + use<>> {
+    fn writer(&self) -> LineWriter<Self, impl FnMut() -> io::Result<OpenFile<Self>> + use<>> {
         let disk = self.clone();
         let mut writer = LineWriter::new(None, move || {
             let within_line = disk.0.borrow().0.last().is_some_and(|last| *last != b'\n');
-            Ok(Opened { file: disk.clone(), within_line })
+            Ok(OpenFile { file: disk.clone(), within_line })
         });
-        assert!(matches!(writer.write(b"{1}\n", at(0)), Wrote::Line));
+        assert!(matches!(writer.write(b"{1}\n", at(0)), WriteResult::Line));
         writer
     }
 }
@@ -94,14 +94,14 @@ impl Write for Disk {
 fn a_full_disk_is_told_once_and_no_line_follows_half_a_line() {
     let disk = Disk::with_room(6);
     let mut writer = disk.writer();
-    assert!(matches!(writer.write(b"{22}\n", at(1)), Wrote::Failed(_)));
+    assert!(matches!(writer.write(b"{22}\n", at(1)), WriteResult::Failed(_)));
     assert_eq!(disk.text(), "{1}\n{2");
-    assert!(matches!(writer.write(b"{3}\n", at(2)), Wrote::Nothing), "a pause");
-    assert!(matches!(writer.write(b"{4}\n", at(61)), Wrote::Nothing), "tried again, and told already");
+    assert!(matches!(writer.write(b"{3}\n", at(2)), WriteResult::Nothing), "a pause");
+    assert!(matches!(writer.write(b"{4}\n", at(61)), WriteResult::Nothing), "tried again, and told already");
     disk.0.borrow_mut().1 = 1_000;
-    assert!(matches!(writer.write(b"{5}\n", at(62)), Wrote::Nothing), "the pause starts anew");
-    assert!(matches!(writer.write(b"{6}\n", at(121)), Wrote::Again));
-    assert!(matches!(writer.write(b"{7}\n", at(122)), Wrote::Line));
+    assert!(matches!(writer.write(b"{5}\n", at(62)), WriteResult::Nothing), "the pause starts anew");
+    assert!(matches!(writer.write(b"{6}\n", at(121)), WriteResult::Again));
+    assert!(matches!(writer.write(b"{7}\n", at(122)), WriteResult::Line));
     assert_eq!(disk.text(), "{1}\n{2\n{6}\n{7}\n");
 }
 
@@ -112,7 +112,7 @@ async fn a_recording_is_continued_behind_whatever_it_holds() {
     std::fs::write(&path, "{\"v\":1,\"epoch\":1,\"repl").unwrap();
     for number in [2, 3] {
         let mut recorder = Recorder::open(&path, Duration::from_secs(2)).unwrap();
-        let gathered = crate::epoch::Epoch::open(plan(number), at(0)).close(at(1), Ended::Deadline);
+        let gathered = crate::observe::epoch::Epoch::open(plan(number), at(0)).close(at(1), Ended::Deadline);
         recorder.record(&gathered, Capture::default());
         recorder.finish(Duration::from_secs(10)).await;
     }
@@ -132,8 +132,8 @@ fn a_file_that_cannot_be_written_fails_at_the_start_with_a_hint() {
     assert!(failure.hint().contains("--record"));
 }
 
-fn plan(number: u64) -> crate::epoch::Plan {
-    crate::epoch::Plan {
+fn plan(number: u64) -> crate::observe::epoch::Plan {
+    crate::observe::epoch::Plan {
         number,
         expected: Default::default(),
         learning: true,

@@ -149,7 +149,8 @@ fn no_link_and_no_pipe_is_ever_opened_or_written_through() {
 #[test]
 fn without_a_word_the_state_goes_where_the_system_keeps_state() {
     let config = |server: &str| {
-        let flags = crate::shell::config::ConnectFlags { server: Some(server.into()), ..Default::default() };
+        let flags =
+            crate::shell::nats::config::ConnectFlags { server: Some(server.into()), ..Default::default() };
         ConnectConfig::resolve(&flags, &Env::new([("HOME", "/h")])).unwrap()
     };
     let usual = |variables: &[(&'static str, &'static str)], server: &str| {

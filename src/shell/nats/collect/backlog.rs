@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_nats::Message;
 
-use super::reply::{self, Token};
-use crate::epoch::{Epoch, EpochInput};
-use crate::stamp::Stamp;
+use super::reply::{self, InboxToken};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochInput};
 
 /// The most messages that are kept.
 const MESSAGES_MAX: usize = 4_096;
@@ -27,14 +27,14 @@ const KEPT_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 struct BufferedMessage {
     at: Stamp,
-    kind: Kind,
+    kind: MessageKind,
     subject: String,
     payload: Vec<u8>,
 }
 
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum MessageKind {
     Reply,
     Event,
     Election,
@@ -42,7 +42,7 @@ enum Kind {
 
 /// The messages that arrived between two epochs, and whether any were lost.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct MessageBuffer {
     messages: VecDeque<BufferedMessage>,
     bytes: usize,
     replies: usize,
@@ -52,7 +52,7 @@ pub(super) struct Backlog {
     dropped: bool,
 }
 
-impl Backlog {
+impl MessageBuffer {
     /// Keeps a reply that belongs to no open epoch.
     pub(super) fn reply(&mut self, at: Stamp, message: &Message) {
         // A status message has no content to keep.
@@ -66,12 +66,12 @@ impl Backlog {
             return;
         }
         self.replies += 1;
-        self.keep(at, Kind::Reply, message);
+        self.keep(at, MessageKind::Reply, message);
     }
 
     /// Keeps a server event.
     pub(super) fn event(&mut self, at: Stamp, message: &Message) {
-        self.keep(at, Kind::Event, message);
+        self.keep(at, MessageKind::Event, message);
     }
 
     /// Keeps an election advisory. Elections have a limit of their own; one above it is dropped without
@@ -79,7 +79,7 @@ impl Backlog {
     pub(super) fn election(&mut self, at: Stamp, message: &Message) {
         if self.elections < ELECTIONS_MAX {
             self.elections += 1;
-            self.keep(at, Kind::Election, message);
+            self.keep(at, MessageKind::Election, message);
         }
     }
 
@@ -88,7 +88,7 @@ impl Backlog {
         self.dropped = true;
     }
 
-    fn keep(&mut self, at: Stamp, kind: Kind, message: &Message) {
+    fn keep(&mut self, at: Stamp, kind: MessageKind, message: &Message) {
         self.forget_before(at);
         let bytes = self.bytes.saturating_add(message.payload.len());
         if self.messages.len() >= MESSAGES_MAX || bytes > BYTES_MAX {
@@ -108,8 +108,8 @@ impl Backlog {
             && let Some(oldest) = self.messages.pop_front()
         {
             self.bytes = self.bytes.saturating_sub(oldest.payload.len());
-            self.replies = self.replies.saturating_sub(usize::from(oldest.kind == Kind::Reply));
-            self.elections = self.elections.saturating_sub(usize::from(oldest.kind == Kind::Election));
+            self.replies = self.replies.saturating_sub(usize::from(oldest.kind == MessageKind::Reply));
+            self.elections = self.elections.saturating_sub(usize::from(oldest.kind == MessageKind::Election));
         }
     }
 
@@ -123,13 +123,13 @@ impl Backlog {
     ) {
         for BufferedMessage { at, kind, subject, payload } in self.messages.drain(..) {
             let payload = &payload[..];
-            let heard = if kind != Kind::Reply {
+            let heard = if kind != MessageKind::Reply {
                 on_event(at, &subject, payload);
                 EpochInput::Event { at, subject: &subject, payload }
             } else {
                 match reply::token(&subject, inbox) {
-                    Some(Token::Jsz(epoch)) => EpochInput::Jsz { epoch, payload },
-                    Some(Token::Statsz(epoch)) => EpochInput::Statsz { epoch, payload },
+                    Some(InboxToken::Jsz(epoch)) => EpochInput::Jsz { epoch, payload },
+                    Some(InboxToken::Statsz(epoch)) => EpochInput::Statsz { epoch, payload },
                     None => EpochInput::Unexpected,
                 }
             };

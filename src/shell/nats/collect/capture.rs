@@ -1,7 +1,7 @@
 //! The payloads of one epoch, unchanged, for a recording.
 
-use crate::epoch::BYTES_MAX;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::BYTES_MAX;
 
 /// What arrived in time for one epoch, at most [`BYTES_MAX`] bytes: an epoch ends at that size, too.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,7 @@
 //! Why an epoch saw nothing at all. The cause is the monitor's access, never the cluster.
 
 use super::PING_JSZ;
-use crate::epoch::{Ended, EpochData};
+use crate::observe::epoch::{Ended, EpochData};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::tools::doctor::judge::SYSTEM_LOGIN;
 
@@ -96,11 +96,11 @@ impl Access {
     pub fn take(&mut self, trouble: Option<Trouble>, generation: u64, inbox_prefix: &str) {
         self.silent = if trouble == Some(Trouble::NoReply) { self.silent.saturating_add(1) } else { 0 };
         let good = self.seen_on == Some(generation);
-        let patience = if good { SILENT_BEFORE_SAID_OF_A_GOOD_ONE } else { SILENT_BEFORE_SAID };
+        let silent_epochs_max = if good { SILENT_BEFORE_SAID_OF_A_GOOD_ONE } else { SILENT_BEFORE_SAID };
         match trouble {
             // The connection itself logs that it was lost, and why.
             Some(Trouble::Disconnected) => {}
-            Some(Trouble::NoReply) if self.silent < patience => {}
+            Some(Trouble::NoReply) if self.silent < silent_epochs_max => {}
             Some(trouble) if self.logged == Some(trouble) => {}
             Some(trouble) => {
                 self.logged = Some(trouble);

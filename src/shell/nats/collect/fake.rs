@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::transport::{Incoming, Subscription, Transport};
-use crate::shell::connect::LinkEvent;
+use crate::shell::nats::connect::LinkEvent;
 
 /// What the test and the transport share.
 #[derive(Debug, Default)]
-pub(crate) struct World {
+pub(crate) struct SharedState {
     pub(crate) asked: Vec<String>,
     pub(crate) listened: Vec<Subscription>,
     pub(crate) disconnected: bool,
@@ -38,14 +38,14 @@ pub(crate) enum FakeReply {
 /// The side of the test.
 #[derive(Clone, Debug)]
 pub(crate) struct Fake {
-    pub(crate) world: Arc<Mutex<World>>,
+    pub(crate) world: Arc<Mutex<SharedState>>,
     sender: mpsc::Sender<Incoming>,
 }
 
 /// The side of the collector.
 #[derive(Debug)]
 pub(crate) struct FakeTransport {
-    world: Arc<Mutex<World>>,
+    world: Arc<Mutex<SharedState>>,
     incoming: mpsc::Receiver<Incoming>,
     due: VecDeque<(Instant, Incoming)>,
     now: fn() -> Instant,
@@ -53,7 +53,7 @@ pub(crate) struct FakeTransport {
 
 pub(crate) fn fake() -> (Fake, FakeTransport) {
     let (sender, incoming) = mpsc::channel(100_000);
-    let world = Arc::new(Mutex::new(World::default()));
+    let world = Arc::new(Mutex::new(SharedState::default()));
     let now = || {
         let clock = crate::shell::clock::Clock::new();
         clock.instant(clock.now())
@@ -97,8 +97,9 @@ impl Fake {
     }
 
     pub(crate) fn elect(&self, name: &str) {
-        let payload = format!(r#"{{"leader":"{}","cluster":"c1"}}"#, crate::name::PeerId::of_server(name));
-        self.arrives(Incoming::Elected(message(crate::wire::ELECTIONS, &payload, None)));
+        let payload =
+            format!(r#"{{"leader":"{}","cluster":"c1"}}"#, crate::base::name::PeerId::of_server(name));
+        self.arrives(Incoming::Elected(message(crate::observe::wire::ELECTIONS, &payload, None)));
     }
 
     pub(crate) fn answers(&self, request: &str, answers: Vec<(u64, FakeReply)>) {
@@ -191,14 +192,14 @@ pub(crate) fn jsz(name: &str, leader: Option<&str>, offline: &[&str]) -> FakeRep
         .iter()
         .filter(|peer| **peer != name && leader == Some(name))
         .map(|peer| {
-            let id = crate::name::PeerId::of_server(peer);
+            let id = crate::base::name::PeerId::of_server(peer);
             let off = offline.contains(peer);
             let flag = if off { r#""offline":true,"# } else { "" };
             format!(r#"{{"name":"{peer}","current":{},{flag}"active":500000000,"peer":"{id}"}}"#, !off)
         })
         .collect();
     let led = leader.map_or(String::new(), |leader| {
-        let id = crate::name::PeerId::of_server(leader);
+        let id = crate::base::name::PeerId::of_server(leader);
         format!(r#""leader":"{leader}","peer":"{id}","#)
     });
     let replicas =

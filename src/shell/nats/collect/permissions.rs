@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::transport::Subscription;
 use super::{PING_JSZ, PING_STATSZ};
-use crate::shell::connect::Operation;
-use crate::stamp::Stamp;
+use crate::base::stamp::Stamp;
+use crate::shell::nats::connect::Operation;
 
 /// When to try a required permission again. Without it a watcher sees nothing, and it can be granted at any
 /// time.

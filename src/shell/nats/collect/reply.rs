@@ -2,14 +2,14 @@
 
 /// Which request a message on the inbox answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Token {
+pub(super) enum InboxToken {
     /// The `JSZ` request of this epoch.
     Jsz(u64),
     /// A `STATSZ` request of this epoch.
     Statsz(u64),
 }
 
-impl Token {
+impl InboxToken {
     /// Returns the subject that the replies are sent to.
     pub(super) fn subject(self, inbox: &str) -> String {
         match self {
@@ -20,11 +20,11 @@ impl Token {
 }
 
 /// Parses a reply subject. Returns `None` if it is not one of ours.
-pub(super) fn token(subject: &str, inbox: &str) -> Option<Token> {
+pub(super) fn token(subject: &str, inbox: &str) -> Option<InboxToken> {
     let tokens = subject.strip_prefix(inbox)?.strip_prefix('.')?;
     match tokens.strip_suffix(".jsz") {
-        Some(epoch) => epoch.parse().ok().map(Token::Jsz),
-        None => tokens.strip_suffix(".statsz")?.parse().ok().map(Token::Statsz),
+        Some(epoch) => epoch.parse().ok().map(InboxToken::Jsz),
+        None => tokens.strip_suffix(".statsz")?.parse().ok().map(InboxToken::Statsz),
     }
 }
 
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_reply_subject_is_read_back() {
-        for given in [Token::Jsz(0), Token::Statsz(u64::MAX)] {
+        for given in [InboxToken::Jsz(0), InboxToken::Statsz(u64::MAX)] {
             assert_eq!(token(&given.subject("_INBOX.a"), "_INBOX.a"), Some(given));
         }
         for odd in

@@ -4,9 +4,9 @@ use async_nats::StatusCode;
 
 use super::fake::{Fake, FakeReply, FakeTransport, fake, jsz, message, statsz};
 use super::*;
-use crate::epoch::Ended;
+use crate::observe::epoch::Ended;
 use crate::pipeline::{Pipeline, Settings};
-use crate::shell::connect::Operation;
+use crate::shell::nats::connect::Operation;
 
 const OWN_STATSZ: &str = "$SYS.REQ.SERVER.NOWN.STATSZ";
 const SECOND: Duration = Duration::from_secs(1);
@@ -54,7 +54,8 @@ impl Bench {
 }
 
 fn settings() -> Settings {
-    let monitor = crate::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
+    let monitor =
+        crate::publish::event::Monitor { name: "t".into(), version: "0".into(), instance: "i".into() };
     Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "metawatch".into() }
 }
 

@@ -8,8 +8,8 @@ use async_nats::{Client, Message, Subscriber};
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::coop::unconstrained;
 
-use crate::shell::connect::{Link, LinkEvent};
-use crate::wire::{ADVISORIES, ELECTIONS};
+use crate::observe::wire::{ADVISORIES, ELECTIONS};
+use crate::shell::nats::connect::{Link, LinkEvent};
 
 /// Something that arrived.
 #[derive(Debug)]

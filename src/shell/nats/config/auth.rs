@@ -1,6 +1,6 @@
 //! Chooses the login from the layers of settings.
 
-use super::flags::{Layer, Origin, Setting};
+use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{self, ConfigValue, NSC_HINT, broken};
 use super::server::{self, Login};
 use super::{Auth, Embedded, Layers, SecretSource};
@@ -13,7 +13,7 @@ pub(super) const LOGINS: [Setting; 6] =
 
 /// Another reading of settings that can be read in two ways.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OtherLogin {
+pub(crate) struct AlternativeLogin {
     pub(crate) auth: Auth,
     pub(crate) token: Option<SecretSource>,
     /// How it differs, and how to make the settings say so.
@@ -29,7 +29,7 @@ impl Layers<'_> {
             let given: Vec<Setting> = LOGINS.into_iter().filter(|key| layer.has(*key)).collect();
             // What the nats CLI reads, too, may have several logins, in a fixed order. Elsewhere this is a
             // mistake.
-            let is_ours = matches!(layer.origin, Origin::Flags | Origin::OwnVariables);
+            let is_ours = matches!(layer.origin, SettingSource::Flags | SettingSource::OwnVariables);
             match (given.as_slice(), embedded) {
                 ([first, second, ..], _) if is_ours && *second != Setting::Token => {
                     let names = (layer.name_of(*first), layer.name_of(*second));
@@ -54,7 +54,7 @@ impl Layers<'_> {
         for (key, what, hint) in alone {
             // Other programs use NATS_SEED on its own.
             let is_foreign =
-                |layer: &Layer| key == Setting::UserSeed && layer.origin == Origin::NatsVariables;
+                |layer: &Layer| key == Setting::UserSeed && layer.origin == SettingSource::NatsVariables;
             if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
                 return Err(broken(&layer.name_of(key), what, hint));
             }
@@ -87,20 +87,20 @@ impl Layers<'_> {
         embedded: &Embedded,
         auth: &Auth,
         token: Option<&SecretSource>,
-    ) -> Vec<OtherLogin> {
+    ) -> Vec<AlternativeLogin> {
         let others = [self.merged(embedded, auth), self.expanded(embedded)].into_iter().flatten();
         others.filter(|other| (&other.auth, other.token.as_ref()) != (auth, token)).collect()
     }
 
     /// Reads the layers as the nats CLI does: a token of one goes with the login of another, and `NATS_JWT`
     /// gives way to every other login. The secrets of a context still go only to its own servers.
-    fn merged(&self, embedded: &Embedded, auth: &Auth) -> Option<OtherLogin> {
+    fn merged(&self, embedded: &Embedded, auth: &Auth) -> Option<AlternativeLogin> {
         let elsewhere = !self.stays_with_the_context();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
         let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.origin);
         let (gives_way, token) = match auth {
             Auth::Token(token) => (true, Some(token.clone())),
-            Auth::Jwt { .. } => (jwt_from == Some(&Origin::NatsVariables), None),
+            Auth::Jwt { .. } => (jwt_from == Some(&SettingSource::NatsVariables), None),
             Auth::Nothing | Auth::Password { .. } | Auth::Nkey(_) | Auth::Creds(_) => (false, None),
         };
         let in_address = embedded.iter().filter(|(from, _)| !(self.layers[*from].is_context() && elsewhere));
@@ -109,7 +109,7 @@ impl Layers<'_> {
         let given =
             LOGINS.into_iter().filter_map(|key| self.login(key, layers().find(|layer| layer.has(key))?).ok());
         let mut logins = in_address.chain(given);
-        Some(OtherLogin {
+        Some(AlternativeLogin {
             auth: if gives_way {
                 logins.find(|login| !matches!(login, Auth::Token(_)))?
             } else {
@@ -122,13 +122,13 @@ impl Layers<'_> {
     }
 
     /// Reads `$VAR` in the secrets of a context as a variable. To the nats CLI it is part of the secret.
-    fn expanded(&self, embedded: &Embedded) -> Option<OtherLogin> {
+    fn expanded(&self, embedded: &Embedded) -> Option<AlternativeLogin> {
         let mut layers = self.layers.clone();
         layers.iter_mut().for_each(|layer| layer.dollars = layer.is_context());
         let (auth, token) = Layers { layers, env: self.env }.auth(embedded).ok()?;
         let (how, hint) =
             ("with $VAR in the context replaced", "write env://VAR, which the nats CLI reads, too");
-        Some(OtherLogin { auth, token, how, hint })
+        Some(AlternativeLogin { auth, token, how, hint })
     }
 
     /// Returns the login that this setting of a layer gives: one of [`LOGINS`].

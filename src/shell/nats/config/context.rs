@@ -4,14 +4,14 @@ use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::flags::{Layer, Origin, Setting};
+use super::flags::{Layer, Setting, SettingSource};
 use super::secret::{Env, expand_path, reason, unreadable};
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::text_file::read_to_string;
 
 /// Which context to use, and where that was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum ContextChoice {
     /// No context, not even the selected one.
     Nothing,
     /// The context that `nats context select` chose, if any.
@@ -22,17 +22,17 @@ pub(super) enum Choice {
 
 /// Loads the chosen context as the lowest layer of values; `None` if there is none to use. `without` tells how
 /// to do without it, for hints.
-pub(super) fn load(choice: &Choice, env: &Env, without: &str) -> Result<Option<Layer>, Failure> {
+pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<Option<Layer>, Failure> {
     let directory = env.contexts_home();
     match choice {
-        Choice::Nothing => Ok(None),
-        Choice::Named { value, origin } if is_path(value) => {
+        ContextChoice::Nothing => Ok(None),
+        ContextChoice::Named { value, origin } if is_path(value) => {
             let path = expand_path(origin, value, env)?;
             let text = read_to_string(&path).map_err(|error| unreadable(origin, &path, &error))?;
             let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
             parse(&name, &path, &text, without).map(Some)
         }
-        Choice::Named { value, origin } => {
+        ContextChoice::Named { value, origin } => {
             let directory = directory.ok_or_else(|| {
                 let message =
                     format!("{origin} names the context {value:?}, but the home directory is not known");
@@ -40,7 +40,7 @@ pub(super) fn load(choice: &Choice, env: &Env, without: &str) -> Result<Option<L
             })?;
             by_name(value, origin, &directory, without).map(Some)
         }
-        Choice::Selected => {
+        ContextChoice::Selected => {
             let Some(directory) = directory else { return Ok(None) };
             let Some(name) = selected(&directory.join("context.txt"))? else { return Ok(None) };
             by_name(&name, "context.txt", &directory, without).map(Some)
@@ -142,8 +142,8 @@ fn parse(name: &str, path: &Path, text: &str, without: &str) -> Result<Layer, Fa
             &format!("fix it with nats context edit, or {without}"),
         ));
     };
-    let mut layer = Layer::new(Origin::Context(name.to_owned()));
-    for (key, field) in Origin::fields() {
+    let mut layer = Layer::new(SettingSource::Context(name.to_owned()));
+    for (key, field) in SettingSource::fields() {
         let wanted = if key == Setting::TlsFirst { "true or false" } else { "a string" };
         let value = field_text(&fields, field, key).ok_or_else(|| {
             broken(format!("has a field {field:?} that is not {wanted}"), "fix it with nats context edit")

@@ -111,7 +111,7 @@ pub(super) enum Setting {
 }
 
 /// The names of a setting: as a flag, as a variable of the nats CLI, and as a field of a context.
-struct Names {
+struct SettingNames {
     key: Setting,
     flag: Option<&'static str>,
     variable: Option<&'static str>,
@@ -123,11 +123,11 @@ const fn names(
     flag: Option<&'static str>,
     variable: Option<&'static str>,
     field: Option<&'static str>,
-) -> Names {
-    Names { key, flag, variable, field }
+) -> SettingNames {
+    SettingNames { key, flag, variable, field }
 }
 
-const TABLE: [Names; 18] = [
+const TABLE: [SettingNames; 18] = [
     names(Setting::Server, Some("server"), Some("NATS_URL"), Some("url")),
     names(Setting::User, Some("user"), Some("NATS_USER"), Some("user")),
     names(Setting::Password, Some("password"), Some("NATS_PASSWORD"), Some("password")),
@@ -156,7 +156,7 @@ pub(super) fn with_twin() -> impl Iterator<Item = &'static str> {
 
 /// Where a layer of values comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum SettingSource {
     Flags,
     /// `METAWATCH_…`
     OwnVariables,
@@ -166,7 +166,7 @@ pub(super) enum Origin {
     Context(String),
 }
 
-impl Origin {
+impl SettingSource {
     /// Returns the name of `key` in this source, for errors; `None` if it cannot be set there.
     pub(super) fn name_of(&self, key: Setting) -> Option<String> {
         let names = TABLE.iter().find(|names| names.key == key)?;
@@ -191,14 +191,14 @@ impl Origin {
 /// The values from one source. An empty value counts as not given.
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
-    pub(super) origin: Origin,
+    pub(super) origin: SettingSource,
     /// Whether `$VAR` in a secret means a variable.
     pub(super) dollars: bool,
     values: BTreeMap<Setting, Secret>,
 }
 
 impl Layer {
-    pub(super) fn new(origin: Origin) -> Self {
+    pub(super) fn new(origin: SettingSource) -> Self {
         Self { origin, dollars: false, values: BTreeMap::new() }
     }
 
@@ -225,12 +225,12 @@ impl Layer {
     }
 
     pub(super) fn is_context(&self) -> bool {
-        matches!(self.origin, Origin::Context(_))
+        matches!(self.origin, SettingSource::Context(_))
     }
 
     /// Returns the layer of the command line.
     pub(super) fn of_flags(flags: &ConnectFlags) -> Self {
-        let mut layer = Self::new(Origin::Flags);
+        let mut layer = Self::new(SettingSource::Flags);
         let secrets = [
             (Setting::Server, &flags.server),
             (Setting::User, &flags.user),
@@ -265,7 +265,7 @@ impl Layer {
     }
 
     /// Returns the layer of the environment variables that `origin` stands for.
-    pub(super) fn of_variables(origin: Origin, env: &Env) -> Self {
+    pub(super) fn of_variables(origin: SettingSource, env: &Env) -> Self {
         let mut layer = Self::new(origin);
         for names in &TABLE {
             let value = layer.origin.name_of(names.key).and_then(|name| env.variable(&name));

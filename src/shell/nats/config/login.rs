@@ -6,7 +6,7 @@ use std::path::Path;
 use async_nats::ServerAddr;
 
 use super::{Auth, ConnectConfig, DEFAULT_INBOX, DEFAULT_SERVER, Env, SecretSource};
-use crate::advice::shell_quoted;
+use crate::decide::advice::shell_quoted;
 use crate::publish::event::PREFIX;
 
 /// What the `nats` CLI has to know about contexts.

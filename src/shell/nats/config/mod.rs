@@ -29,15 +29,15 @@ pub use secret::{Env, Secret, SecretSource};
 pub(crate) use secret::{pointed_to, reason, unreadable};
 pub(crate) use shown::shown_path;
 
-use crate::name::is_subject;
+use crate::base::name::is_subject;
 use crate::shell::failure::Failure;
 use crate::tools::doctor::rights::SHIPPED_INBOX;
-use auth::{LOGINS, OtherLogin};
-use context::Choice;
-use flags::{Layer, Origin, Setting};
+use auth::{AlternativeLogin, LOGINS};
+use context::ContextChoice;
+use flags::{Layer, Setting, SettingSource};
 use login::CliContext;
 use secret::{ConfigValue, broken};
-use server::{Login, Servers};
+use server::{Login, ServerList};
 
 const DEFAULT_SERVER: &str = "nats://127.0.0.1:4222";
 const DEFAULT_INBOX: &str = "_INBOX";
@@ -63,7 +63,7 @@ pub struct ConnectConfig {
     /// A token that is sent beside the login, as auth callouts use it.
     pub(crate) token: Option<SecretSource>,
     /// What to try if the login is refused.
-    pub(crate) other_logins: Vec<OtherLogin>,
+    pub(crate) other_logins: Vec<AlternativeLogin>,
     /// The encryption.
     pub tls: Tls,
     /// The prefix of the reply subjects.
@@ -137,8 +137,8 @@ impl Tls {
 impl ConnectConfig {
     /// Resolves flags, variables and the context. Reads the context file and `file://` secrets, nothing else.
     pub fn resolve(flags: &ConnectFlags, env: &Env) -> Result<Self, Failure> {
-        let own = Layer::of_variables(Origin::OwnVariables, env);
-        let nats = Layer::of_variables(Origin::NatsVariables, env);
+        let own = Layer::of_variables(SettingSource::OwnVariables, env);
+        let nats = Layer::of_variables(SettingSource::NatsVariables, env);
         Self::of_layers(vec![Layer::of_flags(flags), own, nats], env, ConnectionRole::Watching)
     }
 
@@ -249,12 +249,12 @@ impl Layers<'_> {
     }
 
     /// Returns the choice of the strongest layer that has a setting about contexts.
-    fn choice(&self) -> Result<Choice, Failure> {
+    fn choice(&self) -> Result<ContextChoice, Failure> {
         for layer in &self.layers {
             if layer.with(Setting::NoContext, switch).transpose()? == Some(true) {
-                return Ok(Choice::Nothing);
+                return Ok(ContextChoice::Nothing);
             }
-            let named = |written: ConfigValue<'_>| Choice::Named {
+            let named = |written: ConfigValue<'_>| ContextChoice::Named {
                 value: written.value.to_owned(),
                 origin: written.name.to_owned(),
             };
@@ -262,22 +262,22 @@ impl Layers<'_> {
                 return Ok(choice);
             }
         }
-        Ok(Choice::Selected)
+        Ok(ContextChoice::Selected)
     }
 
     /// Returns the name of the context that is used.
     fn context(&self) -> Option<&str> {
         self.layers.iter().find_map(|layer| match &layer.origin {
-            Origin::Context(name) => Some(name.as_str()),
-            Origin::Flags | Origin::OwnVariables | Origin::NatsVariables => None,
+            SettingSource::Context(name) => Some(name.as_str()),
+            SettingSource::Flags | SettingSource::OwnVariables | SettingSource::NatsVariables => None,
         })
     }
 
     /// Returns how the nats CLI must treat contexts. By itself it takes the selected one, which may belong to
     /// another system than these flags.
-    fn cli_context(&self, choice: &Choice, embedded: &Embedded) -> CliContext {
+    fn cli_context(&self, choice: &ContextChoice, embedded: &Embedded) -> CliContext {
         let Some(context) = self.context() else {
-            let is_ignored = *choice == Choice::Nothing && context::is_selected(self.env);
+            let is_ignored = *choice == ContextChoice::Nothing && context::is_selected(self.env);
             return if is_ignored { CliContext::Ignored } else { CliContext::Absent };
         };
         let gives = |wanted: &dyn Fn(&Layer) -> bool| {
@@ -289,8 +289,8 @@ impl Layers<'_> {
         }
         let name = match choice {
             // This may be a path.
-            Choice::Named { value, .. } => value.as_str(),
-            Choice::Selected | Choice::Nothing => context,
+            ContextChoice::Named { value, .. } => value.as_str(),
+            ContextChoice::Selected | ContextChoice::Nothing => context,
         };
         CliContext::Used { name: name.to_owned(), servers: !gives(&|layer| layer.has(Setting::Server)) }
     }
@@ -300,7 +300,7 @@ impl Layers<'_> {
         let layer = self.layers.iter().position(|layer| layer.has(Setting::Server));
         let parse = |written: ConfigValue<'_>| server::parse(written.name, written.value);
         let default = || server::parse("the default", DEFAULT_SERVER);
-        let Servers { addresses, login } = self.first(Setting::Server, parse).unwrap_or_else(default)?;
+        let ServerList { addresses, login } = self.first(Setting::Server, parse).unwrap_or_else(default)?;
         Ok((addresses, layer.zip(login)))
     }
 

@@ -14,14 +14,14 @@ pub(super) struct Login {
 
 /// A parsed list of servers. The addresses contain no secrets any more, so they may be shown.
 #[derive(Debug)]
-pub(super) struct Servers {
+pub(super) struct ServerList {
     pub(super) addresses: Vec<ServerAddr>,
     pub(super) login: Option<Login>,
 }
 
 /// Parses a comma-separated list. `name` identifies the list in errors.
-pub(super) fn parse(name: &str, list: &str) -> Result<Servers, Failure> {
-    let mut servers = Servers { addresses: Vec::new(), login: None };
+pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
+    let mut servers = ServerList { addresses: Vec::new(), login: None };
     let texts: Vec<&str> = list.split(',').map(str::trim).filter(|text| !text.is_empty()).collect();
     for (index, text) in texts.iter().enumerate() {
         // What precedes a later `@` may be the beginning of a login with a comma, and must not be shown.

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::discovery::Discovery;
-use super::{ANSWER_MAX, Roamer};
+use super::{ANSWER_MAX, FailoverHandle};
 use crate::tools::doctor::judge::release;
 
 /// From this release on, a server tells each client its account (nats-server `server/client.go`, processPing).
@@ -19,7 +19,7 @@ struct ConnectInfo {
     acc_is_sys: bool,
 }
 
-impl Roamer {
+impl FailoverHandle {
     /// Whether the login belongs to the system account. `None` if the server does not let us find out.
     pub(crate) async fn is_in_system_account(&self) -> Option<bool> {
         match timeout(ANSWER_MAX, self.account_from_info()).await {

@@ -8,8 +8,8 @@ use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
 use crate::base::stamp::millis;
-use crate::shell::config::{Auth, ConnectConfig, ConnectionRole};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::{Auth, ConnectConfig, ConnectionRole};
 
 /// Explains a failed attempt to connect to `server`.
 pub(super) fn failure(
@@ -18,7 +18,7 @@ pub(super) fn failure(
     share: Duration,
     error: &ConnectError,
 ) -> Failure {
-    let causes = Causes::of(error);
+    let causes = ErrorChain::of(error);
     let url = server.as_url_str();
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation => refused(Some(server), &config.auth, config.role),
@@ -141,13 +141,13 @@ fn unreachable(message: String, hint: &str) -> Failure {
 }
 
 /// The known causes of an error, from the outside in.
-struct Causes<'a> {
+struct ErrorChain<'a> {
     tls: Option<&'a TlsError>,
     server: Option<&'a str>,
     io: Option<io::ErrorKind>,
 }
 
-impl<'a> Causes<'a> {
+impl<'a> ErrorChain<'a> {
     fn of(error: &'a ConnectError) -> Self {
         let mut causes = Self { tls: None, server: None, io: None };
         let mut next = error.source();

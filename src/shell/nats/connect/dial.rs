@@ -7,12 +7,12 @@ use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerA
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use super::identity::Identity;
+use super::identity::LoginSource;
 use super::servers_file::ServersFile;
-use super::trust::Trust;
+use super::trust::TlsPolicy;
 use super::{ANSWER_MAX, pause, tls};
-use crate::shell::config::ConnectConfig;
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
 
 /// When to try an address again while earlier attempts still wait. A load balancer may have handed them to a
 /// server that is gone.
@@ -24,8 +24,8 @@ const ATTEMPTS_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) config: Arc<ConnectConfig>,
-    pub(super) identity: Identity,
-    pub(super) trust: Arc<Trust>,
+    pub(super) identity: LoginSource,
+    pub(super) trust: Arc<TlsPolicy>,
     /// Only a link that lasts has one.
     pub(super) servers_file: Option<Arc<ServersFile>>,
     /// The time limit for one IP address.
@@ -38,8 +38,8 @@ pub(super) struct Dialer {
 impl Dialer {
     /// Fails if a configured file cannot be used.
     pub(super) async fn new(config: &ConnectConfig) -> Result<Self, Failure> {
-        let trust = Arc::new(Trust::new(tls::load(&config.tls).await?, &config.servers));
-        let identity = Identity { auth: config.auth.clone(), token: config.token.clone() };
+        let trust = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
+        let identity = LoginSource { auth: config.auth.clone(), token: config.token.clone() };
         identity.check().await?;
         let mut builtin_tls = false;
         if config.tls.ca.is_some()

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::dial::Dialer;
-use crate::name::printable;
+use crate::base::name::printable;
 
 /// The longest line that is read: an `INFO` with thousands of addresses.
 const LINE_MAX: u64 = 256 << 10;

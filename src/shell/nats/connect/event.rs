@@ -11,12 +11,12 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use crate::doctor::Operation;
+pub use crate::tools::doctor::Operation;
 
 use super::dial::Dialer;
-use super::servers::{Loss, LostConnection, Servers, Try};
+use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
 use super::{ANSWER_MAX, diagnose};
-use crate::shell::config::ConnectionRole;
+use crate::shell::nats::config::ConnectionRole;
 
 /// Something that happened to the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,15 +60,15 @@ const REFUSALS_MAX: usize = 16;
 /// Receives the client's connection events and passes them on, chooses the next server after a loss, and logs
 /// once per outage what is wrong.
 #[derive(Clone, Debug)]
-pub(super) struct Watcher {
+pub(super) struct ConnectionMonitor {
     sender: mpsc::Sender<LinkEvent>,
     role: ConnectionRole,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
 }
 
 /// The state of the connection, shared by its owner and the callbacks of the client.
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct ConnectionState {
     /// Whether the last attempt was refused because of the login.
     refused: AtomicBool,
     /// Whether it was logged why reconnecting fails.
@@ -80,12 +80,12 @@ pub(super) struct State {
     pub(super) lame_duck: watch::Sender<bool>,
     /// The subjects that the server refuses, for those who do not read the events of the link.
     pub(super) refusals: broadcast::Sender<String>,
-    servers: Mutex<Servers>,
+    servers: Mutex<ServerPool>,
     /// How many events were dropped for lack of room.
     dropped: AtomicU64,
 }
 
-impl State {
+impl ConnectionState {
     fn new(dialer: Dialer) -> Self {
         Self {
             refused: AtomicBool::new(false),
@@ -93,7 +93,7 @@ impl State {
             unanswered: Mutex::new(None),
             lame_duck: watch::Sender::new(false),
             refusals: broadcast::Sender::new(REFUSALS_MAX),
-            servers: Mutex::new(Servers::new(&dialer.config.servers, dialer.remembered())),
+            servers: Mutex::new(ServerPool::new(&dialer.config.servers, dialer.remembered())),
             dialer,
             dropped: AtomicU64::new(0),
         }
@@ -119,25 +119,25 @@ impl State {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    pub(super) fn servers(&self) -> MutexGuard<'_, Servers> {
+    pub(super) fn servers(&self) -> MutexGuard<'_, ServerPool> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take_loss(&self) -> Loss {
+    fn take_loss(&self) -> DisconnectReason {
         // A server that stops may leave the latest requests unanswered, so only older ones count.
-        let patience = self.dialer.config.ping_interval;
-        let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= patience);
-        if unanswered { Loss::Silent } else { Loss::Closed }
+        let reply_timeout = self.dialer.config.ping_interval;
+        let unanswered = self.unanswered().take().is_some_and(|since| since.elapsed() >= reply_timeout);
+        if unanswered { DisconnectReason::Silent } else { DisconnectReason::Closed }
     }
 }
 
-impl Watcher {
+impl ConnectionMonitor {
     pub(super) fn new(sender: mpsc::Sender<LinkEvent>, dialer: Dialer) -> Self {
-        Self { sender, role: dialer.config.role, state: Arc::new(State::new(dialer)) }
+        Self { sender, role: dialer.config.role, state: Arc::new(ConnectionState::new(dialer)) }
     }
 
     /// Returns the state of the connection.
-    pub(super) fn state(&self) -> Arc<State> {
+    pub(super) fn state(&self) -> Arc<ConnectionState> {
         Arc::clone(&self.state)
     }
 
@@ -160,7 +160,7 @@ impl Watcher {
                 if let Some(found) = servers.found() {
                     let to = servers.current().map(url);
                     match found.unsaid {
-                        Some(LostConnection { loss: loss @ Loss::Returned, server, .. }) => {
+                        Some(LostConnection { loss: loss @ DisconnectReason::Returned, server, .. }) => {
                             tracing::info!(left = server, to, "{prefix}{}", loss.reason());
                         }
                         Some(LostConnection { loss, server, address }) => {
@@ -223,7 +223,7 @@ impl Watcher {
             servers.lost(state.take_loss(), &last.server_name);
             servers.next(&known, state.refused.load(Ordering::Relaxed))?
         };
-        let server = if let [Try { server, failures, after }] = &tries[..] {
+        let server = if let [Candidate { server, failures, after }] = &tries[..] {
             if *failures > 0 {
                 self.log_loss();
                 let error =
@@ -242,9 +242,9 @@ impl Watcher {
 
     /// Probes the servers side by side. The client would try them in turn, and wait for each that is frozen
     /// or unreachable.
-    async fn first_to_answer(&self, tries: Vec<Try>) -> Option<ServerAddr> {
+    async fn first_to_answer(&self, tries: Vec<Candidate>) -> Option<ServerAddr> {
         let mut probes = JoinSet::new();
-        for Try { server, after, .. } in tries {
+        for Candidate { server, after, .. } in tries {
             let this = self.clone();
             probes.spawn(async move {
                 sleep(after).await;
@@ -333,7 +333,7 @@ fn denied(text: &str) -> Option<LinkEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{ConnectConfig, ConnectFlags, Env};
+    use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 
     async fn dialer() -> Dialer {
         let config = ConnectConfig::resolve(&ConnectFlags::default(), &Env::default()).unwrap();
@@ -385,24 +385,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stops_while_it_is_asked_is_not_taken_for_frozen() {
-        let state = State::new(dialer().await);
+        let state = ConnectionState::new(dialer().await);
         state.asked();
-        assert_eq!(state.take_loss(), Loss::Closed);
-        state.asked();
-        tokio::time::advance(Duration::from_millis(600)).await;
+        assert_eq!(state.take_loss(), DisconnectReason::Closed);
         state.asked();
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(state.take_loss(), Loss::Silent);
+        state.asked();
+        tokio::time::advance(Duration::from_millis(600)).await;
+        assert_eq!(state.take_loss(), DisconnectReason::Silent);
         state.asked();
         state.heard();
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert_eq!(state.take_loss(), Loss::Closed);
+        assert_eq!(state.take_loss(), DisconnectReason::Closed);
     }
 
     #[tokio::test]
     async fn a_flood_of_noise_leaves_room_for_what_comes_once() {
         let (sender, mut events) = mpsc::channel(8);
-        let watcher = Watcher::new(sender, dialer().await);
+        let watcher = ConnectionMonitor::new(sender, dialer().await);
         for sid in 0..100 {
             watcher.receive(Event::SlowConsumer(sid));
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_nats::{Client, ServerAddr};
 use tokio::time::{sleep, timeout};
 
-use super::Roamer;
-use super::servers::Loss;
+use super::FailoverHandle;
+use super::servers::DisconnectReason;
 
 /// How often to look whether the link is away, and for how long its server must have run again.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -17,7 +17,7 @@ const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(4);
 const UNFIT_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// What is at the first address.
-enum Home {
+enum FirstServer {
     Down,
     Unfit,
     Ready,
@@ -25,7 +25,7 @@ enum Home {
     Here,
 }
 
-impl Roamer {
+impl FailoverHandle {
     /// Returns to the first configured address whenever its server `is_ready`, given a client of it and one of
     /// the connected server. Never returns.
     pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client, Client) -> F) {
@@ -40,15 +40,15 @@ impl Roamer {
                 continue;
             }
             match self.look_at(home, &is_ready).await {
-                Home::Down => backoff = (backoff * 2).min(DOWN_BACKOFF_MAX),
-                Home::Unfit => backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX),
-                Home::Here => at_home = generation,
-                Home::Ready if self.generation() == generation => {
-                    self.leave(Loss::Returned, Some(home.clone())).await;
+                FirstServer::Down => backoff = (backoff * 2).min(DOWN_BACKOFF_MAX),
+                FirstServer::Unfit => backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX),
+                FirstServer::Here => at_home = generation,
+                FirstServer::Ready if self.generation() == generation => {
+                    self.leave(DisconnectReason::Returned, Some(home.clone())).await;
                     // A load balancer may accept the probe and fail the link, again and again.
                     backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
                 }
-                Home::Ready => {}
+                FirstServer::Ready => {}
             }
         }
     }
@@ -57,16 +57,16 @@ impl Roamer {
         &self,
         home: &ServerAddr,
         is_ready: impl Fn(Client, Client) -> F,
-    ) -> Home {
+    ) -> FirstServer {
         let dialer = &self.state.dialer;
         let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(home.clone())).await else {
-            return Home::Down;
+            return FirstServer::Down;
         };
         if there.server_info().server_id == self.client.server_info().server_id {
-            return Home::Here;
+            return FirstServer::Here;
         }
         // Its routes need a moment, and so does a crash right after the start.
         sleep(LOOK_EVERY).await;
-        if is_ready(there, self.client.clone()).await { Home::Ready } else { Home::Unfit }
+        if is_ready(there, self.client.clone()).await { FirstServer::Ready } else { FirstServer::Unfit }
     }
 }

@@ -6,14 +6,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use serde::Deserialize;
 
-use crate::doctor::text::JwtUser;
-use crate::shell::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::text_file::{in_background, read_to_string};
+use crate::tools::doctor::text::JwtUser;
 
 /// A login. Its files are read at every connect.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
+pub(super) struct LoginSource {
     pub(super) auth: Auth,
     /// A token that is sent beside the login.
     pub(super) token: Option<SecretSource>,
@@ -21,7 +21,7 @@ pub(super) struct Identity {
 
 /// The login data for one connect.
 #[derive(Default)]
-struct Keys {
+struct LoginData {
     user: Option<String>,
     password: Option<String>,
     token: Option<String>,
@@ -30,7 +30,7 @@ struct Keys {
     pair: Option<KeyPair>,
 }
 
-impl Identity {
+impl LoginSource {
     fn of(auth: Auth) -> Self {
         Self { auth, token: None }
     }
@@ -68,7 +68,7 @@ impl Identity {
 
     /// Answers the nonce of a server.
     pub(super) async fn answer(&self, nonce: &[u8]) -> Result<async_nats::Auth, AuthError> {
-        let Keys { user, password, token, jwt, pair } = self.keys().await.map_err(AuthError::new)?;
+        let LoginData { user, password, token, jwt, pair } = self.keys().await.map_err(AuthError::new)?;
         let mut auth = async_nats::Auth::new();
         if let Some(pair) = pair {
             auth.signature = Some(pair.sign(nonce).map_err(|_| AuthError::new("the seed cannot sign"))?);
@@ -79,7 +79,7 @@ impl Identity {
         Ok(auth)
     }
 
-    async fn keys(&self) -> Result<Keys, Failure> {
+    async fn keys(&self) -> Result<LoginData, Failure> {
         let mut keys = self.login_keys().await?;
         if let Some(token) = &self.token {
             keys.token = Some(line("the token", token).await?);
@@ -87,19 +87,19 @@ impl Identity {
         Ok(keys)
     }
 
-    async fn login_keys(&self) -> Result<Keys, Failure> {
+    async fn login_keys(&self) -> Result<LoginData, Failure> {
         match &self.auth {
-            Auth::Nothing => Ok(Keys::default()),
+            Auth::Nothing => Ok(LoginData::default()),
             Auth::Token(token) => {
-                Ok(Keys { token: Some(line("the token", token).await?), ..Keys::default() })
+                Ok(LoginData { token: Some(line("the token", token).await?), ..LoginData::default() })
             }
-            Auth::Password { user, password } => Ok(Keys {
+            Auth::Password { user, password } => Ok(LoginData {
                 user: Some(line("the user name", user).await?),
                 password: Some(line("the password", password).await?),
-                ..Keys::default()
+                ..LoginData::default()
             }),
             Auth::Nkey(source) => {
-                Ok(Keys { pair: Some(seed_of("the NKey seed", source).await?), ..Keys::default() })
+                Ok(LoginData { pair: Some(seed_of("the NKey seed", source).await?), ..LoginData::default() })
             }
             Auth::Creds(source) => {
                 let text = read("the credentials", source).await?;
@@ -114,7 +114,11 @@ impl Identity {
                     block(text.expose(), "NATS USER JWT").ok_or_else(|| no_block(&place, "user JWT"))?;
                 let seed =
                     block(text.expose(), "USER NKEY SEED").ok_or_else(|| no_block(&place, "NKey seed"))?;
-                Ok(Keys { jwt: Some(jwt.to_owned()), pair: Some(pair(seed, &place)?), ..Keys::default() })
+                Ok(LoginData {
+                    jwt: Some(jwt.to_owned()),
+                    pair: Some(pair(seed, &place)?),
+                    ..LoginData::default()
+                })
             }
             Auth::Jwt { jwt, seed } => {
                 let text = read("the user JWT", jwt).await?;
@@ -123,7 +127,7 @@ impl Identity {
                     Some(seed) => Some(seed_of("the user seed", seed).await?),
                     None => None,
                 };
-                Ok(Keys { jwt: Some(jwt.to_owned()), pair, ..Keys::default() })
+                Ok(LoginData { jwt: Some(jwt.to_owned()), pair, ..LoginData::default() })
             }
         }
     }
@@ -131,7 +135,7 @@ impl Identity {
 
 /// Returns the user of a JWT; `None` for any other login.
 pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
-    let keys = Identity::of(auth.clone()).keys().await.ok()?;
+    let keys = LoginSource::of(auth.clone()).keys().await.ok()?;
     claims(&keys.jwt?)
 }
 
@@ -231,7 +235,7 @@ mod tests {
     }
 
     async fn checked(auth: Auth) -> Result<(), Failure> {
-        Identity::of(auth).check().await
+        LoginSource::of(auth).check().await
     }
 
     #[tokio::test]
@@ -297,10 +301,10 @@ mod tests {
     async fn an_nkey_answers_with_its_public_key_and_a_jwt_without() {
         let seed = seed();
         let public = KeyPair::from_seed(&seed).expect("a seed").public_key();
-        let nkey = Identity::of(Auth::Nkey(seed.as_str().into()));
+        let nkey = LoginSource::of(Auth::Nkey(seed.as_str().into()));
         let answer = nkey.answer(b"nonce").await.expect("an answer");
         assert_eq!((answer.nkey, answer.jwt), (Some(public), None));
-        let jwt = Identity::of(Auth::Jwt { jwt: "eyJ.a.b".into(), seed: Some(seed.as_str().into()) });
+        let jwt = LoginSource::of(Auth::Jwt { jwt: "eyJ.a.b".into(), seed: Some(seed.as_str().into()) });
         let answer = jwt.answer(b"nonce").await.expect("an answer");
         assert_eq!((answer.nkey, answer.jwt.as_deref()), (None, Some("eyJ.a.b")));
         assert!(answer.signature.is_some());
@@ -312,8 +316,8 @@ mod tests {
         let home = tempfile::tempdir().expect("a directory");
         let path = home.path().join("secret");
         let file = SecretSource::File(path.clone());
-        let token = Identity::of(Auth::Token(file.clone()));
-        let user = Identity::of(Auth::Password { user: "u".into(), password: file });
+        let token = LoginSource::of(Auth::Token(file.clone()));
+        let user = LoginSource::of(Auth::Password { user: "u".into(), password: file });
         for secret in ["one", "two"] {
             std::fs::write(&path, format!("\u{feff}{secret}\r\n")).expect("a file");
             let answer = token.answer(b"nonce").await.expect("an answer");

@@ -17,7 +17,7 @@ const LONG_HEAD_START: Duration = Duration::from_millis(700);
 
 /// Why a connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Loss {
+pub(super) enum DisconnectReason {
     /// It was closed, by the server or on the way. Unanswered pings look the same if no request was open.
     Closed,
     /// The server answered neither a request nor our pings: it is frozen or cut off.
@@ -32,7 +32,7 @@ pub(super) enum Loss {
     Login,
 }
 
-impl Loss {
+impl DisconnectReason {
     /// Returns what happened, for messages.
     pub(super) fn what(self) -> &'static str {
         match self {
@@ -57,7 +57,7 @@ impl Loss {
 
 /// The configured servers, and the search for the next connection.
 #[derive(Debug)]
-pub(super) struct Servers {
+pub(super) struct ServerPool {
     /// The configured servers, in their order.
     given: Vec<ServerAddr>,
     /// The advertised servers, the most recent last.
@@ -65,7 +65,7 @@ pub(super) struct Servers {
     /// Those of `learned` that are known only from an earlier run.
     unconfirmed: Vec<ServerAddr>,
     /// Why we are about to leave the server, and for which one.
-    leaving: Option<(Loss, Option<ServerAddr>)>,
+    leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
     current: Option<ServerAddr>,
     /// Whether the server has said that it ends the connection because of the login.
@@ -96,7 +96,7 @@ impl Search {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LostConnection {
     /// Why.
-    pub(super) loss: Loss,
+    pub(super) loss: DisconnectReason,
     /// The name of the server.
     pub(super) server: String,
     /// Its address, for messages.
@@ -105,14 +105,14 @@ pub(super) struct LostConnection {
 
 /// The result of a search that has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct SearchResult {
     /// The loss, if it has not been logged yet.
     pub(super) unsaid: Option<LostConnection>,
 }
 
 /// A server to try.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Try {
+pub(super) struct Candidate {
     /// The server to connect to.
     pub(super) server: ServerAddr,
     /// How often the client has failed there since the loss.
@@ -121,7 +121,7 @@ pub(super) struct Try {
     pub(super) after: Duration,
 }
 
-impl Servers {
+impl ServerPool {
     pub(super) fn new(given: &[ServerAddr], remembered: &[ServerAddr]) -> Self {
         Self {
             given: given.to_vec(),
@@ -173,7 +173,7 @@ impl Servers {
     }
 
     /// Records that we are about to leave the server. Returns false if there is nowhere to go.
-    pub(super) fn leave(&mut self, why: Loss, to: Option<ServerAddr>) -> bool {
+    pub(super) fn leave(&mut self, why: DisconnectReason, to: Option<ServerAddr>) -> bool {
         self.leaving = (to.is_some() || self.pool().len() > 1).then_some((why, to));
         self.leaving.is_some()
     }
@@ -194,9 +194,9 @@ impl Servers {
     }
 
     /// Ends the search: there is a connection again. Returns `None` if it had not been lost.
-    pub(super) fn found(&mut self) -> Option<Found> {
+    pub(super) fn found(&mut self) -> Option<SearchResult> {
         self.login_is_over = false;
-        self.search.take().map(|search| Found { unsaid: search.unsaid })
+        self.search.take().map(|search| SearchResult { unsaid: search.unsaid })
     }
 
     /// Records that the server ends the connection because of the login. This may be heard before or after
@@ -204,17 +204,24 @@ impl Servers {
     pub(super) fn login_is_over(&mut self) {
         self.login_is_over = true;
         if let Some(lost) = self.search.as_mut().and_then(|search| search.unsaid.as_mut()) {
-            lost.loss = Loss::Login;
+            lost.loss = DisconnectReason::Login;
         }
     }
 
     /// Records that the connection to the server of this name is lost.
-    pub(super) fn lost(&mut self, loss: Loss, server: &str) {
+    pub(super) fn lost(&mut self, loss: DisconnectReason, server: &str) {
         let (loss, wanted) = self.leaving.take().unwrap_or((loss, None));
-        let loss = if self.login_is_over { Loss::Login } else { loss };
+        let loss = if self.login_is_over { DisconnectReason::Login } else { loss };
         let current = self.current.as_ref();
         self.search.get_or_insert_with(|| Search {
-            left: current.filter(|_| matches!(loss, Loss::Silent | Loss::LameDuck | Loss::CutOff)).cloned(),
+            left: current
+                .filter(|_| {
+                    matches!(
+                        loss,
+                        DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::CutOff
+                    )
+                })
+                .cloned(),
             wanted,
             tried: Vec::new(),
             unsaid: current.map(|address| LostConnection {
@@ -234,11 +241,11 @@ impl Servers {
     /// connection. `refused` tells whether the login was refused last time.
     ///
     /// The configured servers start first, in their order, because the first one is the local server.
-    pub(super) fn next(&self, known: &[Server], refused: bool) -> Option<Vec<Try>> {
+    pub(super) fn next(&self, known: &[Server], refused: bool) -> Option<Vec<Candidate>> {
         let (current, search) = (self.current.as_ref()?, self.search.as_ref()?);
         let plan = |server: &ServerAddr, behind: Duration| {
             let failures = search.failures(server);
-            Try { server: server.clone(), failures, after: behind + pause(failures + 1, refused) }
+            Candidate { server: server.clone(), failures, after: behind + pause(failures + 1, refused) }
         };
         if let [only] = known {
             return Some(vec![plan(&only.addr, Duration::ZERO)]);
@@ -285,31 +292,31 @@ mod tests {
         names.iter().map(server).collect()
     }
 
-    fn connected(given: &[&str], to: &str) -> Servers {
-        let mut servers = Servers::new(&given.iter().map(|name| addr(name)).collect::<Vec<_>>(), &[]);
+    fn connected(given: &[&str], to: &str) -> ServerPool {
+        let mut servers = ServerPool::new(&given.iter().map(|name| addr(name)).collect::<Vec<_>>(), &[]);
         servers.begin(&addr(to));
         servers
     }
 
     /// The next attempts, as `host+milliseconds`.
-    fn tries(servers: &Servers, names: &[&str]) -> String {
+    fn tries(servers: &ServerPool, names: &[&str]) -> String {
         let tries = servers.next(&known(names), false).expect("a search");
-        let show = |next: &Try| format!("{}+{}", next.server.host(), next.after.as_millis());
+        let show = |next: &Candidate| format!("{}+{}", next.server.host(), next.after.as_millis());
         tries.iter().map(show).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn given_servers_start_first_and_one_that_was_left_starts_last_but_within_a_second() {
         for (loss, to, order) in [
-            (Loss::Closed, None, "a+0 b+100 other+200 own+300"),
-            (Loss::Login, None, "a+0 b+100 other+200 own+300"),
-            (Loss::Silent, None, "b+0 other+100 own+200 a+700"),
-            (Loss::LameDuck, None, "b+0 other+100 own+200 a+700"),
-            (Loss::CutOff, Some("other"), "other+0 a+700 b+700 own+700"),
+            (DisconnectReason::Closed, None, "a+0 b+100 other+200 own+300"),
+            (DisconnectReason::Login, None, "a+0 b+100 other+200 own+300"),
+            (DisconnectReason::Silent, None, "b+0 other+100 own+200 a+700"),
+            (DisconnectReason::LameDuck, None, "b+0 other+100 own+200 a+700"),
+            (DisconnectReason::CutOff, Some("other"), "other+0 a+700 b+700 own+700"),
         ] {
             let mut servers = connected(&["a", "b"], "a");
             assert!(servers.leave(loss, to.map(addr)));
-            servers.lost(Loss::Closed, "one");
+            servers.lost(DisconnectReason::Closed, "one");
             assert_eq!(tries(&servers, &["a", "b", "own", "other"]), order, "{loss:?}");
         }
     }
@@ -317,7 +324,7 @@ mod tests {
     #[test]
     fn a_server_that_fails_the_client_gets_a_second_try_and_then_comes_last() {
         let mut servers = connected(&["a", "b"], "a");
-        servers.lost(Loss::Closed, "one");
+        servers.lost(DisconnectReason::Closed, "one");
         for order in ["a+0 b+100", "a+50", "b+0 a+200"] {
             assert_eq!(tries(&servers, &["a", "b"]), order);
             servers.begin(&addr("a"));
@@ -327,8 +334,8 @@ mod tests {
     #[test]
     fn a_single_server_is_not_left_and_is_tried_again_and_again() {
         let mut servers = connected(&["a"], "a");
-        assert!(!servers.leave(Loss::LameDuck, None));
-        servers.lost(Loss::Silent, "one");
+        assert!(!servers.leave(DisconnectReason::LameDuck, None));
+        servers.lost(DisconnectReason::Silent, "one");
         for order in ["a+0", "a+50", "a+100"] {
             assert_eq!(tries(&servers, &["a"]), order);
             servers.begin(&addr("a"));
@@ -339,7 +346,7 @@ mod tests {
     fn advertised_addresses_keep_the_scheme_and_the_oldest_are_forgotten() {
         for scheme in ["nats", "tls", "ws", "wss"] {
             let at = |port: usize| format!("{scheme}://a:{port}").parse::<ServerAddr>().expect("an address");
-            let mut servers = Servers::new(&[at(1)], &[]);
+            let mut servers = ServerPool::new(&[at(1)], &[]);
             servers.begin(&at(1));
             servers.learn(&["a:1", "a:2", "a:x", "a:2"].map(str::to_owned));
             assert_eq!(servers.learn(&[]), [at(1), at(2)]);
@@ -350,7 +357,7 @@ mod tests {
 
     #[test]
     fn a_remembered_server_is_forgotten_unless_it_is_advertised_again_or_in_use() {
-        let mut servers = Servers::new(&[addr("a")], &["used", "advertised", "retired"].map(addr));
+        let mut servers = ServerPool::new(&[addr("a")], &["used", "advertised", "retired"].map(addr));
         servers.begin(&addr("used"));
         assert_eq!(servers.learn(&["advertised:4222".to_owned()]).len(), 4);
         servers.forget_unconfirmed();
@@ -361,19 +368,19 @@ mod tests {
     fn a_loss_is_told_once_either_while_it_lasts_or_with_its_end() {
         let mut servers = connected(&["a", "b"], "a");
         assert_eq!(servers.found(), None, "nothing was lost");
-        servers.lost(Loss::Silent, "one");
+        servers.lost(DisconnectReason::Silent, "one");
         servers.begin(&addr("b"));
-        servers.lost(Loss::Closed, "other");
+        servers.lost(DisconnectReason::Closed, "other");
         let lost = LostConnection {
-            loss: Loss::Silent,
+            loss: DisconnectReason::Silent,
             server: "one".to_owned(),
             address: "nats://a:4222".to_owned(),
         };
-        assert_eq!(servers.found(), Some(Found { unsaid: Some(lost) }));
-        servers.lost(Loss::Silent, "two");
+        assert_eq!(servers.found(), Some(SearchResult { unsaid: Some(lost) }));
+        servers.lost(DisconnectReason::Silent, "two");
         let lost = servers.take_unsaid().expect("a loss that lasts");
         assert_eq!((lost.server.as_str(), lost.address.as_str()), ("two", "nats://b:4222"));
-        assert_eq!(servers.found(), Some(Found { unsaid: None }));
+        assert_eq!(servers.found(), Some(SearchResult { unsaid: None }));
     }
 
     #[test]
@@ -383,23 +390,23 @@ mod tests {
             if said_first {
                 servers.login_is_over();
             }
-            servers.lost(Loss::Silent, "one");
+            servers.lost(DisconnectReason::Silent, "one");
             if !said_first {
                 servers.login_is_over();
             }
             let lost = servers.found().and_then(|found| found.unsaid).map(|lost| lost.loss);
-            assert_eq!(lost, Some(Loss::Login));
+            assert_eq!(lost, Some(DisconnectReason::Login));
         }
-        servers.lost(Loss::Closed, "one");
+        servers.lost(DisconnectReason::Closed, "one");
         let next = servers.found().and_then(|found| found.unsaid).map(|lost| lost.loss);
-        assert_eq!(next, Some(Loss::Closed), "the next loss has a reason of its own");
+        assert_eq!(next, Some(DisconnectReason::Closed), "the next loss has a reason of its own");
     }
 
     #[test]
     fn before_the_first_connection_there_is_nothing_to_choose() {
-        let mut servers = Servers::new(&[addr("a")], &[]);
+        let mut servers = ServerPool::new(&[addr("a")], &[]);
         assert_eq!(servers.next(&known(&["a"]), false), None);
-        servers.lost(Loss::Closed, "one");
+        servers.lost(DisconnectReason::Closed, "one");
         assert_eq!(servers.next(&known(&["a"]), false), None);
     }
 }

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use super::servers::LEARNED_MAX;
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
-use crate::shell::config::{ConnectConfig, ConnectionRole, reason};
+use crate::shell::nats::config::{ConnectConfig, ConnectionRole, reason};
 use crate::shell::text_file::in_background;
 
 /// A longer file is not ours.
@@ -106,7 +106,7 @@ async fn write_changes(path: PathBuf, given: Vec<String>, mut changes: watch::Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{ConnectFlags, Env};
+    use crate::shell::nats::config::{ConnectFlags, Env};
 
     #[tokio::test]
     async fn servers_are_remembered_only_for_the_same_given_ones_and_damage_is_ignored() {

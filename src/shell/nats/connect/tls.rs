@@ -9,8 +9,8 @@ use async_nats::rustls::pki_types::pem::PemObject;
 use async_nats::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use async_nats::rustls::sign::CertifiedKey;
 
-use crate::shell::config::{Tls, reason, shown_path};
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::config::{Tls, reason, shown_path};
 use crate::shell::text_file;
 
 type Content = std::io::Result<Vec<u8>>;

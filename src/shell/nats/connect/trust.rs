@@ -21,14 +21,14 @@ use super::tls::{TlsFiles, public_authorities};
 
 /// The TLS decisions of one link.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct TlsPolicy {
     files: Mutex<Arc<TlsFiles>>,
     /// The hosts of the configured servers.
     given: Vec<ServerName<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Trust {
+impl TlsPolicy {
     pub(super) fn new(files: TlsFiles, given: &[ServerAddr]) -> Self {
         Self {
             files: Mutex::new(Arc::new(files)),
@@ -68,7 +68,7 @@ pub(super) fn is_authority(error: &Error) -> bool {
         if other.to_string() == "CaUsedAsEndEntity")
 }
 
-impl ServerCertVerifier for Trust {
+impl ServerCertVerifier for TlsPolicy {
     fn verify_server_cert(
         &self,
         presented: &CertificateDer<'_>,
@@ -118,7 +118,7 @@ impl ServerCertVerifier for Trust {
     }
 }
 
-impl ResolvesClientCert for Trust {
+impl ResolvesClientCert for TlsPolicy {
     fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.files().client.clone()
     }
@@ -162,7 +162,7 @@ mod tests {
                 let servers: Vec<ServerAddr> = given.split(',').map(|host| host.parse().unwrap()).collect();
                 let name = host.try_into().unwrap();
                 let outcome =
-                    Trust::new(files, &servers).verify_server_cert(presented, &[], &name, &[], in_2020);
+                    TlsPolicy::new(files, &servers).verify_server_cert(presented, &[], &name, &[], in_2020);
                 assert_eq!(outcome.is_ok(), trusted, "{given} at {host}, {is_ca:?}: {outcome:?}");
             }
         }

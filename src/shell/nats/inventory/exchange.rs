@@ -19,9 +19,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::observe::inventory::Inventories;
-use crate::shell::nats::census::{aside, broken};
+use crate::shell::nats::asset_snapshot::{broken, run_blocking};
 use crate::shell::nats::connect::Link;
-use crate::shell::nats::request::Request;
+use crate::shell::nats::request::OpenRequest;
 
 /// The largest page, in bytes: small enough not to hold up the observing connection.
 const PAGE_MAX: usize = 64 << 10;
@@ -48,7 +48,7 @@ pub(super) async fn serve(client: Client, prefix: String, mut current: watch::Re
         let Ok(offset) = serde_json::from_slice::<usize>(&request.payload) else { continue };
         if packed.is_empty() || current.has_changed().unwrap_or(false) {
             let inventories = current.borrow_and_update().clone();
-            packed = aside(move || pack(&inventories)).await.unwrap_or_default().into();
+            packed = run_blocking(move || pack(&inventories)).await.unwrap_or_default().into();
         }
         let mut page = packed.slice(offset.min(packed.len())..);
         page.truncate(PAGE_MAX.min(client.server_info().max_payload));
@@ -88,8 +88,8 @@ async fn pages(client: &Client, prefix: &str) -> Option<Vec<u8>> {
     let inbox = format!("{}-{}", subject(prefix), client.new_inbox().rsplit('.').next()?);
     let mut packed = Vec::new();
     while packed.len() < BYTES_MAX {
-        let request = Request::new(subject(prefix), packed.len().to_string());
-        let mut replies = Request { inbox: Some(inbox.clone()), ..request }.send(client).await.ok()?;
+        let request = OpenRequest::new(subject(prefix), packed.len().to_string());
+        let mut replies = OpenRequest { inbox: Some(inbox.clone()), ..request }.send(client).await.ok()?;
         match timeout(PAGE_TIMEOUT, replies.next()).await {
             Ok(None) => return None,
             Ok(Some(page)) if !page.payload.is_empty() => packed.extend_from_slice(&page.payload),

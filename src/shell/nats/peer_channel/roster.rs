@@ -13,12 +13,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::election::{PeerMessage, Role};
-use crate::name::shortened;
-use crate::present::served::{Relayed, Watcher};
+use crate::base::name::shortened;
+use crate::base::stamp::Stamp;
+use crate::present::served::{ListedWatcher, RelayedStatus};
 use crate::shell::clock::Clock;
 use crate::shell::nats::service::may_answer;
-use crate::stamp::Stamp;
+use crate::watcher::election::{PeerMessage, Role};
 
 /// How many watchers are remembered, and how many may wait for the page.
 const WATCHERS_MAX: usize = 1_024;
@@ -27,7 +27,7 @@ const LISTED_MAX: usize = 32;
 /// The longest name of a watcher, a host or a server, in bytes.
 const NAME_MAX: usize = 128;
 /// How long a reserve waits for the page. The active watcher answers after its next epoch, or within 3 s.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 static HOST: LazyLock<String> = LazyLock::new(|| {
     let uname =
@@ -52,11 +52,11 @@ pub(crate) struct Roster {
     client: Client,
     clock: Clock,
     prefix: String,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<KnownWatchers>>,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct KnownWatchers {
     watchers: BTreeMap<String, Entry>,
     /// Where to send the next page.
     waiting: Vec<Subject>,
@@ -64,7 +64,7 @@ struct Heard {
 
 #[derive(Debug)]
 struct Entry {
-    watcher: Watcher,
+    watcher: ListedWatcher,
     role: Role,
     invites: bool,
     until: Stamp,
@@ -75,11 +75,11 @@ impl Roster {
         Self { client, clock, prefix: format!("{prefix}."), heard: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Heard> {
+    fn lock(&self) -> MutexGuard<'_, KnownWatchers> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn current(&self) -> MutexGuard<'_, Heard> {
+    fn current(&self) -> MutexGuard<'_, KnownWatchers> {
         let (mut heard, now) = (self.lock(), self.clock.now());
         heard.watchers.retain(|_, entry| !now.has_reached(entry.until));
         heard
@@ -113,14 +113,15 @@ impl Roster {
         };
         if !message.leaving && watchers.len() < room {
             let (key, host) = (instance.clone(), host.as_ref().map(short));
-            let watcher = Watcher { instance, name, host, server, role: role.word(), heard: now.to_string() };
+            let watcher =
+                ListedWatcher { instance, name, host, server, role: role.word(), heard: now.to_string() };
             watchers
                 .insert(key, Entry { watcher, role, invites: page, until: now.plus(message.counts_for()) });
         }
     }
 
     /// Returns the first watchers: the active one, its standbys, and then the others.
-    pub(crate) fn watchers(&self) -> Vec<Watcher> {
+    pub(crate) fn watchers(&self) -> Vec<ListedWatcher> {
         let heard = self.current();
         let mut entries: Vec<&Entry> = heard.watchers.values().collect();
         entries.sort_by_key(|one| (one.role != Role::Active, one.role != Role::Standby, &one.watcher.host));
@@ -138,14 +139,14 @@ impl Roster {
     }
 
     /// Ends all waiting requests: with the page, if there is one. It is made only if somebody waits.
-    pub(crate) fn answer(&self, page: impl FnOnce() -> Option<Relayed>) {
+    pub(crate) fn answer(&self, page: impl FnOnce() -> Option<RelayedStatus>) {
         let waiting = std::mem::take(&mut self.lock().waiting);
         let page = (!waiting.is_empty()).then(page).flatten();
         let Some(page) = page.and_then(|page| serde_json::to_vec(&page).ok()).map(Bytes::from) else {
             return;
         };
         let client = self.client.clone();
-        tokio::spawn(timeout(PATIENCE, async move {
+        tokio::spawn(timeout(TIMEOUT, async move {
             for reply in waiting {
                 if let Err(error) = client.publish(reply, page.clone()).await {
                     tracing::debug!(%error, "cannot send the page to a reserve");
@@ -155,11 +156,11 @@ impl Roster {
     }
 
     /// Asks the active watcher for its next page.
-    pub(crate) async fn ask(&self) -> Option<Relayed> {
+    pub(crate) async fn ask(&self) -> Option<RelayedStatus> {
         self.current().watchers.values().any(|entry| entry.invites).then_some(())?;
         // An inbox of its own ends with the request, also if no reply comes.
         let request = async_nats::Request::new().inbox(self.client.new_inbox());
         let reply = self.client.send_request(format!("{}watcher.page", self.prefix), request);
-        serde_json::from_slice(&timeout(PATIENCE, reply).await.ok()?.ok()?.payload).ok()
+        serde_json::from_slice(&timeout(TIMEOUT, reply).await.ok()?.ok()?.payload).ok()
     }
 }

@@ -10,9 +10,9 @@ use async_nats::connection::State;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::shell::config::ConnectConfig;
-use crate::shell::connect::{Link, LinkEvent, Retry, Roamer, connect};
 use crate::shell::failure::Failure;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{FailoverHandle, Link, LinkEvent, Retry, connect};
 
 /// When to try again after the configuration could not be used.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ impl AlertConnection {
         let mut connecting = JoinSet::new();
         connecting.spawn(async move {
             let link = reach(config).await;
-            link.spawn(|roamer| stay_with(majority, roamer));
+            link.spawn(|failover_handle| stay_with(majority, failover_handle));
             link
         });
         Self::Own(Own { link: None, lent: false, inbox_prefix, connecting })
@@ -120,11 +120,11 @@ impl AlertConnection {
 }
 
 /// Leaves a server that the watcher does not hear: it would accept alerts and pass them on to nobody.
-async fn stay_with(mut majority: watch::Receiver<BTreeSet<String>>, roamer: Roamer) {
+async fn stay_with(mut majority: watch::Receiver<BTreeSet<String>>, failover_handle: FailoverHandle) {
     while majority.changed().await.is_ok() {
         let ids = majority.borrow_and_update().clone();
-        if !ids.is_empty() && !ids.contains(&roamer.client.server_info().server_id) {
-            roamer
+        if !ids.is_empty() && !ids.contains(&failover_handle.client.server_info().server_id) {
+            failover_handle
                 .move_if(move |there| std::future::ready(ids.contains(&there.server_info().server_id)))
                 .await;
         }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 /// The connected server answers this request for every user of every account. Source: nats-server 2.10 to
 /// 2.15, `server/events.go` (`userDirectReqSubj`).
-pub(super) const SUBJECT: &str = crate::doctor::user_info::USER_INFO;
+pub(super) const SUBJECT: &str = crate::tools::doctor::user_info::USER_INFO;
 
 /// What the refusal of a subject means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

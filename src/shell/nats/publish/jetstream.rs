@@ -5,19 +5,19 @@ use async_nats::client::{Request, RequestErrorKind};
 use serde::Deserialize;
 
 use super::message::headers_of;
-use crate::daemon::Stored;
-use crate::event::Outgoing;
+use crate::publish::event::Outgoing;
+use crate::watcher::daemon::Stored;
 
 /// The reply of JetStream to a publisher. Source: nats-server 2.9 to 2.15, `server/stream.go`
 /// (`JSPubAckResponse`).
 #[derive(Debug, Deserialize)]
 struct PubAck {
-    error: Option<Refusal>,
+    error: Option<PubAckError>,
     stream: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Refusal {
+struct PubAckError {
     #[serde(default)]
     description: String,
 }

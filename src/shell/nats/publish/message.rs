@@ -5,10 +5,10 @@ use std::str::FromStr;
 use async_nats::client::PublishErrorKind;
 use async_nats::{Client, HeaderMap, HeaderValue};
 
-use crate::event::Outgoing;
+use crate::publish::event::Outgoing;
 
 /// The outcome of publishing a message.
-pub(super) enum Sent {
+pub(super) enum PublishResult {
     /// The client has accepted it.
     Done,
     /// The client does not accept it now.
@@ -18,17 +18,17 @@ pub(super) enum Sent {
 }
 
 /// Publishes an event.
-pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> Sent {
+pub(super) async fn publish(client: &Client, outgoing: &Outgoing) -> PublishResult {
     let payload = match serde_json::to_vec(&outgoing.document()) {
         Ok(payload) => payload,
-        Err(error) => return Sent::Never(error.to_string()),
+        Err(error) => return PublishResult::Never(error.to_string()),
     };
     match client.publish_with_headers(outgoing.subject.clone(), headers_of(outgoing), payload.into()).await {
-        Ok(()) => Sent::Done,
+        Ok(()) => PublishResult::Done,
         Err(error) => match error.kind() {
-            PublishErrorKind::Send => Sent::NotNow,
+            PublishErrorKind::Send => PublishResult::NotNow,
             PublishErrorKind::MaxPayloadExceeded | PublishErrorKind::InvalidSubject => {
-                Sent::Never(error.to_string())
+                PublishResult::Never(error.to_string())
             }
         },
     }

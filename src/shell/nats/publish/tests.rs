@@ -1,5 +1,5 @@
 use super::*;
-use crate::event::AlertEvent;
+use crate::publish::event::AlertEvent;
 use crate::shell::nats::fake_server;
 
 const FIRING: &str = include_str!("../../../../tests/data/events/v1/meta_001-firing-reported.json");

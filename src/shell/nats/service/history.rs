@@ -4,20 +4,20 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::{BUSY, Request, Requests, Topic, refusal, written};
-use crate::daemon::Daemon;
-use crate::publish::history::Query;
+use super::{BUSY, EndpointKind, Request, Requests, refusal, written};
+use crate::publish::history::HistoryQuery;
+use crate::watcher::daemon::Daemon;
 
 /// Each reply is written anew, and may be large.
 const REPLIES_A_SECOND: u32 = 16;
 
 #[derive(Deserialize)]
-struct Wrapped {
-    history: Query,
+struct HistoryEnvelope {
+    history: HistoryQuery,
 }
 
 /// Returns the subject and the body of a request.
-pub(in crate::shell) fn request(prefix: &str, query: &Query) -> (String, Bytes) {
+pub(in crate::shell) fn request(prefix: &str, query: &HistoryQuery) -> (String, Bytes) {
     (format!("{prefix}.alerts"), serde_json::json!({ "history": query }).to_string().into())
 }
 
@@ -25,9 +25,9 @@ impl Requests {
     /// Answers a request for the history. Any other request is handed back.
     pub(in crate::shell) fn tell_history(&mut self, asked: Request, daemon: &Daemon) -> Option<Request> {
         let query = match (asked.topic, serde_json::from_slice(&asked.body)) {
-            (Topic::Alerts, Ok(Wrapped { history })) => Ok(history),
-            (Topic::History, _) if asked.body.trim_ascii().is_empty() => Ok(Query::default()),
-            (Topic::History, _) => serde_json::from_slice(&asked.body),
+            (EndpointKind::Alerts, Ok(HistoryEnvelope { history })) => Ok(history),
+            (EndpointKind::History, _) if asked.body.trim_ascii().is_empty() => Ok(HistoryQuery::default()),
+            (EndpointKind::History, _) => serde_json::from_slice(&asked.body),
             _ => return Some(asked),
         };
         let now = self.clock.now();

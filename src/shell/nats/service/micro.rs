@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 
 use super::ReplyPolicy;
 use crate::base::name::printable;
-use crate::event::Monitor;
+use crate::base::stamp::Stamp;
+use crate::publish::event::Monitor;
 use crate::shell::clock::Clock;
-use crate::stamp::Stamp;
 
 /// The name of the service.
 const NAME: &str = "metawatch";
@@ -67,7 +67,7 @@ impl Verb {
 
 /// One service on one connection.
 #[derive(Debug)]
-pub(super) struct Micro {
+pub(super) struct MicroService {
     pub(super) id: String,
     version: String,
     /// The name and the instance of the watcher.
@@ -104,13 +104,13 @@ pub(super) struct PendingRequest {
 
 /// Why a request gets an error as its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ServiceError {
     pub(super) code: u16,
     pub(super) why: String,
 }
 
 /// A request and its reply.
-pub(super) type Response = (PendingRequest, Result<Bytes, Refusal>);
+pub(super) type Response = (PendingRequest, Result<Bytes, ServiceError>);
 
 #[derive(Serialize)]
 struct ServiceReply<'a> {
@@ -125,20 +125,20 @@ struct ServiceReply<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     started: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    endpoints: Option<Vec<SaidEndpoint<'a>>>,
+    endpoints: Option<Vec<EndpointJson<'a>>>,
 }
 
 #[derive(Serialize)]
-struct SaidEndpoint<'a> {
+struct EndpointJson<'a> {
     name: &'static str,
     subject: &'a str,
     queue_group: &'static str,
     #[serde(flatten)]
-    numbers: Option<Numbers>,
+    numbers: Option<StatsJson>,
 }
 
 #[derive(Serialize)]
-struct Numbers {
+struct StatsJson {
     num_requests: u64,
     num_errors: u64,
     last_error: String,
@@ -146,7 +146,7 @@ struct Numbers {
     average_processing_time: u64,
 }
 
-impl Micro {
+impl MicroService {
     /// Creates a service of this watcher. `id` distinguishes it from all others.
     pub(super) fn new(id: String, monitor: &Monitor, started: Stamp, endpoints: Vec<Arc<Endpoint>>) -> Self {
         let metadata =
@@ -156,7 +156,7 @@ impl Micro {
     }
 
     fn say(&self, verb: Verb) -> ServiceReply<'_> {
-        let endpoints = self.endpoints.iter().map(|known| SaidEndpoint {
+        let endpoints = self.endpoints.iter().map(|known| EndpointJson {
             name: known.name,
             subject: &known.subject,
             queue_group: QUEUE,
@@ -202,20 +202,20 @@ impl Endpoint {
         Self { name, subject: format!("{prefix}.{name}"), stats: Mutex::default() }
     }
 
-    pub(super) fn count(&self, answer: &Result<Bytes, Refusal>, took: Duration) {
+    pub(super) fn count(&self, answer: &Result<Bytes, ServiceError>, took: Duration) {
         let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         stats.requests += 1;
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         stats.nanoseconds = stats.nanoseconds.saturating_add(took);
-        if let Err(Refusal { code, why }) = answer {
+        if let Err(ServiceError { code, why }) = answer {
             stats.errors += 1;
             stats.last_error = format!("{code}:{why}");
         }
     }
 
-    fn numbers(&self) -> Numbers {
+    fn numbers(&self) -> StatsJson {
         let stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
-        Numbers {
+        StatsJson {
             num_requests: stats.requests,
             num_errors: stats.errors,
             last_error: stats.last_error.clone(),
@@ -233,7 +233,7 @@ pub(super) async fn deliver(policy: ReplyPolicy, clock: Clock, mut answers: mpsc
         let span = pending.span;
         let sent = match answer {
             Ok(body) => client.publish(pending.reply, body).await,
-            Err(Refusal { code, why }) => {
+            Err(ServiceError { code, why }) => {
                 let mut headers = HeaderMap::new();
                 // It may quote the request. `nats req --raw` shows only the body.
                 let why = printable(&why);

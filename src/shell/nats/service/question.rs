@@ -4,11 +4,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::micro::Refusal;
+use super::micro::ServiceError;
 use super::{BODY_MAX, refusal, written};
 use crate::base::name::shortened;
-use crate::decide::impact::{AssetReports, Selection};
-use crate::decide::stop_gate::Stop;
+use crate::decide::impact::{AssetFilter, AssetReports};
+use crate::decide::stop_gate::StopRequest;
 use crate::observe::view::ClusterView;
 use crate::tools::asset_reports::ImpactList;
 
@@ -18,20 +18,20 @@ const NAMELESS: [&str; 8] =
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Question {
-    Impact(Selection),
-    OkToStop(Stop),
+pub(super) enum ServiceQuestion {
+    Impact(AssetFilter),
+    OkToStop(StopRequest),
 }
 
-impl Question {
-    pub(super) fn impact(body: &[u8]) -> Result<Self, Refusal> {
+impl ServiceQuestion {
+    pub(super) fn impact(body: &[u8]) -> Result<Self, ServiceError> {
         let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
         read(body, r#"{} or {"account":"APP","stream":"ORDERS"}"#).map(Self::Impact)
     }
 
-    pub(super) fn ok_to_stop(body: &[u8]) -> Result<Self, Refusal> {
+    pub(super) fn ok_to_stop(body: &[u8]) -> Result<Self, ServiceError> {
         let example = r#"{"servers":["s2"]}"#;
-        let stop: Stop = read(body, example)?;
+        let stop: StopRequest = read(body, example)?;
         if stop.any && !stop.servers.is_empty() {
             return Err(malformed("`any` takes no servers", example));
         }
@@ -44,13 +44,13 @@ impl Question {
     /// Whether its answer would show that an account or a stream exists.
     pub(super) fn names_assets(&self) -> bool {
         match self {
-            Self::Impact(selection) => *selection != Selection::default(),
+            Self::Impact(selection) => *selection != AssetFilter::default(),
             Self::OkToStop(stop) => !stop.ignore.is_empty(),
         }
     }
 }
 
-fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Refusal> {
+fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, ServiceError> {
     if body.len() > BODY_MAX {
         return Err(malformed(&format!("the request has more than {BODY_MAX} bytes"), example));
     }
@@ -61,22 +61,22 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Refu
     serde_json::from_slice(body).map_err(|error| malformed(&error.to_string(), example))
 }
 
-fn malformed(why: &str, example: &str) -> Refusal {
-    Refusal { code: 400, why: format!("{}; write it like {example}", shortened(why, 200)) }
+fn malformed(why: &str, example: &str) -> ServiceError {
+    ServiceError { code: 400, why: format!("{}; write it like {example}", shortened(why, 200)) }
 }
 
 /// Returns the answer of `metawatch impact` for a selection.
 pub(super) fn impact(
-    selection: &Selection,
+    selection: &AssetFilter,
     view: &ClusterView,
     reports: &AssetReports,
     names: bool,
-) -> Result<Bytes, Refusal> {
+) -> Result<Bytes, ServiceError> {
     if reports.is_empty() {
         return refusal(503, "no member of a meta group has listed its streams; ask again");
     }
     // An empty list for a mistyped name would be an all-clear.
-    if *selection != Selection::default() && !reports.values().any(|report| report.holds(selection)) {
+    if *selection != AssetFilter::default() && !reports.values().any(|report| report.holds(selection)) {
         let why =
             "no such account or stream is known: check the spelling, or send {} for all that is affected";
         return refusal(404, why);
@@ -85,7 +85,7 @@ pub(super) fn impact(
 }
 
 /// Writes an answer, with or without the names of assets.
-pub(super) fn answer(document: &impl Serialize, names: bool) -> Result<Bytes, Refusal> {
+pub(super) fn answer(document: &impl Serialize, names: bool) -> Result<Bytes, ServiceError> {
     if names {
         return written(document);
     }
@@ -123,11 +123,14 @@ mod tests {
             (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
             (&long, "more than 1024 bytes"),
         ] {
-            let refused = Question::ok_to_stop(body.as_bytes()).expect_err("a refusal");
+            let refused = ServiceQuestion::ok_to_stop(body.as_bytes()).expect_err("a refusal");
             let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"like {"servers":["s2"]}"#);
             assert!(refused.code == 400 && is_clear, "{body}: {refused:?}");
         }
-        assert!(Question::impact(br#"{"steam":"A"}"#).is_err_and(|refused| refused.why.contains("`stream`")));
-        assert_eq!(Question::impact(b" "), Ok(Question::Impact(Selection::default())));
+        assert!(
+            ServiceQuestion::impact(br#"{"steam":"A"}"#)
+                .is_err_and(|refused| refused.why.contains("`stream`"))
+        );
+        assert_eq!(ServiceQuestion::impact(b" "), Ok(ServiceQuestion::Impact(AssetFilter::default())));
     }
 }

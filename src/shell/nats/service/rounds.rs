@@ -11,24 +11,24 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::micro::Refusal;
-use super::question::{self, Question};
+use super::micro::ServiceError;
+use super::question::{self, ServiceQuestion};
 use super::{BUSY, Request, STANDS_BY, refusal};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
-use crate::decide::stop_gate::{Ruling, Stop, Watcher};
+use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherAnswer};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
-use crate::pipeline::{Outcome, Step};
+use crate::pipeline::{EpochResult, Step};
 use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
 use crate::present::report::settled::{More, Settled};
 use crate::shell::clock::Clock;
-use crate::shell::nats::census::aside;
+use crate::shell::nats::asset_snapshot::run_blocking;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::{inventory, stop_gate};
 use crate::tools::stop_report::StopReport;
 
@@ -38,13 +38,13 @@ const WAITING_MAX: usize = 128;
 const REST_MIN: Duration = Duration::from_secs(1);
 
 /// The result of an epoch, and the alerts after it.
-type Epoch = (Outcome, AlertTable);
+type Epoch = (EpochResult, AlertTable);
 /// Each question, and those who wait for its answer.
-type Batch = BTreeMap<Question, Vec<Request>>;
+type Batch = BTreeMap<ServiceQuestion, Vec<Request>>;
 
 /// The watcher's end of the task that runs the rounds. Dropping it ends the task.
 pub(crate) struct Rounds {
-    pub(super) queue: Queue,
+    pub(super) queue: RequestQueue,
     wishes: mpsc::Receiver<oneshot::Sender<Epoch>>,
     wish: Option<oneshot::Sender<Epoch>>,
     _task: JoinSet<()>,
@@ -52,13 +52,13 @@ pub(crate) struct Rounds {
 
 /// Where requests wait for a round.
 #[derive(Clone, Debug)]
-pub(super) struct Queue {
-    waiting: mpsc::Sender<(Question, Request)>,
+pub(super) struct RequestQueue {
+    waiting: mpsc::Sender<(ServiceQuestion, Request)>,
     options: InventoryOptions,
 }
 
-impl Queue {
-    pub(super) fn push(&self, question: Result<Question, Refusal>, asked: Request) {
+impl RequestQueue {
+    pub(super) fn push(&self, question: Result<ServiceQuestion, ServiceError>, asked: Request) {
         let refused = match question {
             Err(malformed) => Err(malformed),
             Ok(_) if self.options.every.is_none() => {
@@ -79,7 +79,7 @@ impl Queue {
 impl Rounds {
     pub(crate) fn start(
         config: &ConnectConfig,
-        observing: Roamer,
+        observing: FailoverHandle,
         clock: Clock,
         prefix: &str,
         options: InventoryOptions,
@@ -91,7 +91,7 @@ impl Rounds {
             Worker { config, observing, clock, prefix: prefix.to_owned(), names: options.names, wish };
         let mut task = JoinSet::new();
         task.spawn(worker.run(requests));
-        Self { queue: Queue { waiting, options }, wishes, wish: None, _task: task }
+        Self { queue: RequestQueue { waiting, options }, wishes, wish: None, _task: task }
     }
 
     /// Returns when a round wants a new epoch. Dropping the future loses nothing.
@@ -100,7 +100,7 @@ impl Rounds {
         Some(())
     }
 
-    pub(crate) fn epoch_ended(&mut self, outcome: &Outcome, alerts: &AlertTable) {
+    pub(crate) fn epoch_ended(&mut self, outcome: &EpochResult, alerts: &AlertTable) {
         if let Some(wish) = self.wish.take() {
             wish.send((outcome.clone(), alerts.clone())).ok();
         }
@@ -109,7 +109,7 @@ impl Rounds {
 
 struct Worker {
     config: ConnectConfig,
-    observing: Roamer,
+    observing: FailoverHandle,
     clock: Clock,
     prefix: String,
     names: bool,
@@ -117,14 +117,14 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(mut self, mut requests: mpsc::Receiver<(Question, Request)>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<(ServiceQuestion, Request)>) {
         let mut taken = Vec::new();
         while requests.recv_many(&mut taken, WAITING_MAX).await > 0 {
             let (began, mut batch) = (self.clock.now(), Batch::new());
             for (question, asked) in taken.drain(..) {
                 batch.entry(question).or_default().push(asked);
             }
-            let settles = batch.keys().any(|question| matches!(question, Question::Impact(_)));
+            let settles = batch.keys().any(|question| matches!(question, ServiceQuestion::Impact(_)));
             let epoch = self.epoch_after(began, settles).await;
             let asking = self.clock.now();
             match epoch {
@@ -159,22 +159,24 @@ impl Worker {
     }
 
     /// Returns the critical alerts after a new epoch. Those from before the lists would lack what has happened since.
-    async fn own_alerts(&self) -> Watcher {
+    async fn own_alerts(&self) -> WatcherAnswer {
         let asked = self.clock.now();
-        let Some((outcome, table)) = self.epoch_after(asked, false).await else { return Watcher::Silent };
-        Watcher::Heard { alerts: open_alerts::critical(&Assessment::new(&outcome, &table)), asked }
+        let Some((outcome, table)) = self.epoch_after(asked, false).await else {
+            return WatcherAnswer::Silent;
+        };
+        WatcherAnswer::Heard { alerts: open_alerts::critical(&Assessment::new(&outcome, &table)), asked }
     }
 
     async fn round(&mut self, batch: Batch, (outcome, table): Epoch) {
         self.config.preferred = self.observing.address();
-        let stop_of = |question: &Question| match question {
-            Question::OkToStop(stop) => Some(stop.clone()),
-            Question::Impact(_) => None,
+        let stop_of = |question: &ServiceQuestion| match question {
+            ServiceQuestion::OkToStop(stop) => Some(stop.clone()),
+            ServiceQuestion::Impact(_) => None,
         };
-        let stops: Vec<Stop> = batch.keys().filter_map(stop_of).collect();
+        let stops: Vec<StopRequest> = batch.keys().filter_map(stop_of).collect();
         let mut reports = AssetReports::new();
         if stops.len() < batch.len() {
-            reports = inventory::look(&self.config, &self.prefix, &outcome.step, &table).await;
+            reports = inventory::current_reports(&self.config, &self.prefix, &outcome.step, &table).await;
         }
         let evidence = match stops[..] {
             [] => Err(String::new()),
@@ -185,25 +187,25 @@ impl Worker {
         };
         let clock = self.clock;
         let (names, view) = (self.names, outcome.step.view);
-        let answer = move |question: &Question| -> Result<Bytes, Refusal> {
+        let answer = move |question: &ServiceQuestion| -> Result<Bytes, ServiceError> {
             match question {
-                Question::Impact(_) if is_too_large(&view) => {
+                ServiceQuestion::Impact(_) if is_too_large(&view) => {
                     let why =
                         format!("an inventory covers {PEERS_MAX} peers: run `metawatch impact --group`");
                     refusal(501, &why)
                 }
-                Question::Impact(selection) => question::impact(selection, &view, &reports, names),
-                Question::OkToStop(stop) => {
-                    let ruling = match &evidence {
-                        Ok(evidence) => evidence.ruling(stop).answered_at(clock.now()),
-                        Err(why) => Ruling::cannot_tell(why.clone()),
+                ServiceQuestion::Impact(selection) => question::impact(selection, &view, &reports, names),
+                ServiceQuestion::OkToStop(stop) => {
+                    let decision = match &evidence {
+                        Ok(evidence) => evidence.decision(stop).answered_at(clock.now()),
+                        Err(why) => GateDecision::cannot_tell(why.clone()),
                     };
-                    question::answer(&StopReport::new(stop, &ruling), names)
+                    question::answer(&StopReport::new(stop, &decision), names)
                 }
             }
         };
         // Judging thousands of streams must not hold up the epochs.
-        aside(move || {
+        run_blocking(move || {
             // The evidence for the stops is ageing, so they come first.
             for (question, waiting) in batch.into_iter().rev() {
                 let answer = answer(&question);

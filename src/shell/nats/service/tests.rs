@@ -3,9 +3,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::*;
-use crate::epoch::{Ended, Epoch};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Ended, Epoch};
 use crate::pipeline::{Pipeline, Step};
-use crate::stamp::Stamp;
 
 #[test]
 fn nobody_is_answered_on_the_subjects_of_servers_services_and_our_own() {
@@ -19,13 +19,13 @@ fn nobody_is_answered_on_the_subjects_of_servers_services_and_our_own() {
     }
 }
 
-fn micro() -> (Micro, Arc<Endpoint>) {
+fn micro() -> (MicroService, Arc<Endpoint>) {
     let monitor = Monitor { name: "m1".into(), version: "1.2.3".into(), instance: "i1".into() };
     let endpoint = Arc::new(Endpoint::new("view", "ops.watch"));
-    (Micro::new("ID".into(), &monitor, Stamp::new(0, 0), vec![endpoint.clone()]), endpoint)
+    (MicroService::new("ID".into(), &monitor, Stamp::new(0, 0), vec![endpoint.clone()]), endpoint)
 }
 
-fn said(micro: &Micro, verb: Verb) -> Value {
+fn said(micro: &MicroService, verb: Verb) -> Value {
     serde_json::from_slice(&micro.answer(verb).expect("an answer")).expect("JSON")
 }
 
@@ -55,7 +55,7 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
     assert_eq!((&counted["last_error"], stats["started"].is_string()), (&"429:busy".into(), true));
 }
 
-fn asked(topic: Topic, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
+fn asked(topic: EndpointKind, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
     let (endpoint, came, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
     let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, came, span };
     Request { topic, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
@@ -65,8 +65,8 @@ fn asked(topic: Topic, limit: usize, answers: mpsc::Sender<Response>, requests: 
 fn what_does_not_fit_into_a_message_is_an_error() {
     let requests = Requests::new(Clock::new());
     let (answers, mut sent) = mpsc::channel(2);
-    asked(Topic::View, 10, answers.clone(), &requests).respond(Ok(vec![b'x'; 10].into()));
-    asked(Topic::View, 10, answers, &requests).respond(Ok(vec![b'x'; 11].into()));
+    asked(EndpointKind::View, 10, answers.clone(), &requests).respond(Ok(vec![b'x'; 10].into()));
+    asked(EndpointKind::View, 10, answers, &requests).respond(Ok(vec![b'x'; 11].into()));
     assert!(sent.try_recv().expect("an answer").1.is_ok());
     let refused = sent.try_recv().expect("an answer").1.expect_err("an error");
     assert_eq!((refused.code, requests.refused()), (507, 1));
@@ -77,7 +77,7 @@ fn what_does_not_fit_into_a_message_is_an_error() {
 fn a_verdict_rests_on_no_epoch_that_opened_before_its_request() {
     let (mut requests, alerts) = (Requests::new(Clock::new()), AlertTable::default());
     let (answers, sent) = mpsc::channel(1);
-    let mut late = asked(Topic::Check, 100_000, answers, &requests);
+    let mut late = asked(EndpointKind::Check, 100_000, answers, &requests);
     late.pending.came = Stamp::new(1, 1);
     assert!(requests.take(late, None, 0, &alerts));
     let mut step = step();
@@ -96,7 +96,7 @@ fn a_flood_of_checks_takes_no_room_and_a_connection_that_is_stuck_delays_nobody(
     let (answers, sent) = mpsc::channel(1);
     let wanted = (0..1_000)
         .filter(|_| {
-            let asked = asked(Topic::Check, 10, answers.clone(), &requests);
+            let asked = asked(EndpointKind::Check, 10, answers.clone(), &requests);
             requests.take(asked, None, 0, &alerts)
         })
         .count();
@@ -109,7 +109,7 @@ fn whoever_waits_for_an_epoch_of_a_watcher_that_looks_no_more_is_told_to_ask_aga
     let mut requests = Requests::new(Clock::new());
     let alerts = AlertTable::default();
     let (answers, mut sent) = mpsc::channel(4);
-    let check = || asked(Topic::Check, 1_000, answers.clone(), &Requests::new(Clock::new()));
+    let check = || asked(EndpointKind::Check, 1_000, answers.clone(), &Requests::new(Clock::new()));
     assert!(requests.take(check(), None, 0, &alerts), "it waits for an epoch");
     requests.stand_by(true);
     assert!(!requests.take(check(), None, 0, &alerts), "one that was on its way");
@@ -124,8 +124,8 @@ fn whoever_waits_for_an_epoch_of_a_watcher_that_looks_no_more_is_told_to_ask_aga
 /// Returns the result of an epoch in which nobody answers.
 fn step() -> Step {
     let mut pipeline = Pipeline::new(Settings {
-        rules: crate::rules::Rules::default(),
-        life: crate::alert::AlertRules::default(),
+        rules: crate::base::rules::Rules::default(),
+        life: crate::decide::alert::AlertRules::default(),
         monitor: Monitor { name: "m".into(), version: "1.0.0".into(), instance: "i".into() },
         prefix: "m".into(),
     });
@@ -139,7 +139,7 @@ fn what_a_watcher_saw_before_it_stood_by_is_no_answer() {
     let mut requests = Requests::new(Clock::new());
     let (step, alerts) = (step(), AlertTable::default());
     let (answers, mut sent) = mpsc::channel(1);
-    for topic in [Topic::View, Topic::Alerts] {
+    for topic in [EndpointKind::View, EndpointKind::Alerts] {
         let ask = || asked(topic, 100_000, answers.clone(), &Requests::new(Clock::new()));
         assert!(requests.take(ask(), None, 7, &alerts), "{topic:?} waits for an epoch");
         assert!(sent.try_recv().is_err());

@@ -8,14 +8,14 @@ use crate::base::stamp::Stamp;
 use crate::decide::open_alert::OpenAlert;
 use crate::pipeline::Step;
 use crate::shell::nats::ask_watcher::{NoAnswer, open_alerts};
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 
 /// The time between two requests while something is wrong.
 const EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct WatcherAlerts {
     /// `None` if the login may not ask. Each further request would be a violation in the server's log.
-    link: Option<Roamer>,
+    link: Option<FailoverHandle>,
     prefix: String,
     asked_at: Option<Stamp>,
     asking: JoinSet<Result<Vec<OpenAlert>, NoAnswer>>,
@@ -24,7 +24,7 @@ pub(super) struct WatcherAlerts {
 
 impl WatcherAlerts {
     /// Asks once, so that the first screen already has the causes.
-    pub(super) async fn start(link: Roamer, prefix: String) -> Self {
+    pub(super) async fn start(link: FailoverHandle, prefix: String) -> Self {
         let answer = open_alerts(&link, &prefix).await;
         let mut alerts =
             Self { link: Some(link), prefix, asked_at: None, asking: JoinSet::new(), known: Vec::new() };

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::alert::AlertTable;
-use crate::pipeline::Outcome;
-use crate::present::assets::Assets;
-use crate::report::selection::ChosenGroups;
-use crate::shell::config::ConnectConfig;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::AlertTable;
+use crate::pipeline::EpochResult;
+use crate::present::assets::AssetOverview;
+use crate::present::report::selection::ChosenGroups;
+use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::inventory;
-use crate::stamp::Stamp;
 
 /// The time between two looks while something is affected or behind, and otherwise.
 const EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
@@ -19,18 +19,18 @@ const EVERY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs
 pub(super) struct AssetWatch {
     /// The prefix of a running watcher; `None` if the assets are not wanted.
     pub(super) prefix: Option<String>,
-    known: Assets,
+    known: AssetOverview,
     is_current: bool,
     /// How many servers answered at the last look and how many incidents were open, and when that was.
     last: Option<((usize, u64), Stamp)>,
-    looking: JoinSet<Assets>,
+    looking: JoinSet<AssetOverview>,
 }
 
 impl AssetWatch {
     /// Takes the result of the last look, and begins another one if that is due.
     pub(super) fn update(
         &mut self,
-        outcome: &Outcome,
+        outcome: &EpochResult,
         alerts: &AlertTable,
         chosen: &ChosenGroups,
         config: &ConnectConfig,
@@ -46,19 +46,22 @@ impl AssetWatch {
         let every = if is_outdated || self.known.notes(None).next().is_some() { EVERY.0 } else { EVERY.1 };
         if self.looking.is_empty() && self.last.is_none_or(|(_, at)| now.since(at) >= every) {
             if is_outdated {
-                self.known = Assets::default();
+                self.known = AssetOverview::default();
             }
             self.last = Some((state, now));
             let (step, alerts, config) =
                 (chosen.selected(outcome).into_owned().step, alerts.clone(), config.clone());
             self.looking.spawn(async move {
-                Assets::new(&inventory::look(&config, &prefix, &step, &alerts).await, &step.view)
+                AssetOverview::new(
+                    &inventory::current_reports(&config, &prefix, &step, &alerts).await,
+                    &step.view,
+                )
             });
         }
     }
 
     /// Returns the result of the last look, unless the system has changed since.
-    pub(super) fn current(&self) -> &Assets {
-        if self.is_current { &self.known } else { Assets::NONE }
+    pub(super) fn current(&self) -> &AssetOverview {
+        if self.is_current { &self.known } else { AssetOverview::NONE }
     }
 }

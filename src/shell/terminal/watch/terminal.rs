@@ -18,10 +18,10 @@ use crossterm::{cursor, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::report::style::Style;
-use crate::screen::{Key, Line, Size};
+use crate::present::report::style::Style;
+use crate::present::screen::{Key, Line, Size};
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::report::hold_back;
+use crate::shell::terminal::report::hold_back;
 
 /// How many inputs may wait; further ones are lost.
 const INPUTS_MAX: usize = 64;
@@ -30,7 +30,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 /// An input from the terminal.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Input {
+pub(super) enum TerminalInput {
     /// A key that has a meaning.
     Key(Key),
     /// The terminal has another size now.
@@ -94,18 +94,18 @@ impl Terminal {
     }
 
     /// Returns the next input.
-    pub(super) async fn input(&mut self) -> Input {
+    pub(super) async fn input(&mut self) -> TerminalInput {
         loop {
             let event = tokio::select! {
                 // The sender is dropped when the drawing thread ends.
-                _ = &mut self.ended => return Input::Gone,
+                _ = &mut self.ended => return TerminalInput::Gone,
                 Some(event) = self.inputs.recv() => event,
             };
             if let Event::Resize(..) = event {
-                return Input::Resized;
+                return TerminalInput::Resized;
             }
             if let Some(key) = key(&event) {
-                return Input::Key(key);
+                return TerminalInput::Key(key);
             }
         }
     }

@@ -2,7 +2,8 @@
 
 use super::*;
 
-const AUDIENCES: [Audience; 3] = [Audience::Program, Audience::Chat, Audience::Pager];
+const AUDIENCES: [ReceiverAudience; 3] =
+    [ReceiverAudience::Program, ReceiverAudience::Chat, ReceiverAudience::Pager];
 
 fn with_audiences() -> Stage {
     let mut stage =
@@ -186,7 +187,7 @@ fn a_page_about_a_cut_waits_when_its_receiver_is_back_but_not_beside_a_crash() {
 #[test]
 fn a_warning_that_gets_through_at_the_heal_lets_no_page_about_the_cut_follow_at_once() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
-    stage.forward.set_audience(0, Audience::Program);
+    stage.forward.set_audience(0, ReceiverAudience::Program);
     stage.raw(&unheard("a", 1, State::Suspected, 0));
     stage.post(|_| down());
     stage.now = 5;

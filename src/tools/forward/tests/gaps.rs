@@ -1,7 +1,7 @@
 //! Events that come from the history of the watchers.
 
 use super::*;
-use crate::event::Outgoing;
+use crate::publish::event::Outgoing;
 use crate::publish::history::IncidentLog;
 
 const BOTH: [ReceiverKind; 2] = [ReceiverKind::Webhook, ReceiverKind::Alertmanager];

@@ -11,7 +11,7 @@ impl Stage {
         let saved = serde_json::to_string(&self.forward.save()).unwrap();
         let kinds = [ReceiverKind::Webhook, ReceiverKind::Webhook, ReceiverKind::Alertmanager];
         self.forward = Self::new(&kinds).forward;
-        self.forward.set_audience(CHAT, Audience::Chat);
+        self.forward.set_audience(CHAT, ReceiverAudience::Chat);
         if only_critical {
             self.forward.set_only_critical();
         }

@@ -1,7 +1,7 @@
 //! Refused posts, and too many events.
 
 use super::*;
-use crate::forward::webhook::{BYTES_MAX, LANES_MAX};
+use crate::tools::forward::webhook::{BYTES_MAX, LANES_MAX};
 
 fn is_poison(post: &Post) -> bool {
     post.key.as_deref() == Some("a.1")
@@ -112,7 +112,8 @@ fn an_alert_never_begins_after_its_end_or_at_no_time_at_all() {
         }
         for (_, post) in &stage.posts {
             let alerts: Value = serde_json::from_str(&post.body).unwrap();
-            let time = |name: &str| crate::stamp::parse_wall_ns(alerts[0][name].as_str().unwrap()).unwrap();
+            let time =
+                |name: &str| crate::base::stamp::parse_wall_ns(alerts[0][name].as_str().unwrap()).unwrap();
             assert!(time("startsAt") <= time("endsAt"), "{since}: {alerts:#}");
         }
         assert_eq!(stage.posts.len(), 2, "{since}");

@@ -175,7 +175,7 @@ fn a_pager_gets_no_warning_but_the_end_of_every_page() {
         ("overdue", 5, State::Resolved, Severity::Warning),
     ] {
         stage.restart(&[ReceiverKind::Webhook], 1);
-        stage.forward.set_audience(0, Audience::Pager);
+        stage.forward.set_audience(0, ReceiverAudience::Pager);
         stage.forward.event(&AlertEvent { severity, ..event(incident, seq, state) }, "{}", at(stage.now));
     }
     stage.post(|_| OK);

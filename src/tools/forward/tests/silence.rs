@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::tools::forward::Link;
+use crate::tools::forward::LinkState;
 
 #[test]
 fn a_watcher_that_is_heard_again_under_another_system_id_is_missed_no_more() {
@@ -238,7 +238,7 @@ fn sidecars_that_are_replaced_one_by_one_are_not_missed_but_another_system_is() 
 
 impl Stage {
     /// Changes the connection, and passes the time without heartbeats.
-    fn hear_nothing(&mut self, link: Link, until: u64) {
+    fn hear_nothing(&mut self, link: LinkState, until: u64) {
         self.forward.set_link(link, at(self.now));
         while self.now < until {
             self.now += 1;
@@ -258,8 +258,8 @@ impl Stage {
 fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
     stage.run(10, &[], |_| OK);
-    stage.hear_nothing(Link::Lost, 40);
-    stage.hear_nothing(Link::Up, 60);
+    stage.hear_nothing(LinkState::Lost, 40);
+    stage.hear_nothing(LinkState::Up, 60);
     stage.run(70, &[], |_| OK);
     let (said, keys) = (stage.summaries(), stage.all_keys());
     let words = ["no server can be reached", "nobody is watching", "arrive again", "arrive again"];
@@ -272,13 +272,13 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
 fn watchers_get_time_to_come_back_with_their_servers_but_not_for_ever() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
     stage.run(10, &[], |_| OK);
-    stage.hear_nothing(Link::Lost, 18);
-    stage.hear_nothing(Link::Up, 22);
+    stage.hear_nothing(LinkState::Lost, 18);
+    stage.hear_nothing(LinkState::Up, 22);
     stage.run(30, &[], |_| OK);
     assert_eq!(stage.summaries(), [""; 0]);
     while stage.now < 100 {
-        stage.forward.set_link(Link::Lost, at(stage.now));
-        stage.hear_nothing(Link::Up, stage.now + 2);
+        stage.forward.set_link(LinkState::Lost, at(stage.now));
+        stage.hear_nothing(LinkState::Up, stage.now + 2);
     }
     assert_eq!(stage.summaries().len(), 1);
 }
@@ -286,7 +286,7 @@ fn watchers_get_time_to_come_back_with_their_servers_but_not_for_ever() {
 #[test]
 fn a_forged_end_pages_again_and_the_real_end_arrives() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
-    stage.forward.set_audience(0, Audience::Pager);
+    stage.forward.set_audience(0, ReceiverAudience::Pager);
     let open = event("a", 1, State::Firing);
     stage.event("a", 1, State::Firing);
     stage.run(10, &[&open], |_| OK);

@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::alert::AlertRules;
-use crate::decide::impact::{AssetReport, Harm, HealthAnswer};
-use crate::event::Monitor;
-use crate::name::PeerId;
-use crate::observe::census::fixture::World;
-use crate::observe::census::{HealthCheck, Target};
+use crate::base::name::PeerId;
+use crate::base::rules::Rules;
+use crate::decide::alert::AlertRules;
+use crate::decide::impact::{AssetReport, Availability, HealthAnswer};
+use crate::observe::asset_snapshot::fixture::FakeCluster;
+use crate::observe::asset_snapshot::{HealthCheck, TargetServer};
 use crate::pipeline::{Pipeline, Settings};
-use crate::rules::Rules;
+use crate::publish::event::Monitor;
 
-/// A pipeline whose surveys are answered at once.
+/// A pipeline whose refreshes are answered at once.
 struct Watcher {
-    world: World,
+    world: FakeCluster,
     pipeline: Pipeline,
-    surveys: usize,
-    /// A server that answers epochs, but no survey.
+    refreshes: usize,
+    /// A server that answers epochs, but no refresh.
     refusing: Option<u8>,
     /// What the health check of a server says about a `STREAM` or a `STREAM/consumer`.
     errors: Vec<(u8, &'static str, &'static str)>,
@@ -33,9 +33,9 @@ struct Watcher {
     connect_error: Option<&'static str>,
 }
 
-fn world() -> World {
+fn world() -> FakeCluster {
     let all = &[1, 2, 3, 4, 5];
-    World::new(
+    FakeCluster::new(
         5,
         &[
             ("R1", &[3]),
@@ -50,15 +50,15 @@ fn world() -> World {
 }
 
 impl Watcher {
-    fn new(world: World) -> Self {
+    fn new(world: FakeCluster) -> Self {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
-        let (surveys, refusing, errors, health_checks, connect_error) = Default::default();
+        let (refreshes, refusing, errors, health_checks, connect_error) = Default::default();
         Self {
             world,
             pipeline: Pipeline::new(settings),
-            surveys,
+            refreshes,
             refusing,
             errors,
             health_checks,
@@ -83,7 +83,7 @@ impl Watcher {
             let (step, now) = (self.pipeline.step(&gathered), self.world.now);
             events.extend(step.events.iter().map(|event| json!(event.document())));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
-                let answer = |it: &Target| {
+                let answer = |it: &TargetServer| {
                     (it.run.clone(), HealthAnswer { check: self.health(it), took: Duration::ZERO })
                 };
                 let answers = round.targets.iter().map(answer).collect();
@@ -92,20 +92,20 @@ impl Watcher {
                     .health_checked(self.connect_error.map_or(Ok(answers), |why| Err(why.into())), now);
                 self.health_checks += round.targets.len();
             }
-            if let Some(survey) = self.pipeline.keeper().due(&step.view, now) {
-                let world = World { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
-                let mut census = world.census(survey.begin(now), &survey.targets);
-                survey.targets.iter().for_each(|it| census.faults.add_check(it.peer, self.health(it)));
-                let vanished = survey.vanished(&census);
-                world.explain(&mut census, vanished);
-                self.pipeline.keeper().surveyed(survey.finish(&census, &census), now);
-                self.surveys += 1;
+            if let Some(refresh) = self.pipeline.keeper().due(&step.view, now) {
+                let world = FakeCluster { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
+                let mut snapshot = world.snapshot(refresh.begin(now), &refresh.targets);
+                refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
+                let vanished = refresh.vanished(&snapshot);
+                world.explain(&mut snapshot, vanished);
+                self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
+                self.refreshes += 1;
             }
         }
         events
     }
 
-    fn health(&self, target: &Target) -> Result<HealthCheck, String> {
+    fn health(&self, target: &TargetServer) -> Result<HealthCheck, String> {
         if self.world.refuses_healthz {
             return Err("no permission".to_owned());
         }
@@ -127,8 +127,8 @@ impl Watcher {
         self.pipeline.assets().values().next().unwrap()
     }
 
-    fn names(&self, harm: Harm) -> Vec<String> {
-        self.report().list(harm).iter().map(ToString::to_string).collect()
+    fn names(&self, availability: Availability) -> Vec<String> {
+        self.report().list(availability).iter().map(ToString::to_string).collect()
     }
 
     fn removal(&self) -> String {
@@ -167,13 +167,13 @@ fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
     watcher.run(40);
     watcher.world.assets.retain(|name, _| !name.starts_with("R3"));
     assert_eq!(watcher.run(5), [] as [Value; 0]);
-    assert_eq!(watcher.names(Harm::Unavailable), ["APP/R1", "APP/R1/c", "APP/R2"]);
-    assert!(watcher.names(Harm::Degraded).is_empty() && watcher.report().impact.complete);
+    assert_eq!(watcher.names(Availability::Unavailable), ["APP/R1", "APP/R1/c", "APP/R2"]);
+    assert!(watcher.names(Availability::Degraded).is_empty() && watcher.report().impact.complete);
 }
 
 #[test]
 fn without_an_earlier_inventory_an_update_says_at_least() {
-    let mut watcher = Watcher::new(World { dead: [3].into(), ..world() });
+    let mut watcher = Watcher::new(FakeCluster { dead: [3].into(), ..world() });
     let events = watcher.run(2);
     assert_says(events.last().unwrap(), "; at least 1 stream unavailable");
     assert_eq!(watcher.removal(), "what it holds is not known");
@@ -196,10 +196,13 @@ fn a_saved_inventory_is_complete_unless_nobody_watched_for_long() {
         first.run(2);
         let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
         let now = first.world.now.plus(Duration::from_secs(pause));
-        let mut next = Watcher::new(World { now, dead: [3].into(), ..world() });
+        let mut next = Watcher::new(FakeCluster { now, dead: [3].into(), ..world() });
         next.pipeline.keeper().adopt(serde_json::from_str(&saved).unwrap(), now);
         next.run(10);
-        assert_eq!((next.names(Harm::Unavailable).len(), next.report().impact.complete), (4, complete));
+        assert_eq!(
+            (next.names(Availability::Unavailable).len(), next.report().impact.complete),
+            (4, complete)
+        );
     }
 }
 
@@ -216,7 +219,7 @@ fn names_can_be_left_out_and_the_inventory_switched_off() {
     assert_eq!(counted["impact"]["streams"]["unavailable"], 2);
     let told = format!("{counted} {}", nameless.removal());
     assert!(!told.contains("APP") && !told.contains("AKEY"), "{told}");
-    assert_eq!((plain.get("impact"), off.surveys), (None, 0));
+    assert_eq!((plain.get("impact"), off.refreshes), (None, 0));
 }
 
 #[test]
@@ -244,20 +247,20 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
 #[test]
 fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    (watcher.world.dead, watcher.refusing, watcher.surveys) = ([].into(), Some(3), 0);
+    (watcher.world.dead, watcher.refusing, watcher.refreshes) = ([].into(), Some(3), 0);
     let events = watcher.run(100);
     assert_says(
         events.iter().rfind(|it| it["check"] == "META_001").unwrap(),
         "; s3 may still be catching up",
     );
-    assert_eq!(watcher.surveys, 6);
+    assert_eq!(watcher.refreshes, 6);
 }
 
 #[test]
-fn a_calm_system_is_surveyed_at_the_start_and_every_five_minutes() {
+fn a_calm_system_is_refreshed_at_the_start_and_every_five_minutes() {
     let mut watcher = Watcher::new(world());
     watcher.run(300);
-    assert_eq!(watcher.surveys, 1);
+    assert_eq!(watcher.refreshes, 1);
     watcher.run(1);
-    assert_eq!(watcher.surveys, 2);
+    assert_eq!(watcher.refreshes, 2);
 }

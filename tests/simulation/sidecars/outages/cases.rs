@@ -2,7 +2,7 @@
 //! judge notices.
 
 use super::{GRACE, Trial};
-use crate::watcher::daemon::Annex;
+use crate::watcher::daemon::AuxState;
 
 impl Trial {
     fn kill_active(&mut self) {
@@ -10,9 +10,9 @@ impl Trial {
         self.story.nodes[active].running = false;
     }
 
-    fn delete(&mut self, annex: Annex) {
+    fn delete(&mut self, aux_state: AuxState) {
         for node in &mut self.story.nodes {
-            node.files.contents.insert(annex, None);
+            node.files.contents.insert(aux_state, None);
         }
     }
 
@@ -76,7 +76,7 @@ fn a_takeover_does_not_extend_the_grace() {
 fn the_impact_on_a_server_that_died_with_the_watcher_comes_from_its_file() {
     needs(
         "impact",
-        |trial| trial.delete(Annex::Inventory),
+        |trial| trial.delete(AuxState::Inventory),
         |harm| {
             let mut trial = Trial::new(3, 1);
             trial.blackout(|trial| {
@@ -94,7 +94,7 @@ fn the_impact_on_a_server_that_died_with_the_watcher_comes_from_its_file() {
 fn the_history_outlives_all_watchers() {
     needs(
         "history",
-        |trial| trial.delete(Annex::Incidents),
+        |trial| trial.delete(AuxState::Incidents),
         |harm| {
             let mut trial = Trial::new(4, 2);
             trial.outage("s1", true, 4_000);
@@ -109,7 +109,7 @@ fn the_history_outlives_all_watchers() {
 fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
     needs(
         "crash loop",
-        |trial| trial.delete(Annex::Runs),
+        |trial| trial.delete(AuxState::Runs),
         |harm| {
             let mut trial = Trial::new(5, 1);
             for _ in 0..3 {
@@ -157,7 +157,7 @@ fn stops_that_only_other_watchers_heard_are_no_crashes() {
 }
 
 #[test]
-fn a_failed_annex_write_is_repeated_after_a_while_and_at_a_shutdown() {
+fn a_failed_aux_state_write_is_repeated_after_a_while_and_at_a_shutdown() {
     for is_stopped in [false, true] {
         let mut trial = Trial::new(7, 1);
         trial.story.nodes[0].files.full_until = trial.story.now + 12_000;

@@ -35,13 +35,13 @@ fn whoever_stood_still_hears_what_came_meanwhile_before_a_heartbeat_is_missed() 
 fn the_patience_follows_the_heartbeats_and_their_promise_within_bounds() {
     let cases = [(1, 0, 10), (2, 0, 10), (10, 0, 30), (30, 0, 60), (600, 0, 60)];
     let promises = [(1, 2_000, 10), (1, 10_000, 40), (1, 3_600_000, 14_400), (1, u64::MAX, 14_400)];
-    for (spacing, promised, patience) in cases.into_iter().chain(promises) {
+    for (spacing, promised, timeout) in cases.into_iter().chain(promises) {
         let mut incidents = Incidents::default();
         for second in [0, spacing] {
             let beat = Heartbeat { interval_ms: promised, ..A.heartbeat("ok", &[], second) };
             incidents.heartbeat(&beat, at(second));
         }
-        let reported = Some(at(spacing + patience));
+        let reported = Some(at(spacing + timeout));
         assert_eq!(incidents.quiet_at(), reported, "every {spacing} s, {promised} ms promised");
     }
 }

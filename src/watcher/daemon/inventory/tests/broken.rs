@@ -2,11 +2,11 @@
 
 use super::*;
 
-type Edit = fn(&mut World);
+type Edit = fn(&mut FakeCluster);
 
 /// Restarts s3 of a watched cluster, and returns the watcher with its events of the next minute.
 fn restarted(before: Edit, meanwhile: Edit) -> (Watcher, Vec<Value>) {
-    let mut watcher = Watcher::new(World::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", &[1, 2, 3])]));
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", &[1, 2, 3])]));
     before(&mut watcher.world);
     watcher.run(3);
     watcher.world.dead.insert(3);
@@ -83,10 +83,10 @@ fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
 #[test]
 fn the_warning_outlasts_an_outage_and_ends_with_the_repair() {
     let (mut watcher, _) = restarted(|_| {}, |world| world.change(3, "R3", "", Value::Null));
-    assert_eq!(watcher.names(Harm::Degraded), ["APP/R3"]);
+    assert_eq!(watcher.names(Availability::Degraded), ["APP/R3"]);
     watcher.world.dead.insert(2);
     assert!(warnings(&watcher.run(60)).is_empty());
-    assert_eq!(watcher.names(Harm::Unavailable), ["APP/R3"]);
+    assert_eq!(watcher.names(Availability::Unavailable), ["APP/R3"]);
     watcher.world.dead.clear();
     assert!(warnings(&watcher.run(60)).is_empty());
     watcher.world.changes.clear();
@@ -99,7 +99,7 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
     let mut first = Watcher::new(world());
     first.run(2);
     let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
-    let mut next = Watcher::new(World { restarts: vec![3], ..first.world });
+    let mut next = Watcher::new(FakeCluster { restarts: vec![3], ..first.world });
     next.world.store(3, "R1", [0, 0, 0]);
     next.world.change(3, "R3", "", Value::Null);
     next.pipeline.keeper().options.names = false;
@@ -114,7 +114,7 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
 
 #[test]
 fn the_first_messages_of_a_new_stream_are_noticed() {
-    let mut watcher = Watcher::new(World::new(3, &[("Q", &[3])]));
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("Q", &[3])]));
     watcher.world.change(3, "Q", "/created", watcher.world.ago(0));
     watcher.world.store(3, "Q", [0, 0, 0]);
     watcher.run(10);
@@ -127,7 +127,7 @@ fn the_first_messages_of_a_new_stream_are_noticed() {
 
 #[test]
 fn an_empty_mirror_and_consumers_that_come_and_go_make_no_events() {
-    let mut watcher = Watcher::new(World::new(3, &[("M", &[1, 2, 3]), ("S", &[1, 2, 3])]));
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("M", &[1, 2, 3]), ("S", &[1, 2, 3])]));
     watcher.world.change_all("M", "/config/mirror", json!({}));
     watcher.world.store(1, "M", [101, 100, 0]);
     (2..=3).for_each(|server| watcher.world.store(server, "M", [0, 0, 0]));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::publish::event::Outgoing;
-use crate::publish::history::{IncidentLog, Query};
+use crate::publish::history::{HistoryQuery, IncidentLog};
 
 /// Returns a watcher whose s3 is back after a stop, with its replica of R3 behind, and the events until then.
 fn back_but_behind() -> (Watcher, Vec<Value>) {
@@ -38,7 +38,8 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
             let (public, details) = (serde_json::from_value(event.clone()), serde_json::from_value(event));
             history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
         }
-        let excerpt = json!(history.excerpt(&Query::default(), 1 << 20, None, watcher.world.now).unwrap());
+        let excerpt =
+            json!(history.excerpt(&HistoryQuery::default(), 1 << 20, None, watcher.world.now).unwrap());
         let record = &excerpt["incidents"][0];
         assert_eq!(
             [&record["ended"], &record["periods"][0]["ended"]],
@@ -56,7 +57,7 @@ fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
     let end = first.run(5).pop().unwrap();
     assert!(end["summary"].as_str().unwrap().contains(", but lacks replicas"), "{end:#}");
     let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
-    let mut next = Watcher::new(World { now: first.world.now, ..world() });
+    let mut next = Watcher::new(FakeCluster { now: first.world.now, ..world() });
     next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.world.now);
     let [last] = &next.run(20)[..] else { panic!("one event") };
     assert_eq!((&last["incident"], &last["catch_up"]["state"]), (&end["incident"], &json!("caught_up")));

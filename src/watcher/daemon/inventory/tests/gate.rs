@@ -1,19 +1,19 @@
 //! The warning about a gate that stays closed.
 
 use super::*;
-use crate::decide::stop_gate::{Stop, fixture};
+use crate::decide::stop_gate::{StopRequest, fixture};
 use crate::observe::gate_reports::GateReport;
 
-fn orders() -> World {
-    World::new(3, &[("ORDERS", &[1, 2, 3])])
+fn orders() -> FakeCluster {
+    FakeCluster::new(3, &[("ORDERS", &[1, 2, 3])])
 }
 
 /// Returns what `ok-to-stop --any` reports if s3 has reached this sequence of 1,000.
 fn report(sequence: u64) -> GateReport {
-    report_on(&Stop { any: true, ..Stop::default() }, sequence)
+    report_on(&StopRequest { any: true, ..StopRequest::default() }, sequence)
 }
 
-fn report_on(stop: &Stop, sequence: u64) -> GateReport {
+fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
     let mut world = orders();
     world.store(3, "ORDERS", [1, sequence, sequence]);
     fixture::gather(&mut world, stop, fixture::answer).reports(stop).remove(0)
@@ -55,7 +55,8 @@ fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
 #[test]
 fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() {
     let mut watcher = Watcher::new(orders());
-    let lenient = report_on(&Stop { any: true, ignore: vec!["APP".to_owned()], ..Stop::default() }, 240);
+    let lenient =
+        report_on(&StopRequest { any: true, ignore: vec!["APP".to_owned()], ..StopRequest::default() }, 240);
     assert!(lenient.open);
     let mut events = Vec::new();
     for _ in 0..13 {

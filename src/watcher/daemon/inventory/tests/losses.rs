@@ -1,14 +1,14 @@
 //! Lost data is named, and only that.
 
 use super::*;
-use crate::observe::inventory::{ConsumersAhead, Survey};
+use crate::observe::inventory::{ConsumersAhead, InventoryRefresh};
 
-type Edit = fn(&mut World);
+type Edit = fn(&mut FakeCluster);
 
 fn watched() -> Watcher {
     let all = &[1, 2, 3];
     let mut watcher =
-        Watcher::new(World::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", all), ("R3/c", all)]));
+        Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", all), ("R3/c", all)]));
     watcher.run(3);
     watcher
 }
@@ -23,11 +23,11 @@ fn listed(watcher: &Watcher) -> Vec<String> {
     watcher.report().lost_data().iter().map(ToString::to_string).collect()
 }
 
-fn delete(world: &mut World, stream: &str) {
+fn delete(world: &mut FakeCluster, stream: &str) {
     world.assets.retain(|name, _| !name.starts_with(stream));
 }
 
-fn deliver(world: &mut World, stream: &str, sequence: u64) {
+fn deliver(world: &mut FakeCluster, stream: &str, sequence: u64) {
     world.change_all(stream, "/consumer_detail/0/delivered/stream_seq", sequence);
 }
 
@@ -86,14 +86,14 @@ fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quie
 fn a_message_that_arrives_during_a_list_puts_no_consumer_ahead() {
     let mut watcher = watched();
     let gathered = watcher.world.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
-    let survey = Survey::new(&watcher.pipeline.step(&gathered).view.groups[0], None);
+    let refresh = InventoryRefresh::new(&watcher.pipeline.step(&gathered).view.groups[0], None);
     let world = &mut watcher.world;
     deliver(world, "R1", 1001);
-    let first = world.census(survey.begin(world.now), &survey.targets);
+    let first = world.snapshot(refresh.begin(world.now), &refresh.targets);
     assert!(ConsumersAhead::are_suspected(&first));
     world.store(3, "R1", [1, 1001, 1001]);
-    let later = world.census(survey.begin(world.now), &survey.targets);
-    assert!(survey.finish(&first, &later).inventory.losses.is_empty());
+    let later = world.snapshot(refresh.begin(world.now), &refresh.targets);
+    assert!(refresh.finish(&first, &later).inventory.losses.is_empty());
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn the_copy_of_a_stream_that_was_created_again_while_its_server_was_away_is_no_l
         watcher.world.dead.insert(3);
         watcher.run(5);
         let created = watcher.world.ago(0);
-        let renew = |world: &mut World, server| {
+        let renew = |world: &mut FakeCluster, server| {
             world.change(server, stream, "/created", created.clone());
             world.store(server, stream, [1, 10, 10]);
         };

@@ -7,7 +7,8 @@ const UNHEALTHY: &str = "group node unhealthy";
 
 /// Returns a watcher that has seen a healthy cluster for a while.
 fn calm() -> Watcher {
-    let mut watcher = Watcher::new(World::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])]));
+    let mut watcher =
+        Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3]), ("R3/c", &[1, 2, 3])]));
     assert_eq!(watcher.run(21), [] as [Value; 0]);
     watcher
 }
@@ -81,7 +82,7 @@ fn a_complaint_that_passes_or_has_a_running_raft_node_is_quiet_and_costs_one_inv
         let mut watcher = calm();
         (watcher.errors, watcher.world.voters) = (vec![(2, "R3", reason)], Some([("R3".into(), 3)].into()));
         assert_eq!(watcher.run(200), [] as [Value; 0]);
-        assert_eq!(watcher.surveys, if reason == UNHEALTHY { 2 } else { 1 });
+        assert_eq!(watcher.refreshes, if reason == UNHEALTHY { 2 } else { 1 });
     }
     let mut watcher = calm();
     watcher.errors = vec![(2, "R3", "monitor goroutine not running")];
@@ -97,7 +98,10 @@ fn a_write_error_outlasts_a_missing_health_check_and_ends_with_a_restart() {
     watcher.errors = vec![(3, "R1", NO_SPACE)];
     assert_eq!(watcher.run(40).len(), 1);
     watcher.world.refuses_healthz = true;
-    assert_eq!((watcher.run(400), watcher.names(Harm::Unavailable)), (vec![], vec!["APP/R1".to_owned()]));
+    assert_eq!(
+        (watcher.run(400), watcher.names(Availability::Unavailable)),
+        (vec![], vec!["APP/R1".to_owned()])
+    );
     watcher.world.restarts.push(3);
     assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved critical"));
 }

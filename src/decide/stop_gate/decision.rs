@@ -24,11 +24,11 @@ pub(crate) enum Safety {
 
 /// The grounds of the answer.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Ruling {
+pub(crate) struct GateDecision {
     /// The meta groups that were judged.
-    pub(crate) meta: Vec<Quorum>,
+    pub(crate) meta: Vec<RemainingQuorum>,
     /// The pairs of servers that stay, and do not hear each other.
-    pub(crate) cut: Vec<Cut>,
+    pub(crate) cut: Vec<BrokenRoute>,
     /// A running watcher's critical alerts that forbid the stop.
     pub(crate) alerts: Vec<OpenAlert>,
     /// The assets that forbid the stop.
@@ -50,14 +50,14 @@ pub(crate) struct Ruling {
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
     /// The streams on these servers whose replicas differ for a harmless reason.
-    pub(crate) differing: Vec<Differing>,
+    pub(crate) differing: Vec<DivergedStream>,
     /// Remarks that do not change the answer.
     pub(crate) notes: Vec<String>,
 }
 
 /// What would be left of a Raft group.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Quorum {
+pub(crate) struct RemainingQuorum {
     /// The key of the meta group.
     pub(crate) group: Name,
     pub(crate) in_sync: usize,
@@ -72,7 +72,7 @@ pub(crate) struct AssetQuorum {
     #[serde(flatten)]
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
-    pub(crate) quorum: Quorum,
+    pub(crate) quorum: RemainingQuorum,
     /// Whether it is a stream in memory that would lose its messages, or its sequence.
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
@@ -81,7 +81,7 @@ pub(crate) struct AssetQuorum {
 
 /// A stream whose replicas hold different messages. The reason is that of the asset.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Differing {
+pub(crate) struct DivergedStream {
     #[serde(flatten)]
     pub(crate) asset: AffectedAsset,
     pub(crate) group: Name,
@@ -89,7 +89,7 @@ pub(crate) struct Differing {
 
 /// Two running members of a meta group, of which at least one does not hear the other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Cut {
+pub(crate) struct BrokenRoute {
     pub(crate) group: Name,
     pub(crate) between: [String; 2],
 }
@@ -97,7 +97,7 @@ pub(crate) struct Cut {
 /// A kind of evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Topic {
+pub(crate) enum EvidenceKind {
     /// Which servers run, and follow the meta leader.
     Servers,
     /// Whether those that stay hear each other.
@@ -115,11 +115,11 @@ pub(crate) enum Topic {
 }
 
 /// When evidence was asked for, or why it could not be seen.
-pub(super) type Seen = Result<Stamp, String>;
+pub(super) type EvidenceStatus = Result<Stamp, String>;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
-    pub(crate) what: Topic,
+    pub(crate) what: EvidenceKind,
     /// How old its oldest part was at the time of the answer.
     pub(crate) age_ms: u64,
     #[serde(skip)]
@@ -128,23 +128,23 @@ pub(crate) struct Checked {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct NotChecked {
-    pub(crate) what: Topic,
+    pub(crate) what: EvidenceKind,
     pub(crate) why: String,
 }
 
-impl Quorum {
+impl RemainingQuorum {
     pub(crate) fn holds(&self) -> bool {
         self.in_sync >= self.needed
     }
 }
 
-impl Cut {
+impl BrokenRoute {
     pub(crate) fn words(&self) -> String {
         format!("{} and {} do not hear each other", self.between[0], self.between[1])
     }
 }
 
-impl Ruling {
+impl GateDecision {
     pub(crate) fn cannot_tell(why: String) -> Self {
         Self { unknown: vec![why], ..Self::default() }
     }
@@ -163,15 +163,15 @@ impl Ruling {
 
     pub(super) fn is_refused(&self) -> bool {
         let objects = !self.blocking.is_empty() || !self.alerts.is_empty() || !self.cut.is_empty();
-        objects || !self.meta.iter().all(Quorum::holds)
+        objects || !self.meta.iter().all(RemainingQuorum::holds)
     }
 
-    pub(crate) fn has_checked(&self, topic: Topic) -> bool {
+    pub(crate) fn has_checked(&self, topic: EvidenceKind) -> bool {
         self.checked.iter().any(|checked| checked.what == topic)
     }
 
     /// Adds a piece of evidence. A topic is as old as its oldest piece, and not checked if any piece is missing.
-    pub(super) fn record(&mut self, what: Topic, seen: Seen) {
+    pub(super) fn record(&mut self, what: EvidenceKind, seen: EvidenceStatus) {
         match seen {
             Ok(asked) => self.checked.push(Checked { what, age_ms: 0, asked }),
             Err(why) => self.not_checked.push(NotChecked { what, why }),
@@ -183,7 +183,7 @@ impl Ruling {
         self.checked.retain(|checked| self.not_checked.iter().all(|missing| missing.what != checked.what));
     }
 
-    /// Adds the ruling about another meta group, or about another server that may be the one to stop. What both
+    /// Adds the decision about another meta group, or about another server that may be the one to stop. What both
     /// list is kept once.
     pub(super) fn merge(&mut self, other: Self) {
         fn extend<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> K) {
@@ -196,7 +196,7 @@ impl Ruling {
         self.meta.extend(other.meta);
         self.meta.sort_by_key(|left| (left.group.clone(), left.in_sync));
         self.meta.dedup_by(|better, worst| better.group == worst.group);
-        extend(&mut self.cut, other.cut, Cut::clone);
+        extend(&mut self.cut, other.cut, BrokenRoute::clone);
         extend(&mut self.alerts, other.alerts, |it| (it.check.clone(), it.group.clone(), it.peer.clone()));
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);
@@ -219,7 +219,7 @@ impl Ruling {
     /// Gives the evidence its age at the time of the answer. An OK that comes too late is taken back.
     pub(crate) fn answered_at(mut self, now: Stamp) -> Self {
         self.checked.iter_mut().for_each(|checked| checked.age_ms = millis(now.since(checked.asked)));
-        let polled = self.checked.iter().find(|checked| checked.what == Topic::Servers);
+        let polled = self.checked.iter().find(|checked| checked.what == EvidenceKind::Servers);
         let age = polled.map(|polled| now.since(polled.asked)).filter(|age| *age > LAST_POLL_AGE_MAX);
         if let Some(age) = age.filter(|_| self.safety() == Safety::Safe) {
             self.unknown.push(format!(

@@ -1,4 +1,4 @@
-//! A census: every replica of a stream or a durable consumer that the answering members of one meta group
+//! A snapshot: every replica of a stream or a durable consumer that the answering members of one meta group
 //! report. It holds what the servers say; [`super::replication`] judges it.
 
 mod counts;
@@ -13,14 +13,14 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) use counts::Counts;
-pub(crate) use faults::{Fault, Faults, HealthCheck};
-pub(crate) use reply::{Envelope, Gateways, Reply};
-pub(crate) use request::{Detail, Raftz, Target};
-pub(crate) use sample::{Sample, Scope};
+pub(super) use counts::ReplicaCounts;
+pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
+pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
+pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
+pub(crate) use sample::{Sample, SampleScope};
 
-use crate::name::{Name, PeerId, printable};
-use crate::stamp::Stamp;
+use crate::base::name::{Name, PeerId, printable};
+use crate::base::stamp::Stamp;
 
 /// Identifies a stream or a consumer within a meta group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,9 +36,9 @@ pub(crate) type AccountNames = BTreeMap<Arc<str>, String>;
 
 /// The replies of one round.
 #[derive(Clone, Debug)]
-pub(crate) struct Census {
+pub(crate) struct AssetSnapshot {
     pub(crate) began: Stamp,
-    pub(crate) servers: BTreeMap<PeerId, Reporter>,
+    pub(crate) servers: BTreeMap<PeerId, ReportingServer>,
     /// A sentence about each server that was asked in vain.
     pub(crate) failures: Vec<String>,
     pub(crate) assets: BTreeMap<AssetKey, Asset>,
@@ -48,8 +48,8 @@ pub(crate) struct Census {
     /// Why `RAFTZ` was asked in vain.
     pub(crate) raftz_failure: Option<String>,
     /// What servers answered to `HEALTHZ` about a stream that they do not list.
-    pub(crate) health: BTreeMap<(AssetKey, PeerId), Health>,
-    pub(crate) faults: Faults,
+    pub(crate) health: BTreeMap<(AssetKey, PeerId), UnlistedStreamHealth>,
+    pub(crate) faults: FaultReports,
     /// How many samples were taken after it.
     pub(crate) samples: usize,
     /// The streams that others mirror or take as a source. One that is reached through an import or a domain has
@@ -59,28 +59,28 @@ pub(crate) struct Census {
 
 /// A server that has listed its assets.
 #[derive(Clone, Debug)]
-pub(crate) struct Reporter {
+pub(crate) struct ReportingServer {
     pub(crate) run: Name,
     /// Its numbers of streams and consumers, which every epoch shows too.
     pub(crate) totals: (u64, u64),
     /// Whether it knows a meta leader. If not, it may not have created all that is assigned to it yet.
     pub(crate) led: bool,
-    pub(crate) raftz: Raftz,
-    pub(crate) full: Full,
+    pub(crate) raftz: RaftzSupport,
+    pub(crate) full: ReachedLimits,
     /// The accounts for which it runs JetStream; `None` if it was not asked.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
 }
 
 /// The storage limits that a server has reached. It then refuses messages for every stream of that kind.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Full {
+pub(crate) struct ReachedLimits {
     pub(super) files: bool,
     pub(super) memory: bool,
 }
 
 /// What a server says about one stream that it does not list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum UnlistedStreamHealth {
     /// The stream is not assigned to it: it was deleted or moved.
     Unassigned,
     /// It does not deny the assignment. The text is its error, if it has one.
@@ -91,7 +91,7 @@ pub(crate) enum Health {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Asset {
     pub(super) replicas: Vec<Replica>,
-    pub(super) config: Config,
+    pub(super) config: StreamSettings,
     /// Whether a server reports a scale or move under way (2.15).
     pub(super) migrating: bool,
     pub(super) raft_group: Option<Box<str>>,
@@ -102,14 +102,14 @@ pub(crate) struct Asset {
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
     /// The consumers of a replicated queue by name, the ephemeral ones too.
-    pub(super) readers: BTreeMap<Arc<str>, Reader>,
-    /// What the samples after the census show of a stream.
-    pub(super) samples: Vec<sample::Moment>,
+    pub(super) readers: BTreeMap<Arc<str>, ConsumerProgress>,
+    /// What the samples after the snapshot show of a stream.
+    pub(super) samples: Vec<sample::SampledCounts>,
 }
 
 /// What a consumer tells about the messages that its queue must keep.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reader {
+pub(super) struct ConsumerProgress {
     /// The highest of its replicas, as a sequence of the stream. If it gives messages up: the last one delivered.
     pub(super) ack_floor: u64,
     /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
@@ -130,7 +130,7 @@ pub(super) enum Retention {
 
 /// What the configuration of a stream means for its replicas. Without one, everything is 0 or false.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Config {
+pub(super) struct StreamSettings {
     pub(super) replicas: usize,
     pub(super) in_memory: bool,
     pub(super) is_mirror: bool,
@@ -151,7 +151,7 @@ pub(super) struct Replica {
     pub(super) server: PeerId,
     pub(super) leader: Option<PeerId>,
     /// The other members. Only a leader's contact and lag mean anything.
-    pub(super) others: Box<[Row]>,
+    pub(super) others: Box<[ListedReplica]>,
     pub(super) has_raft_node: bool,
     /// The first and the last sequence that it has stored; 0 for a consumer, whose state is all in the Raft log.
     pub(super) first: u64,
@@ -165,7 +165,7 @@ pub(super) struct Replica {
 
 /// A member, as another one lists it.
 #[derive(Clone, Copy, Debug, serde::Deserialize)]
-pub(super) struct Row {
+pub(super) struct ListedReplica {
     pub(super) peer: PeerId,
     pub(super) active: i64,
     #[serde(default)]
@@ -188,7 +188,7 @@ impl AssetKey {
     }
 }
 
-impl Census {
+impl AssetSnapshot {
     pub(crate) fn new(began: Stamp) -> Self {
         let (servers, failures, assets, accounts, voters, health, faults, samples, origins) =
             Default::default();
@@ -225,8 +225,13 @@ impl Replica {
         self.others.iter().map(|row| row.peer).chain([self.server])
     }
 
-    pub(super) fn counts(&self) -> Counts {
-        Counts { first: self.first, last: self.sequence, messages: self.messages, subjects: self.subjects }
+    pub(super) fn counts(&self) -> ReplicaCounts {
+        ReplicaCounts {
+            first: self.first,
+            last: self.sequence,
+            messages: self.messages,
+            subjects: self.subjects,
+        }
     }
 }
 

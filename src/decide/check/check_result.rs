@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use super::{Cause, Check, Finding, Situation, Verdict};
+use super::{Cause, Check, Finding, ProbableCause, Verdict};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::view::GroupView;
 
 /// The result of one check for one peer or one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Judgement {
+pub(crate) struct CheckResult {
     pub(crate) finding: Finding,
     /// The rule that gave the verdict, if the check names its rules.
     pub(crate) rule: Option<&'static str>,
     /// What has happened; set together with the cause of the finding.
-    pub(crate) situation: Option<Situation>,
+    pub(crate) probable_cause: Option<ProbableCause>,
     /// Tells a restart, a removal or a phase of a stop from the one before it, which has the same cause.
     pub(crate) occurrence: Option<u64>,
     /// The peers to which a fault of the whole group is due, if it is due to some.
@@ -42,7 +42,7 @@ pub(crate) enum PlannedStop {
     NotAlone(PeerId),
 }
 
-impl Judgement {
+impl CheckResult {
     pub(super) fn new(check: &Check, group: &GroupView, peer: Option<PeerId>, verdict: Verdict) -> Self {
         Finding::new(check, group, peer, verdict).into()
     }
@@ -58,21 +58,21 @@ impl Judgement {
         self
     }
 
-    /// Sets the situation, and from it the public cause.
-    pub(crate) fn explain(&mut self, situation: Situation, because: Vec<String>) {
-        self.situation = Some(situation);
-        self.problem.change(|problem| problem.cause = Some(Cause { kind: situation.kind(), because }));
+    /// Sets the probable cause, and from it the public cause.
+    pub(crate) fn explain(&mut self, probable_cause: ProbableCause, because: Vec<String>) {
+        self.probable_cause = Some(probable_cause);
+        self.problem.change(|problem| problem.cause = Some(Cause { kind: probable_cause.kind(), because }));
     }
 }
 
-impl From<Finding> for Judgement {
+impl From<Finding> for CheckResult {
     fn from(finding: Finding) -> Self {
-        let situation = finding.cause().map(Situation::Plain);
-        Self { finding, rule: None, situation, occurrence: None, due_to: Vec::new(), stop: None }
+        let probable_cause = finding.cause().map(ProbableCause::Plain);
+        Self { finding, rule: None, probable_cause, occurrence: None, due_to: Vec::new(), stop: None }
     }
 }
 
-impl Deref for Judgement {
+impl Deref for CheckResult {
     type Target = Finding;
 
     fn deref(&self) -> &Finding {
@@ -80,24 +80,24 @@ impl Deref for Judgement {
     }
 }
 
-impl DerefMut for Judgement {
+impl DerefMut for CheckResult {
     fn deref_mut(&mut self) -> &mut Finding {
         &mut self.finding
     }
 }
 
-/// The judgements behind the findings of an epoch. Nearly all findings are clear and have no alert, and these
+/// The check results behind the findings of an epoch. Nearly all findings are clear and have no alert, and these
 /// are left out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Judgements(BTreeMap<(Name, &'static str, Option<PeerId>), Judgement>);
+pub(crate) struct CheckResults(BTreeMap<(Name, &'static str, Option<PeerId>), CheckResult>);
 
-impl Judgements {
-    pub(crate) fn insert(&mut self, judgement: Judgement) {
-        self.0.insert((judgement.group.clone(), judgement.check, judgement.peer), judgement);
+impl CheckResults {
+    pub(crate) fn insert(&mut self, check_result: CheckResult) {
+        self.0.insert((check_result.group.clone(), check_result.check, check_result.peer), check_result);
     }
 
-    /// Returns the judgement behind a finding of the same epoch.
-    pub(crate) fn of(&self, finding: &Finding) -> Cow<'_, Judgement> {
+    /// Returns the check result behind a finding of the same epoch.
+    pub(crate) fn of(&self, finding: &Finding) -> Cow<'_, CheckResult> {
         let known = self.0.get(&(finding.group.clone(), finding.check, finding.peer));
         known.map_or_else(|| Cow::Owned(finding.clone().into()), Cow::Borrowed)
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::alertmanager::{Annotations, Labels};
 use super::notice::{Notice, QUORUM_INCIDENT};
-use super::receiver::{Backlog, Receiver};
-use super::{Followed, Forward, STANDING_MAX, Standing, is_critical, is_folded, urgency};
-use crate::daemon::Line;
-use crate::stamp::Stamp;
+use super::receiver::{Receiver, ReceiverBacklog};
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_critical, is_folded, urgency};
+use crate::base::stamp::Stamp;
+use crate::watcher::daemon::Line;
 
 impl Forward {
     /// Adds an alert, or updates it.
-    pub(super) fn stand(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
+    pub(super) fn upsert_alert(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
         let mut labels = notice.labels;
         if let Some(known) = self.followed.get(&notice.incident) {
             // The name of a peer may become known only later, and a system may get another id. With another
@@ -27,24 +27,24 @@ impl Forward {
                 self.leave(&notice.incident, now);
             }
         }
-        let crowded = self.followed.len() >= STANDING_MAX && !self.followed.contains_key(&notice.incident);
+        let crowded = self.followed.len() >= ALERTS_MAX && !self.followed.contains_key(&notice.incident);
         let mut lines = Vec::new();
         if crowded && !self.logged_full {
             let text = format!(
-                "more than {STANDING_MAX} alerts are open: the least severe are not sent to Alertmanagers"
+                "more than {ALERTS_MAX} alerts are open: the least severe are not sent to Alertmanagers"
             );
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
-        self.logged_full = crowded || (self.logged_full && self.followed.len() >= STANDING_MAX);
+        self.logged_full = crowded || (self.logged_full && self.followed.len() >= ALERTS_MAX);
         if crowded && !self.displace(&labels, now) {
             return lines;
         }
-        if self.book.len() >= STANDING_MAX && !self.book.contains_key(&labels) {
+        if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&labels) {
             self.make_room();
         }
         self.revision += 1;
         self.changes += 1;
-        let standing = self.book.entry(labels.clone()).or_insert_with(|| Standing {
+        let alert = self.alerts.entry(labels.clone()).or_insert_with(|| AlertmanagerAlert {
             labels: labels.clone(),
             annotations: Annotations::new(),
             since: notice.since,
@@ -52,16 +52,16 @@ impl Forward {
             ended: None,
             incidents: BTreeSet::new(),
         });
-        if standing.ended.take().is_some() {
-            standing.since = notice.since;
-            standing.state = self.changes;
+        if alert.ended.take().is_some() {
+            alert.since = notice.since;
+            alert.state = self.changes;
         }
-        if standing.annotations != notice.annotations {
-            standing.annotations = notice.annotations;
-            standing.state = self.changes;
+        if alert.annotations != notice.annotations {
+            alert.annotations = notice.annotations;
+            alert.state = self.changes;
         }
-        standing.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, Followed { labels, system: notice.system, folded_at: now });
+        alert.incidents.insert(notice.incident.clone());
+        self.followed.insert(notice.incident, OpenIncident { labels, system: notice.system, folded_at: now });
         lines
     }
 
@@ -78,27 +78,27 @@ impl Forward {
     pub(super) fn leave(&mut self, incident: &str, now: Stamp) {
         let Some(followed) = self.followed.remove(incident) else { return };
         self.revision += 1;
-        let Some(standing) = self.book.get_mut(&followed.labels) else { return };
-        standing.incidents.remove(incident);
-        if standing.incidents.is_empty() && standing.ended.is_none() {
+        let Some(alert) = self.alerts.get_mut(&followed.labels) else { return };
+        alert.incidents.remove(incident);
+        if alert.incidents.is_empty() && alert.ended.is_none() {
             self.changes += 1;
-            (standing.ended, standing.state) = (Some(now), self.changes);
+            (alert.ended, alert.state) = (Some(now), self.changes);
         }
     }
 
     /// Forgets alerts whose end every Alertmanager has received for long enough.
     pub(super) fn forget(&mut self, now: Stamp) {
-        let Self { book, receivers, .. } = &*self;
-        let tellers = |receivers: &[Receiver], standing: &Standing| {
+        let Self { alerts, receivers, .. } = &*self;
+        let tellers = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
             receivers.iter().all(|receiver| match &receiver.backlog {
-                Backlog::States(posted) => posted.has_done_with(standing, now),
-                Backlog::Events(_) => true,
+                ReceiverBacklog::States(posted) => posted.has_done_with(alert, now),
+                ReceiverBacklog::Events(_) => true,
             })
         };
-        let over: Vec<Labels> = book
+        let over: Vec<Labels> = alerts
             .values()
-            .filter(|standing| standing.ended.is_some() && tellers(receivers, standing))
-            .map(|standing| standing.labels.clone())
+            .filter(|alert| alert.ended.is_some() && tellers(receivers, alert))
+            .map(|alert| alert.labels.clone())
             .collect();
         over.iter().for_each(|labels| self.remove(labels));
     }
@@ -106,21 +106,21 @@ impl Forward {
     /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
     /// side may have opened the same alert again, and our old end would close it.
     pub(super) fn stop_repeating_ends(&mut self) {
-        let is_told = |standing: &&Standing| {
+        let is_told = |alert: &&AlertmanagerAlert| {
             self.receivers.iter().all(|receiver| match &receiver.backlog {
-                Backlog::States(posted) => posted.has_taken(standing),
-                Backlog::Events(_) => true,
+                ReceiverBacklog::States(posted) => posted.has_taken(alert),
+                ReceiverBacklog::Events(_) => true,
             })
         };
-        let ended = self.book.values().filter(|standing| standing.ended.is_some()).filter(is_told);
-        let ended: Vec<Labels> = ended.map(|standing| standing.labels.clone()).collect();
+        let ended = self.alerts.values().filter(|alert| alert.ended.is_some()).filter(is_told);
+        let ended: Vec<Labels> = ended.map(|alert| alert.labels.clone()).collect();
         ended.iter().for_each(|labels| self.remove(labels));
     }
 
     /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may
     /// be gone for good, ends it by itself.
     fn make_room(&mut self) {
-        let ended = self.book.values().filter_map(|standing| Some((standing.ended?, &standing.labels)));
+        let ended = self.alerts.values().filter_map(|alert| Some((alert.ended?, &alert.labels)));
         let first = ended
             .min_by_key(|(ended, labels)| (urgency(labels), ended.steady_ns()))
             .map(|(_, labels)| labels.clone());
@@ -130,9 +130,9 @@ impl Forward {
     }
 
     fn remove(&mut self, labels: &Labels) {
-        self.book.remove(labels);
+        self.alerts.remove(labels);
         for receiver in &mut self.receivers {
-            if let Backlog::States(posted) = &mut receiver.backlog {
+            if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
                 posted.forget(labels);
             }
         }

@@ -1,14 +1,14 @@
-//! Released functions that take or return a bare [`Finding`], where the program has a [`Judgement`].
+//! Released functions that take or return a bare [`Finding`], where the program has a [`CheckResult`].
 
 use sha2::{Digest, Sha256};
 
 use crate::base::code;
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::decide::advice::Circumstances;
+use crate::decide::advice::AdviceContext;
 use crate::decide::alert::{AlertRules, AlertTable, EpochCoverage, Identity, SubjectInfo, Transition};
 use crate::decide::check::{
-    CauseKind, Context, Finding, Impact, Judgement, Judgements, KnownAlerts, Situation,
+    CauseKind, CheckResult, CheckResults, Context, Finding, Impact, KnownAlerts, ProbableCause,
 };
 use crate::decide::diagnosis::Diagnosis;
 use crate::decide::impact::AssetReports;
@@ -22,50 +22,51 @@ const OF_MEMORY: &str = "max_memory_store";
 /// The words by which a finding of META_006 names a partition as a possibility.
 const OF_A_PARTITION: &str = "may have a quorum of their own";
 
-/// Returns the judgement that a finding most likely came from.
-fn judgement_of(finding: &Finding, group: Option<&GroupView>) -> Judgement {
+/// Returns the check result that a finding most likely came from.
+fn check_result_of(finding: &Finding, group: Option<&GroupView>) -> CheckResult {
     let peer = group.zip(finding.peer).and_then(|(group, id)| group.peer(id));
     let words = finding.problem.words.as_ref();
-    let situation = finding.problem.cause.as_ref().map(|cause| match (finding.check, cause.kind, peer) {
-        (code::META_001, CauseKind::Unknown, _) if words.is_some() => Situation::ListDisputed,
-        (code::META_001, CauseKind::Restarted, _) => Situation::CrashLoop,
-        (code::META_001, CauseKind::Stopping, Some(peer)) if words.is_some() && peer.load.is_some() => {
-            Situation::LameDuck
-        }
-        (code::META_001, kind, Some(peer)) => Situation::of_reported(kind, peer),
-        (code::META_002, ..) => Situation::LeaderDisputed,
-        (code::META_006, ..) if cause.because.iter().any(|reason| reason.contains(OF_A_PARTITION)) => {
-            Situation::MajorityUnreachable
-        }
-        (code::META_006, CauseKind::PartlyCutOff, _) => Situation::GroupOutOfSight,
-        (code::META_006, CauseKind::PendingHigh, _) => Situation::LeaderOverloaded,
-        (code::META_103, ..) => Situation::CrashLoop,
-        (code::META_104, ..) => Situation::RouteMissing,
-        (code::META_105, ..) => Situation::StreamsLost,
-        (code::META_108, ..) => Situation::AllWereDown,
-        (_, CauseKind::StorageFilling, _)
-            if cause.because.iter().any(|reason| reason.contains(OF_MEMORY)) =>
-        {
-            Situation::MemoryFilling
-        }
-        (_, kind, _) => Situation::Plain(kind),
-    });
+    let probable_cause =
+        finding.problem.cause.as_ref().map(|cause| match (finding.check, cause.kind, peer) {
+            (code::META_001, CauseKind::Unknown, _) if words.is_some() => ProbableCause::ListDisputed,
+            (code::META_001, CauseKind::Restarted, _) => ProbableCause::CrashLoop,
+            (code::META_001, CauseKind::Stopping, Some(peer)) if words.is_some() && peer.load.is_some() => {
+                ProbableCause::LameDuck
+            }
+            (code::META_001, kind, Some(peer)) => ProbableCause::of_reported(kind, peer),
+            (code::META_002, ..) => ProbableCause::LeaderDisputed,
+            (code::META_006, ..) if cause.because.iter().any(|reason| reason.contains(OF_A_PARTITION)) => {
+                ProbableCause::MajorityUnreachable
+            }
+            (code::META_006, CauseKind::PartlyCutOff, _) => ProbableCause::GroupOutOfSight,
+            (code::META_006, CauseKind::PendingHigh, _) => ProbableCause::LeaderOverloaded,
+            (code::META_103, ..) => ProbableCause::CrashLoop,
+            (code::META_104, ..) => ProbableCause::RouteMissing,
+            (code::META_105, ..) => ProbableCause::StreamsLost,
+            (code::META_108, ..) => ProbableCause::AllWereDown,
+            (_, CauseKind::StorageFilling, _)
+                if cause.because.iter().any(|reason| reason.contains(OF_MEMORY)) =>
+            {
+                ProbableCause::MemoryFilling
+            }
+            (_, kind, _) => ProbableCause::Plain(kind),
+        });
     // Only its words tell a restart or a removal from the one before.
     let is_change = matches!(finding.cause(), Some(CauseKind::Restarted | CauseKind::SizeDecreased));
     let hash = words.filter(|_| is_change).map(Sha256::digest);
     let occurrence = hash.and_then(|hash| Some(u64::from_le_bytes(*hash.first_chunk()?)));
     let phase = (finding.cause() == Some(CauseKind::Stopping)).then_some(u64::from(words.is_some()));
     let occurrence = if finding.check == code::META_001 { phase } else { occurrence };
-    Judgement { situation, occurrence, ..finding.clone().into() }
+    CheckResult { probable_cause, occurrence, ..finding.clone().into() }
 }
 
-/// Returns the judgements that these findings most likely came from.
-pub(in crate::compat) fn judgements_of(findings: &[Finding], view: Option<&ClusterView>) -> Judgements {
-    let mut judgements = Judgements::default();
+/// Returns the check results that these findings most likely came from.
+pub(in crate::compat) fn check_results_of(findings: &[Finding], view: Option<&ClusterView>) -> CheckResults {
+    let mut check_results = CheckResults::default();
     for finding in findings.iter().filter(|finding| finding.cause().is_some()) {
-        judgements.insert(judgement_of(finding, view.and_then(|view| view.group(&finding.group))));
+        check_results.insert(check_result_of(finding, view.and_then(|view| view.group(&finding.group))));
     }
-    judgements
+    check_results
 }
 
 /// Runs every chosen check on every group. If this watcher knows less about a cause than was announced
@@ -101,7 +102,8 @@ impl AlertTable {
         shown: EpochCoverage<'_>,
         about: impl Fn(&Identity) -> SubjectInfo,
     ) -> Vec<Transition> {
-        let mut transitions = self.apply(findings, &judgements_of(findings, None), now, rules, shown, about);
+        let mut transitions =
+            self.apply(findings, &check_results_of(findings, None), now, rules, shown, about);
         self.fold_into_lost_quorum(findings, &mut transitions, now);
         transitions
     }
@@ -110,9 +112,9 @@ impl AlertTable {
 /// Builds the event for a transition. Returns `None` if the transition does not belong to this epoch.
 pub fn alert_event(transition: &Transition, context: &EventContext<'_>) -> Option<Outgoing> {
     let finding = transition.finding.and_then(|index| context.findings.get(index));
-    let judgement = finding.map(|finding| judgement_of(finding, context.view.group(&finding.group)));
+    let check_result = finding.map(|finding| check_result_of(finding, context.view.group(&finding.group)));
     let name = context.system.filter(|id| !looks_generated(id));
-    event::build(transition, judgement.as_ref(), &AssetReports::new(), name, context)
+    event::build(transition, check_result.as_ref(), &AssetReports::new(), name, context)
 }
 
 /// Explains a fault or a suspicion, using the other findings about its group and their impact on it. Returns
@@ -125,6 +127,6 @@ pub fn explain(
     impact: Impact,
     diagnosis: &[Diagnosis],
 ) -> Option<Explained> {
-    let around = Circumstances { view, group, findings, impact, diagnosis, losses: None };
-    event::explain_judgement(&judgement_of(finding, Some(group)), around)
+    let around = AdviceContext { view, group, findings, impact, diagnosis, losses: None };
+    event::explain_check_result(&check_result_of(finding, Some(group)), around)
 }

@@ -13,12 +13,12 @@ use tokio::time::{sleep, timeout};
 
 use super::dial::Dialer;
 use super::discovery::Discovery;
-use super::event::State;
-use super::servers::Loss;
-use super::{Link, Patience, round};
-use crate::doctor::{Item, Outcome};
-use crate::name::printable;
+use super::event::ConnectionState;
+use super::servers::DisconnectReason;
+use super::{ConnectTimeout, Link, round};
+use crate::base::name::printable;
 use crate::shell::failure::Failure;
+use crate::tools::doctor::{Item, Outcome};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to open the connection for discovery.
@@ -37,12 +37,12 @@ const HEARTBEAT_SEARCH_EVERY: u32 = 15;
 
 /// A handle on a link for choosing its server. It keeps the connection open.
 #[derive(Clone, Debug)]
-pub(crate) struct Roamer {
+pub(crate) struct FailoverHandle {
     pub(crate) client: Client,
-    pub(super) state: Arc<State>,
+    pub(super) state: Arc<ConnectionState>,
 }
 
-impl Roamer {
+impl FailoverHandle {
     fn dialer(&self) -> &Dialer {
         &self.state.dialer
     }
@@ -57,7 +57,7 @@ impl Roamer {
             config.servers = vec![current.clone()];
         }
         dialer.renew().await;
-        Ok(round(&dialer, Patience::Server(dialer.config.timeout)).await?.0)
+        Ok(round(&dialer, ConnectTimeout::Server(dialer.config.timeout)).await?.0)
     }
 
     /// Returns the address that is connected, or was tried last.
@@ -96,7 +96,7 @@ impl Roamer {
     }
 
     /// Leaves the server, if another address is known. Returns whether it did.
-    pub(super) async fn leave(&self, why: Loss, to: Option<ServerAddr>) -> bool {
+    pub(super) async fn leave(&self, why: DisconnectReason, to: Option<ServerAddr>) -> bool {
         let leaves = self.generation().is_some() && self.state.servers().leave(why, to);
         // This fails if the client has ended.
         leaves && self.client.force_reconnect().await.is_ok()
@@ -110,7 +110,7 @@ impl Roamer {
             let tending = async {
                 if is_lame {
                     sleep(LAME_DUCK_STAY).await;
-                    self.leave(Loss::LameDuck, None).await;
+                    self.leave(DisconnectReason::LameDuck, None).await;
                 } else if self.generation().is_some() {
                     self.discover().await;
                 }
@@ -191,7 +191,7 @@ impl Roamer {
     {
         let Some(generation) = self.generation() else { return false };
         let Some(server) = self.find(is_better).await else { return false };
-        self.generation() == Some(generation) && self.leave(Loss::CutOff, Some(server)).await
+        self.generation() == Some(generation) && self.leave(DisconnectReason::CutOff, Some(server)).await
     }
 
     /// Returns a warning if the server is part of a cluster, and the link could reach no other one.

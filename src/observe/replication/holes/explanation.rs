@@ -1,14 +1,14 @@
 //! Why a replica can have fewer messages than another one, and lack nothing.
 
 use super::Pair;
-use crate::observe::census::{Reader, Retention};
+use crate::observe::asset_snapshot::{ConsumerProgress, Retention};
 
 /// So many revisions more, in a stream with rollups, prove no loss.
 const FEW_REVISIONS: u64 = 32;
 
 /// What explains a difference between the replicas of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Excuse {
+pub(crate) enum Explanation {
     /// A replica of a queue keeps messages that no consumer waits for. Each server removes those that have
     /// exhausted `max_deliver` at its own time, minutes apart.
     Acknowledged,
@@ -20,7 +20,7 @@ pub(crate) enum Excuse {
     Traffic,
 }
 
-impl Excuse {
+impl Explanation {
     /// Returns it as a clause about a stream.
     pub(crate) fn words(self) -> &'static str {
         match self {
@@ -39,15 +39,15 @@ fn among_others(shortfall: u64, all: &[u64]) -> u64 {
 
 impl Pair<'_> {
     /// Returns what explains this shortfall. `all` has the replica's shortfall against each of the others.
-    pub(super) fn excuse(&self, shortfall: u64, all: &[u64]) -> Option<Excuse> {
+    pub(super) fn explanation(&self, shortfall: u64, all: &[u64]) -> Option<Explanation> {
         // Replicas that have lost nothing are equal, unless a crash has left expired messages on one of them.
         if self.lists.before.config.has_ttls && among_others(shortfall, all) > shortfall / 4 {
-            return Some(Excuse::Expired);
+            return Some(Explanation::Expired);
         }
         match self.lists.before.config.retention {
-            Retention::Limits => self.is_purged(shortfall, all).then_some(Excuse::Purged),
+            Retention::Limits => self.is_purged(shortfall, all).then_some(Explanation::Purged),
             Retention::Interest | Retention::WorkQueue => {
-                self.is_acknowledged(!all.contains(&0)).then_some(Excuse::Acknowledged)
+                self.is_acknowledged(!all.contains(&0)).then_some(Explanation::Acknowledged)
             }
         }
     }
@@ -60,7 +60,7 @@ impl Pair<'_> {
         let gives_up = readers().any(|reader| reader.gives_up);
         // The floor of a consumer whose subjects have no messages stays behind. But its leader counts in its own
         // store, and so misses what that lacks.
-        let has_nothing = |reader: &&Reader| {
+        let has_nothing = |reader: &&ConsumerProgress| {
             let is_idle = |(leader, waiting)| waiting == 0 && (leader != self.peer || gives_up);
             reader.is_filtered && reader.waiting.is_some_and(is_idle)
         };
@@ -92,7 +92,7 @@ impl Pair<'_> {
     }
 
     /// A purge leaves a marker, so undoing it brings back no key. Each crash undoes other purges, whereas the
-    /// replicas that have lost nothing are equal. So a large shortfall is excused only if the others differ among
+    /// replicas that have lost nothing are equal. So a large shortfall is explained only if the others differ among
     /// themselves, by a part of it.
     fn is_purged(&self, shortfall: u64, all: &[u64]) -> bool {
         let (own, other) = self.latest();

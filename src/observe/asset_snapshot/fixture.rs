@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{AssetKey, Census, Envelope, Raftz, Reply, Sample, Scope, Target};
-use crate::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
-use crate::name::PeerId;
-use crate::stamp::Stamp;
+use super::{
+    ApiReply, AssetKey, AssetListReply, AssetSnapshot, RaftzSupport, Sample, SampleScope, TargetServer,
+};
+use crate::base::name::PeerId;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 
 /// Servers `s1`, `s2`, …. The first living member of each Raft group leads it.
 #[derive(Clone, Debug)]
-pub(crate) struct World {
+pub(crate) struct FakeCluster {
     pub(crate) now: Stamp,
     pub(crate) size: u8,
     pub(crate) dead: BTreeSet<u8>,
@@ -36,11 +38,11 @@ fn peer(server: u8) -> PeerId {
     PeerId::of_server(&format!("s{server}"))
 }
 
-fn answer<D: serde::de::DeserializeOwned>(target: &Target, data: &Value) -> Envelope<D> {
-    Envelope::read(json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes()).unwrap()
+fn answer<D: serde::de::DeserializeOwned>(target: &TargetServer, data: &Value) -> ApiReply<D> {
+    ApiReply::read(json!({"server": {"id": target.run}, "data": data}).to_string().as_bytes()).unwrap()
 }
 
-impl World {
+impl FakeCluster {
     pub(crate) fn new(size: u8, assets: &[(&str, &[u8])]) -> Self {
         let assets = assets.iter().map(|(name, members)| ((*name).to_owned(), members.to_vec())).collect();
         let (dead, mute, changes, restarts) = Default::default();
@@ -176,12 +178,12 @@ impl World {
         epoch.close(self.now, ended)
     }
 
-    fn list(&self, target: &Target) -> Result<Reply, String> {
+    fn list(&self, target: &TargetServer) -> Result<AssetListReply, String> {
         let server = self.answering().find(|server| peer(*server) == target.peer).ok_or("no reply")?;
-        Reply::read(self.reply(server).to_string().as_bytes())
+        AssetListReply::read(self.reply(server).to_string().as_bytes())
     }
 
-    pub(crate) fn sample(&self, scope: &Scope, targets: &[Target]) -> Sample {
+    pub(crate) fn sample(&self, scope: &SampleScope, targets: &[TargetServer]) -> Sample {
         let mut sample = Sample::default();
         for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
             sample.add(target, self.list(target));
@@ -189,25 +191,25 @@ impl World {
         sample
     }
 
-    pub(crate) fn census(&self, mut census: Census, targets: &[Target]) -> Census {
-        targets.iter().for_each(|target| census.add(target, self.list(target)));
-        for target in targets.iter().filter(|target| target.raftz() != Raftz::Absent) {
+    pub(crate) fn snapshot(&self, mut snapshot: AssetSnapshot, targets: &[TargetServer]) -> AssetSnapshot {
+        targets.iter().for_each(|target| snapshot.add(target, self.list(target)));
+        for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
             let groups =
                 self.voters.iter().flatten().map(|(name, size)| (name.clone(), json!({"size": size})));
             let reply = answer(target, &json!({"AKEY": groups.collect::<serde_json::Map<_, _>>()}));
             let reply = self.voters.as_ref().map(|_| vec![reply]).ok_or("no permission".to_owned());
-            census.add_voters(target, ["AKEY".into()], reply);
+            snapshot.add_voters(target, ["AKEY".into()], reply);
         }
-        census
+        snapshot
     }
 
     /// Answers `HEALTHZ` about these streams.
-    pub(crate) fn explain(&self, census: &mut Census, streams: Vec<(Target, AssetKey, bool)>) {
+    pub(crate) fn explain(&self, snapshot: &mut AssetSnapshot, streams: Vec<(TargetServer, AssetKey, bool)>) {
         for (target, key, is_replicated) in streams {
             if !self.refuses_healthz && target.health_request(&key, is_replicated).is_some() {
                 let code = if self.assets.contains_key(&*key.stream) { 503 } else { 404 };
                 let reply = answer(&target, &json!({"status_code": code, "error": "stream not found"}));
-                census.add_health(target.peer, key, reply);
+                snapshot.add_health(target.peer, key, reply);
             }
         }
     }

@@ -1,11 +1,11 @@
-//! Which servers a census asks, and what each of them can be asked without harm.
+//! Which servers are asked for a snapshot, and what each of them can be asked without harm.
 
 use serde_json::{Value, json};
 
 use super::AssetKey;
-use crate::name::{Name, PeerId};
-use crate::view::{Answer, GroupView, PeerView};
-use crate::wire::version;
+use crate::base::name::{Name, PeerId};
+use crate::observe::view::{Answer, GroupView, PeerView};
+use crate::observe::wire::version;
 
 /// The most that a list needs when it is compressed, in bytes: a reserve for large configurations, and each
 /// replica. With random names and ordinary configurations, 57 to 83 were measured.
@@ -13,7 +13,7 @@ const LIST_BYTES: (u64, u64) = (256 << 10, 200);
 
 /// How much the servers are asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Detail {
+pub(crate) enum ListDetail {
     /// Streams only, which costs a server a third or less.
     Streams,
     Consumers,
@@ -23,7 +23,7 @@ pub(crate) enum Detail {
 
 /// What `RAFTZ` is worth on a server. Before 2.15, a Raft group can keep a voter that `JSZ` does not list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Raftz {
+pub(crate) enum RaftzSupport {
     /// It keeps no such voters, but may have inherited them.
     Optional,
     /// It is older than 2.10.26.
@@ -33,7 +33,7 @@ pub(crate) enum Raftz {
 
 /// A server to ask.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct TargetServer {
     pub(crate) peer: PeerId,
     pub(crate) name: Name,
     /// The id of the run that must answer. Other servers may match the name, too.
@@ -45,7 +45,7 @@ pub(crate) struct Target {
     pub(crate) totals: Option<(u64, u64)>,
 }
 
-impl Target {
+impl TargetServer {
     /// Returns the members of a group that answer.
     pub(crate) fn all_of(group: &GroupView) -> Vec<Self> {
         let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member && !peer.outsider);
@@ -70,11 +70,11 @@ impl Target {
         usage.streams.get().zip(usage.consumers.get())
     }
 
-    pub(crate) fn raftz(&self) -> Raftz {
+    pub(crate) fn raftz(&self) -> RaftzSupport {
         match self.version {
-            Some(version) if version >= (2, 15, 0) => Raftz::Optional,
-            Some(version) if version < (2, 10, 26) => Raftz::Absent,
-            _ => Raftz::Needed,
+            Some(version) if version >= (2, 15, 0) => RaftzSupport::Optional,
+            Some(version) if version < (2, 10, 26) => RaftzSupport::Absent,
+            _ => RaftzSupport::Needed,
         }
     }
 
@@ -90,11 +90,11 @@ impl Target {
     }
 
     /// Returns the payload for `PING.JSZ`. The server's own subject would need another permission.
-    pub(crate) fn list_request(&self, detail: Detail) -> String {
+    pub(crate) fn list_request(&self, detail: ListDetail) -> String {
         self.addressed(json!({
             "streams": true,
-            "consumer": detail >= Detail::Consumers,
-            "config": detail == Detail::Configurations,
+            "consumer": detail >= ListDetail::Consumers,
+            "config": detail == ListDetail::Configurations,
             // It counts accounts, 1,024 by default. Paging loses some on 2.10.25.
             "limit": 1_000_000,
         }))
@@ -104,7 +104,7 @@ impl Target {
     pub(crate) fn sample_request(&self, account: Option<&str>) -> String {
         match account {
             Some(account) => self.addressed(json!({"account": account, "streams": true})),
-            None => self.list_request(Detail::Streams),
+            None => self.list_request(ListDetail::Streams),
         }
     }
 

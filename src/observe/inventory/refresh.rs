@@ -1,48 +1,53 @@
-//! A survey: from the last inventory and two censuses to the next inventory.
+//! A refresh of the inventory: from the last inventory and two snapshots to the next inventory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    BROKEN_AFTER, Backlog, ConsumersAhead, Continuity, Holder, Inventory, LOSS_SHOWN, Loss, LostStream,
-    Placement, Sequences,
+    BROKEN_AFTER, CatchUpBacklog, ConsumersAhead, Inventory, LOSS_SHOWN, LostStream, MessageLoss, Placement,
+    ProcessContinuity, ReplicaHost, StreamSequences,
 };
-use crate::name::{Name, PeerId};
-use crate::observe::census::{AccountNames, AssetKey, Census, Health, Raftz, Reporter, Target};
-use crate::observe::replication::{self, Change, Condition, Excuse, JudgedAsset, ReplicaState};
-use crate::stamp::{Stamp, between};
-use crate::view::GroupView;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::{Stamp, between};
+use crate::observe::asset_snapshot::{
+    AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
+};
+use crate::observe::replication::{self, AssetCondition, Change, Explanation, JudgedAsset, ReplicaState};
+use crate::observe::view::GroupView;
 
 /// An order to refresh the inventory of one group. It owns its input, so that another thread can do the work.
 #[derive(Clone, Debug)]
-pub(crate) struct Survey {
+pub(crate) struct InventoryRefresh {
     group: Name,
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<TargetServer>,
     /// The members that have no streams, and need not list them.
-    empty: Vec<(Target, Reporter)>,
+    empty: Vec<(TargetServer, ReportingServer)>,
     /// All members, if a leader's list shows them.
     members: Option<BTreeSet<PeerId>>,
     before: Inventory,
 }
 
-/// The result of a survey.
+/// The result of a refresh.
 #[derive(Debug)]
-pub(crate) struct Surveyed {
+pub(crate) struct RefreshResult {
     pub(crate) group: Name,
     pub(crate) inventory: Inventory,
     /// A sentence about each server that was asked in vain.
     pub(crate) failures: BTreeSet<String>,
 }
 
-impl Survey {
+impl InventoryRefresh {
     pub(crate) fn new(group: &GroupView, before: Option<&Inventory>) -> Self {
         let (empty, targets): (Vec<_>, Vec<_>) =
-            Target::all_of(group).into_iter().partition(|target| target.totals == Some((0, 0)));
-        let reporter = |target: Target| {
+            TargetServer::all_of(group).into_iter().partition(|target| target.totals == Some((0, 0)));
+        let reporter = |target: TargetServer| {
             let led = group.named_leaders.get(&target.name).is_some_and(Option::is_some);
             let (run, raftz) = (target.run.clone(), target.raftz());
-            (target, Reporter { run, totals: (0, 0), led, raftz, full: Default::default(), accounts: None })
+            (
+                target,
+                ReportingServer { run, totals: (0, 0), led, raftz, full: Default::default(), accounts: None },
+            )
         };
         let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);
         let members = group.peers.iter().filter(|peer| peer.member).map(|peer| peer.id);
@@ -55,56 +60,57 @@ impl Survey {
         }
     }
 
-    /// Begins a census, to which the replies of the targets are to be added.
-    pub(crate) fn begin(&self, now: Stamp) -> Census {
+    /// Begins a snapshot, to which the replies of the targets are to be added.
+    pub(crate) fn begin(&self, now: Stamp) -> AssetSnapshot {
         let servers = self.empty.iter().map(|(target, reporter)| (target.peer, reporter.clone()));
-        Census { servers: servers.collect(), ..Census::new(now) }
+        AssetSnapshot { servers: servers.collect(), ..AssetSnapshot::new(now) }
     }
 
     /// Returns how long a replica gets to reach what another one holds; one that needs longer is catching up.
     /// After a return that is brief, because the `resolved` event does not wait.
     pub(crate) fn allowance(&self) -> Duration {
-        let has_returned = |target: &Target| {
-            self.before.holders.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
+        let has_returned = |target: &TargetServer| {
+            self.before.hosts.contains_key(&target.peer) && !self.has_stayed(target.peer, &target.run)
         };
         Duration::from_millis(if self.targets.iter().any(has_returned) { 20 } else { 500 })
     }
 
     /// Returns the streams that did not come back with a server, each with that server and with whether it is
     /// replicated. Only `HEALTHZ` tells them from those that were deleted.
-    pub(crate) fn vanished(&self, census: &Census) -> Vec<(Target, AssetKey, bool)> {
+    pub(crate) fn vanished(&self, snapshot: &AssetSnapshot) -> Vec<(TargetServer, AssetKey, bool)> {
         let targets = || self.targets.iter().chain(self.empty.iter().map(|(target, _)| target));
-        let streams = self.unlisted(census).filter(|(key, _)| key.consumer.is_none());
+        let streams = self.unlisted(snapshot).filter(|(key, _)| key.consumer.is_none());
         let asked = streams.filter_map(|(key, Placement { members, condition, .. })| {
-            let answers = |it: &&Target| members.contains(&it.peer) && census.servers.contains_key(&it.peer);
+            let answers =
+                |it: &&TargetServer| members.contains(&it.peer) && snapshot.servers.contains_key(&it.peer);
             Some((targets().find(answers)?.clone(), key, members.len() > 1 || condition.unassigned > 0))
         });
         asked.collect()
     }
 
-    /// Returns the new inventory. `later` is a second census if the first left doubts, and else the first again.
-    pub(crate) fn finish(self, census: &Census, later: &Census) -> Surveyed {
-        let mut draft = Draft::new(&self, census);
-        replication::judge(census, later).for_each(|asset| draft.add_listed(&asset, later));
+    /// Returns the new inventory. `later` is a second snapshot if the first left doubts, and else the first again.
+    pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
+        let mut draft = InventoryBuilder::new(&self, snapshot);
+        replication::judge(snapshot, later).for_each(|asset| draft.add_listed(&asset, later));
         let mut kept = BTreeSet::new();
         let (streams, consumers): (Vec<_>, Vec<_>) =
-            self.unlisted(census).partition(|(key, _)| key.consumer.is_none());
+            self.unlisted(snapshot).partition(|(key, _)| key.consumer.is_none());
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
             kept.extend(draft.add_unlisted_stream(&key, placement).then_some(key));
         }
         draft.lose_what_is_gone();
         // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
         for (key, placement) in consumers {
-            let would_list = |peer| census.servers.get(peer).is_some_and(|server| server.led);
+            let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.led);
             let is_hidden =
-                census.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
+                snapshot.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
             if is_hidden || kept.contains(&key.stream()) {
                 draft.add_unlisted(key, placement);
             }
         }
         let inventory = draft.finish(later);
-        let failures = census.failures.iter().chain(&later.failures).cloned().collect();
-        Surveyed { group: self.group, inventory, failures }
+        let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
+        RefreshResult { group: self.group, inventory, failures }
     }
 
     fn is_member(&self, peer: &PeerId) -> bool {
@@ -113,79 +119,82 @@ impl Survey {
 
     /// Whether a server has been running and online since it last listed its assets.
     fn has_stayed(&self, peer: PeerId, run: &Name) -> bool {
-        self.before.holders.get(&peer).is_some_and(|holder| holder.run.as_ref() == Some(run))
+        self.before.hosts.get(&peer).is_some_and(|host| host.run.as_ref() == Some(run))
     }
 
-    /// Returns the remembered assets that the census lacks, except those that a server gave up while it ran.
-    fn unlisted<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
+    /// Returns the remembered assets that the snapshot lacks, except those that a server gave up while it ran.
+    fn unlisted<'a>(
+        &'a self,
+        snapshot: &'a AssetSnapshot,
+    ) -> impl Iterator<Item = (AssetKey, &'a Placement)> {
         let undecided = self.before.placements.iter().filter(|Placement { members, condition, .. }| {
             let would_list = |peer: &PeerId| {
-                census.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
+                snapshot.servers.get(peer).is_some_and(|server| self.has_stayed(*peer, &server.run))
                     && condition.flaws.get(peer) != Some(&ReplicaState::Missing)
             };
             members.iter().any(|peer| self.is_member(peer)) && !members.iter().any(would_list)
         });
         let keys = undecided.flat_map(|placement| placement.keys().map(move |key| (key, placement)));
-        keys.filter(|(key, _)| !census.assets.contains_key(key))
+        keys.filter(|(key, _)| !snapshot.assets.contains_key(key))
     }
 }
 
 /// An inventory that is being made.
-struct Draft<'a> {
-    survey: &'a Survey,
-    census: &'a Census,
+struct InventoryBuilder<'a> {
+    refresh: &'a InventoryRefresh,
+    snapshot: &'a AssetSnapshot,
     now_ns: i64,
     /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
     /// The earlier condition of each asset that had a replica which could not write, or a lasting hole.
-    failed: BTreeMap<AssetKey, &'a Condition>,
-    placements: BTreeMap<(BTreeSet<PeerId>, Condition, Option<i64>), Placement>,
+    failed: BTreeMap<AssetKey, &'a AssetCondition>,
+    placements: BTreeMap<(BTreeSet<PeerId>, AssetCondition, Option<i64>), Placement>,
     accounts: AccountNames,
-    backlogs: BTreeMap<PeerId, Backlog>,
-    sequences: Sequences,
+    backlogs: BTreeMap<PeerId, CatchUpBacklog>,
+    sequences: StreamSequences,
     ahead: ConsumersAhead,
     /// Whether all servers have restarted since the streams were last accounted for.
     is_after_full_restart: bool,
     /// The streams that did not survive that, and whether it is still open for others.
     gone: Vec<(AssetKey, BTreeSet<PeerId>)>,
     awaits_streams: bool,
-    loss: Loss,
+    loss: MessageLoss,
     in_doubt: BTreeSet<PeerId>,
     youngest_empty: Option<Duration>,
     voters_unchecked: bool,
 }
 
-impl<'a> Draft<'a> {
-    fn new(survey: &'a Survey, census: &'a Census) -> Self {
-        let now_ns = census.began.wall_ns();
-        let is_calm = census.servers.iter().all(|(peer, server)| survey.has_stayed(*peer, &server.run));
+impl<'a> InventoryBuilder<'a> {
+    fn new(refresh: &'a InventoryRefresh, snapshot: &'a AssetSnapshot) -> Self {
+        let now_ns = snapshot.began.wall_ns();
+        let is_calm = snapshot.servers.iter().all(|(peer, server)| refresh.has_stayed(*peer, &server.run));
         let lasting =
-            survey.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
+            refresh.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
         let has_failed = |it: &&Placement| {
-            let has_lasted = is_calm && survey.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
+            let has_lasted = is_calm && refresh.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
             it.condition
                 .flaws
                 .values()
                 .any(|state| state.cannot_write() || (has_lasted && *state == ReplicaState::Holes))
         };
-        let failed = survey.before.placements.iter().filter(has_failed);
+        let failed = refresh.before.placements.iter().filter(has_failed);
         Self {
             failed: failed.flat_map(|it| it.keys().map(move |key| (key, &it.condition))).collect(),
-            survey,
-            census,
+            refresh,
+            snapshot,
             now_ns,
             unhealthy: unhealthy.collect(),
             placements: BTreeMap::new(),
-            accounts: census.accounts.clone(),
+            accounts: snapshot.accounts.clone(),
             backlogs: BTreeMap::new(),
-            sequences: Sequences::default(),
+            sequences: StreamSequences::default(),
             ahead: ConsumersAhead::default(),
-            is_after_full_restart: survey.before.continuity.is_broken(census),
+            is_after_full_restart: refresh.before.continuity.is_broken(snapshot),
             gone: Vec::new(),
-            awaits_streams: census.servers.values().any(|server| !server.led),
-            loss: Loss { found_ns: now_ns, ..Loss::default() },
+            awaits_streams: snapshot.servers.values().any(|server| !server.led),
+            loss: MessageLoss { found_ns: now_ns, ..MessageLoss::default() },
             in_doubt: BTreeSet::new(),
             youngest_empty: None,
             voters_unchecked: false,
@@ -199,23 +208,23 @@ impl<'a> Draft<'a> {
             .map_or(self.now_ns, |(since_ns, _)| *since_ns)
     }
 
-    fn place(&mut self, key: AssetKey, members: BTreeSet<PeerId>, condition: Condition) {
+    fn place(&mut self, key: AssetKey, members: BTreeSet<PeerId>, condition: AssetCondition) {
         let since_ns = (!condition.is_healthy()).then(|| self.since_ns(&key, condition.is_broken()));
         self.placements.entry((members, condition, since_ns)).or_default().add(key);
     }
 
     fn lose<'p>(&mut self, stream: LostStream, members: impl Iterator<Item = &'p PeerId>) {
-        let runs = members.filter_map(|peer| Some(self.census.servers.get(peer)?.run.clone()));
+        let runs = members.filter_map(|peer| Some(self.snapshot.servers.get(peer)?.run.clone()));
         self.loss.add(stream, runs);
     }
 
     /// A replica that could not write stays so until its server restarts, or a reply shows otherwise.
-    fn condition(&self, asset: &JudgedAsset<'_>) -> Condition {
-        let mut condition = Condition::of(asset);
+    fn condition(&self, asset: &JudgedAsset<'_>) -> AssetCondition {
+        let mut condition = AssetCondition::of(asset);
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
         // Lists that show nothing either way do not show that a hole is gone.
         let holed = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
-        for (peer, state) in holed.filter(|_| asset.excuse == Some(Excuse::Traffic)) {
+        for (peer, state) in holed.filter(|_| asset.explanation == Some(Explanation::Traffic)) {
             if asset.replicas.contains_key(peer) {
                 condition.flaws.entry(*peer).or_insert(*state);
             }
@@ -226,9 +235,9 @@ impl<'a> Draft<'a> {
             .filter(|(peer, state)| state.cannot_write() && asset.replicas.contains_key(peer));
         for (peer, state) in failed {
             let has_restarted =
-                self.census.servers.get(peer).is_some_and(|it| !self.survey.has_stayed(*peer, &it.run));
+                self.snapshot.servers.get(peer).is_some_and(|it| !self.refresh.has_stayed(*peer, &it.run));
             if !has_restarted
-                && !self.census.has_checked(*peer, asset.key)
+                && !self.snapshot.has_checked(*peer, asset.key)
                 && !condition.errors.contains_key(peer)
             {
                 condition.flaws.insert(*peer, *state);
@@ -239,7 +248,7 @@ impl<'a> Draft<'a> {
     }
 
     fn lose_what_is_gone(&mut self) {
-        if self.survey.before.continuity.explains(self.gone.len()) {
+        if self.refresh.before.continuity.explains(self.gone.len()) {
             return;
         }
         for (key, members) in std::mem::take(&mut self.gone) {
@@ -249,10 +258,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Looks for signs that a listed stream has lost messages.
-    fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &Census) {
-        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.survey.before;
+    fn look_for_loss(&mut self, stream: &JudgedAsset<'_>, later: &AssetSnapshot) {
+        let Inventory { sequences, consumers_ahead, continuity, losses, .. } = &self.refresh.before;
         let earlier = self.sequences.follow(stream, sequences);
-        let delivered = self.ahead.follow(stream, [self.census, later], consumers_ahead);
+        let delivered = self.ahead.follow(stream, [self.snapshot, later], consumers_ahead);
         if let Some(highest) = earlier.max(delivered) {
             let lost = LostStream::new(stream.key, &self.accounts, Some((highest, stream.sequence)));
             if earlier.is_some() || !losses.iter().any(|loss| loss.names(&lost.label)) {
@@ -271,16 +280,16 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &Census) {
+    fn add_listed(&mut self, asset: &JudgedAsset<'_>, later: &AssetSnapshot) {
         self.place(asset.key.clone(), asset.replicas.keys().copied().collect(), self.condition(asset));
         if asset.change == Some(Change::Created) {
-            return self.sequences.keep(asset.key, &self.survey.before.sequences);
+            return self.sequences.keep(asset.key, &self.refresh.before.sequences);
         }
-        self.voters_unchecked |= asset.uncounted != Raftz::Optional;
+        self.voters_unchecked |= asset.uncounted != RaftzSupport::Optional;
         if asset.key.consumer.is_some() {
             return;
         }
-        Backlog::add(&mut self.backlogs, asset, self.now_ns);
+        CatchUpBacklog::add(&mut self.backlogs, asset, self.now_ns);
         self.look_for_loss(asset, later);
         let age = (asset.sequence == 0).then(|| between(asset.created_ns, asset.listed_ns));
         self.youngest_empty = self.youngest_empty.into_iter().chain(age).min();
@@ -288,15 +297,15 @@ impl<'a> Draft<'a> {
 
     /// Adds a stream that no server lists, unless it is gone. Returns whether it was added.
     fn add_unlisted_stream(&mut self, key: &AssetKey, placement: &Placement) -> bool {
-        if let Some(name) = self.survey.before.accounts.get(&key.account) {
+        if let Some(name) = self.refresh.before.accounts.get(&key.account) {
             self.accounts.entry(key.account.clone()).or_insert_with(|| name.clone());
         }
         let Placement { members, .. } = placement;
         let all_know =
-            members.iter().all(|peer| self.census.servers.get(peer).is_some_and(|server| server.led));
-        match members.iter().find_map(|peer| self.census.health.get(&(key.clone(), *peer))) {
-            Some(Health::Unassigned) => {
-                if self.is_after_full_restart && self.survey.before.continuity.has_watched(members) {
+            members.iter().all(|peer| self.snapshot.servers.get(peer).is_some_and(|server| server.led));
+        match members.iter().find_map(|peer| self.snapshot.health.get(&(key.clone(), *peer))) {
+            Some(UnlistedStreamHealth::Unassigned) => {
+                if self.is_after_full_restart && self.refresh.before.continuity.has_watched(members) {
                     self.gone.push((key.clone(), members.clone()));
                 }
                 return false;
@@ -306,49 +315,49 @@ impl<'a> Draft<'a> {
                 self.lose(LostStream::new(key, &self.accounts, None), members.iter());
                 return false;
             }
-            Some(Health::Assigned(_)) | None => {}
+            Some(UnlistedStreamHealth::Assigned(_)) | None => {}
         }
-        self.sequences.keep(key, &self.survey.before.sequences);
-        self.ahead.keep(key, &self.survey.before.consumers_ahead);
-        self.awaits_streams |= members.iter().any(|peer| self.census.servers.contains_key(peer));
+        self.sequences.keep(key, &self.refresh.before.sequences);
+        self.ahead.keep(key, &self.refresh.before.consumers_ahead);
+        self.awaits_streams |= members.iter().any(|peer| self.snapshot.servers.contains_key(peer));
         self.add_unlisted(key.clone(), placement);
         true
     }
 
     fn add_unlisted(&mut self, key: AssetKey, Placement { members, condition, .. }: &Placement) {
-        let answering = members.iter().filter(|peer| self.census.servers.contains_key(peer));
+        let answering = members.iter().filter(|peer| self.snapshot.servers.contains_key(peer));
         let flaws = answering.map(|peer| (*peer, ReplicaState::Missing)).collect();
         self.place(
             key,
             members.clone(),
-            Condition { flaws, errors: BTreeMap::new(), leaderless: false, ..condition.clone() },
+            AssetCondition { flaws, errors: BTreeMap::new(), leaderless: false, ..condition.clone() },
         );
     }
 
-    fn finish(mut self, later: &Census) -> Inventory {
-        let (before, taken_ns) = (&self.survey.before, self.now_ns);
-        let mut holders = before.holders.clone();
-        holders.retain(|peer, _| self.survey.is_member(peer));
-        for (peer, reporter) in &self.census.servers {
+    fn finish(mut self, later: &AssetSnapshot) -> Inventory {
+        let (before, taken_ns) = (&self.refresh.before, self.now_ns);
+        let mut hosts = before.hosts.clone();
+        hosts.retain(|peer, _| self.refresh.is_member(peer));
+        for (peer, reporter) in &self.snapshot.servers {
             let run = later.servers.get(peer).map(|reporter| reporter.run.clone());
-            let earlier = holders.remove(peer).filter(|holder| holder.run == run).and_then(|old| old.backlog);
+            let earlier = hosts.remove(peer).filter(|host| host.run == run).and_then(|old| old.backlog);
             let backlog =
                 self.backlogs.remove(peer).map(|backlog| Arc::new(backlog.after(earlier.as_deref())));
             let totals = reporter.totals;
             let had_broken =
                 self.placements.keys().any(|(members, it, _)| it.is_broken() && members.contains(peer));
-            holders.insert(
+            hosts.insert(
                 *peer,
-                Holder { listed_ns: taken_ns, run, totals, outdated: false, backlog, had_broken },
+                ReplicaHost { listed_ns: taken_ns, run, totals, outdated: false, backlog, had_broken },
             );
         }
         let placements = self.placements.into_iter();
         let recent = before.losses.iter().filter(|loss| between(loss.found_ns, taken_ns) < LOSS_SHOWN);
         let is_undecided =
-            self.census.servers.is_empty() || (self.is_after_full_restart && self.awaits_streams);
+            self.snapshot.servers.is_empty() || (self.is_after_full_restart && self.awaits_streams);
         Inventory {
             taken_ns,
-            holders,
+            hosts,
             placements: placements
                 .map(|((members, condition, since_ns), assets)| Placement {
                     members,
@@ -360,14 +369,18 @@ impl<'a> Draft<'a> {
             accounts: Arc::new(self.accounts),
             voters_unchecked: self.voters_unchecked,
             health_unchecked: self
-                .census
+                .snapshot
                 .faults
                 .unchecked()
                 .map(|(peer, why)| (peer, why.to_owned()))
                 .collect(),
             suspects_loss: self.sequences.are_in_doubt() || self.ahead.are_in_doubt(),
             consumers_ahead: Arc::new(self.ahead),
-            continuity: if is_undecided { before.continuity.clone() } else { Continuity::of(self.census) },
+            continuity: if is_undecided {
+                before.continuity.clone()
+            } else {
+                ProcessContinuity::of(self.snapshot)
+            },
             sequences: Arc::new(self.sequences),
             losses: recent.cloned().chain((self.loss.streams > 0).then_some(self.loss)).collect(),
             in_doubt: self.in_doubt,

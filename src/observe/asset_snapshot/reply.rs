@@ -1,4 +1,4 @@
-//! The replies of a census: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it says
+//! The replies of a snapshot: one server's list of its assets (`JSZ`), its Raft groups (`RAFTZ`), and what it says
 //! about one stream (`HEALTHZ`).
 //!
 //! Unlike [`crate::wire`], this refuses a reply with any flaw: a list with a gap could make a stop look safe.
@@ -11,10 +11,11 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{
-    Asset, AssetKey, Census, Config, Counts, Full, Health, Reader, Replica, Reporter, Retention, Row, Target,
+    Asset, AssetKey, AssetSnapshot, ConsumerProgress, ListedReplica, ReachedLimits, Replica, ReplicaCounts,
+    ReportingServer, Retention, StreamSettings, TargetServer, UnlistedStreamHealth,
 };
-use crate::name::{Name, PeerId, parser_error, printable, shortened};
-use crate::stamp::parse_wall_ns;
+use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
+use crate::base::stamp::parse_wall_ns;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
@@ -25,17 +26,17 @@ const EPHEMERAL_MAX_NS: i64 = 3_600_000_000_000;
 
 /// A decoded reply.
 #[derive(Deserialize)]
-pub(crate) struct Envelope<D> {
+pub(crate) struct ApiReply<D> {
     server: Server,
     #[serde(alias = "statsz")]
     data: Option<D>,
     error: Option<ApiError>,
 }
 
-pub(crate) type Reply = Envelope<List>;
+pub(crate) type AssetListReply = ApiReply<AssetList>;
 /// The Raft groups by account and name.
-pub(crate) type RaftReply = Envelope<BTreeMap<String, BTreeMap<Box<str>, RaftGroup>>>;
-pub(crate) type HealthReply = Envelope<HealthStatus>;
+pub(crate) type RaftReply = ApiReply<BTreeMap<String, BTreeMap<Box<str>, RaftGroup>>>;
+pub(crate) type HealthReply = ApiReply<HealthStatus>;
 
 #[derive(Deserialize)]
 struct Server {
@@ -49,7 +50,7 @@ struct ApiError {
 }
 
 #[derive(Deserialize)]
-pub(crate) struct List {
+pub(crate) struct AssetList {
     now: Option<Box<str>>,
     streams: u64,
     consumers: u64,
@@ -176,7 +177,7 @@ struct Position {
 struct Cluster {
     leader: Option<String>,
     raft_group: Option<Box<str>>,
-    replicas: Box<[Row]>,
+    replicas: Box<[ListedReplica]>,
     desired: Option<IgnoredAny>,
 }
 
@@ -205,7 +206,7 @@ struct Gateway {
     name: Name,
 }
 
-impl<D: DeserializeOwned> Envelope<D> {
+impl<D: DeserializeOwned> ApiReply<D> {
     /// Decodes a reply while it is read, so that its text is never in memory as a whole.
     pub(crate) fn read(json: impl Read) -> Result<Self, String> {
         let mut limited = json.take(BYTES_MAX);
@@ -225,21 +226,21 @@ impl<D: DeserializeOwned> Envelope<D> {
     }
 }
 
-impl Envelope<Gateways> {
+impl ApiReply<Gateways> {
     pub(crate) fn has_gateway_to(&self, cluster: &Name) -> bool {
         self.data.iter().flat_map(|data| &data.gateways).any(|gateway| gateway.name == *cluster)
     }
 }
 
-impl Reply {
+impl AssetListReply {
     /// Returns the counts of the listed streams that have other replicas.
-    pub(super) fn into_counts(self) -> Result<Vec<(AssetKey, Counts)>, String> {
+    pub(super) fn into_counts(self) -> Result<Vec<(AssetKey, ReplicaCounts)>, String> {
         let of_account = |Account { id, stream_detail, .. }| {
             let replicated = stream_detail.into_iter().filter(|stream| !stream.cluster.replicas.is_empty());
             replicated.map(move |Stream { name, state, .. }| {
                 let State { first_seq: first, last_seq: last, messages, num_subjects: subjects, .. } = state;
                 let key = AssetKey { account: id.clone(), stream: name, consumer: None };
-                (key, Counts { first, last, messages, subjects })
+                (key, ReplicaCounts { first, last, messages, subjects })
             })
         };
         Ok(self.into_data()?.account_details.into_iter().flat_map(of_account).collect())
@@ -263,7 +264,7 @@ impl ConsumerConfig {
     }
 }
 
-impl Reader {
+impl ConsumerProgress {
     fn add(&mut self, server: PeerId, consumer: &Consumer) {
         self.ack_floor = self.ack_floor.max(consumer.ack_floor.stream_seq);
         if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
@@ -282,13 +283,16 @@ impl Reader {
     }
 }
 
-impl List {
-    fn full(&self) -> Full {
-        let Some(Limits { max_storage, max_memory }) = self.config else { return Full::default() };
+impl AssetList {
+    fn full(&self) -> ReachedLimits {
+        let Some(Limits { max_storage, max_memory }) = self.config else { return ReachedLimits::default() };
         let has_reached = |used: Option<u64>, limit: Option<i64>| {
             used.zip(limit).is_some_and(|(used, limit)| limit > 0 && used >= limit.unsigned_abs())
         };
-        Full { files: has_reached(self.storage, max_storage), memory: has_reached(self.memory, max_memory) }
+        ReachedLimits {
+            files: has_reached(self.storage, max_storage),
+            memory: has_reached(self.memory, max_memory),
+        }
     }
 
     fn whole(self) -> Result<Self, String> {
@@ -302,16 +306,16 @@ impl List {
     }
 }
 
-impl Census {
+impl AssetSnapshot {
     /// Adds the list of a server, or the reason why there is none.
-    pub(crate) fn add(&mut self, target: &Target, reply: Result<Reply, String>) {
-        let list = match reply.and_then(Reply::into_data).and_then(List::whole) {
+    pub(crate) fn add(&mut self, target: &TargetServer, reply: Result<AssetListReply, String>) {
+        let list = match reply.and_then(AssetListReply::into_data).and_then(AssetList::whole) {
             Ok(list) => list,
             Err(why) => {
                 return self.failures.push(format!("{} did not list its streams: {why}", target.name));
             }
         };
-        let reporter = Reporter {
+        let reporter = ReportingServer {
             run: target.run.clone(),
             totals: (list.streams, list.consumers),
             full: list.full(),
@@ -331,7 +335,7 @@ impl Census {
         }
     }
 
-    fn add_stream(&mut self, target: &Target, account: Arc<str>, stream: Stream, now_ns: i64) {
+    fn add_stream(&mut self, target: &TargetServer, account: Arc<str>, stream: Stream, now_ns: i64) {
         let Stream { name, created, cluster, config, state, consumer_detail } = stream;
         let (server, key) = (target.peer, AssetKey { account, stream: name, consumer: None });
         let configured = config.as_ref().map_or(0, |config| config.num_replicas);
@@ -380,7 +384,7 @@ impl Census {
     /// Adds the replies to `RAFTZ` about these accounts, or the reason why there are none.
     pub(crate) fn add_voters(
         &mut self,
-        target: &Target,
+        target: &TargetServer,
         accounts: impl IntoIterator<Item = Arc<str>>,
         replies: Result<Vec<RaftReply>, String>,
     ) {
@@ -405,7 +409,11 @@ impl Census {
     pub(crate) fn add_health(&mut self, server: PeerId, stream: AssetKey, reply: HealthReply) {
         let Ok(HealthStatus { status_code, error }) = reply.into_data() else { return };
         let error = error.map(|error| printable(&shortened(&error, 300)).into_owned());
-        let health = if status_code == 404 { Health::Unassigned } else { Health::Assigned(error) };
+        let health = if status_code == 404 {
+            UnlistedStreamHealth::Unassigned
+        } else {
+            UnlistedStreamHealth::Assigned(error)
+        };
         self.health.insert((stream, server), health);
     }
 }
@@ -414,7 +422,7 @@ fn wall_ns(text: Option<&str>) -> i64 {
     text.and_then(parse_wall_ns).unwrap_or(0)
 }
 
-impl Config {
+impl StreamSettings {
     fn add(&mut self, config: &StreamConfig, state: &State, now_ns: i64) {
         let age_ns = || now_ns.saturating_sub(wall_ns(state.first_ts.as_deref()));
         self.replicas = self.replicas.max(config.num_replicas);

@@ -19,7 +19,7 @@ const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
 
 /// Why a group was not heard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Gap {
+enum SilenceReason {
     /// It was not asked.
     #[default]
     BetweenEpochs,
@@ -32,16 +32,16 @@ enum Gap {
 
 /// A time in which no member of a group was heard, and after which only new runs were.
 #[derive(Clone, Debug)]
-pub(crate) struct Blackout {
+pub(crate) struct TotalOutage {
     /// The last answer before it.
     pub(crate) since: Stamp,
     /// The first answer after it.
     pub(crate) until: Stamp,
-    pub(crate) facts: BlackoutFacts,
+    pub(crate) facts: TotalOutageFacts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BlackoutFacts {
+pub(crate) struct TotalOutageFacts {
     /// False if the servers may as well have restarted one after the other.
     pub(crate) is_certain: bool,
     /// Whether a watcher asked all the time.
@@ -50,12 +50,12 @@ pub(crate) struct BlackoutFacts {
     pub(crate) restarted: BTreeSet<PeerId>,
     /// The earlier runs of the others.
     awaited: BTreeMap<PeerId, Name>,
-    pub(crate) stage: Stage,
+    pub(crate) stage: OutageStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub(crate) enum OutageStage {
     /// An earlier run may still answer.
     Possible,
     Confirmed,
@@ -65,81 +65,86 @@ pub(crate) enum Stage {
 
 /// What is saved of a group, beside the runs of its members. Times are ages in milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct SavedBlackout {
+pub(super) struct SavedTotalOutage {
     /// Absent if the group answered the last epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unheard_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    blackout: Option<(u64, u64, BlackoutFacts)>,
+    #[serde(rename = "blackout", default, skip_serializing_if = "Option::is_none")]
+    total_outage: Option<(u64, u64, TotalOutageFacts)>,
 }
 
-impl SavedBlackout {
+impl SavedTotalOutage {
     /// Returns everything but its times.
-    pub(super) fn facts(&self) -> (bool, Option<&BlackoutFacts>) {
-        (self.unheard_ms.is_some(), self.blackout.as_ref().map(|(.., facts)| facts))
+    pub(super) fn facts(&self) -> (bool, Option<&TotalOutageFacts>) {
+        (self.unheard_ms.is_some(), self.total_outage.as_ref().map(|(.., facts)| facts))
     }
 }
 
 /// What a watcher knew of a group when it saved its runs.
-pub(super) struct Recollection<'a> {
-    pub(super) saved: &'a SavedBlackout,
+pub(super) struct SavedGroupState<'a> {
+    pub(super) saved: &'a SavedTotalOutage,
     pub(super) runs: BTreeMap<PeerId, Name>,
     pub(super) times: HistoryTimes,
     pub(super) was_stopped: bool,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Group {
+struct GroupOutages {
     /// The last run of each member.
     runs: BTreeMap<PeerId, Name>,
     heard: Option<Stamp>,
-    gap: Gap,
-    last: Option<Blackout>,
+    gap: SilenceReason,
+    last: Option<TotalOutage>,
 }
 
-/// The last blackout of each group, by key.
+/// The last total outage of each group, by key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Blackouts(BTreeMap<Name, Group>);
+pub(crate) struct TotalOutages(BTreeMap<Name, GroupOutages>);
 
-impl Blackouts {
+impl TotalOutages {
     /// Takes in a view.
     pub(super) fn update(&mut self, view: &ClusterView) {
         for group in &view.groups {
             self.0.entry(group.key.clone()).or_default().follow(group, view);
         }
         // A group that was only recalled is in no view before it answers.
-        let is_recalled = |group: &Group| matches!(group.gap, Gap::WatcherDied | Gap::WatcherStopped);
+        let is_recalled = |group: &GroupOutages| {
+            matches!(group.gap, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
+        };
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, group| is_recalled(group) || view.group(key).is_some());
         }
     }
 
-    pub(crate) fn last(&self, group: &Name) -> Option<&Blackout> {
+    pub(crate) fn last(&self, group: &Name) -> Option<&TotalOutage> {
         self.0.get(group)?.last.as_ref()
     }
 
-    /// Records that the alert about the confirmed blackout of a group is open.
+    /// Records that the alert about the confirmed total outage of a group is open.
     pub(crate) fn mark_reported(&mut self, group: &Name) {
         let last = self.0.get_mut(group).and_then(|group| group.last.as_mut());
-        if let Some(last) = last.filter(|last| last.facts.stage == Stage::Confirmed) {
-            last.facts.stage = Stage::Reported;
+        if let Some(last) = last.filter(|last| last.facts.stage == OutageStage::Confirmed) {
+            last.facts.stage = OutageStage::Reported;
         }
     }
 
-    pub(super) fn save(&self, group: &Name, now: Stamp) -> SavedBlackout {
-        let Some(group) = self.0.get(group) else { return SavedBlackout::default() };
+    pub(super) fn save(&self, group: &Name, now: Stamp) -> SavedTotalOutage {
+        let Some(group) = self.0.get(group) else { return SavedTotalOutage::default() };
         let age = |at| millis(now.since(at));
-        SavedBlackout {
-            unheard_ms: group.heard.filter(|_| group.gap != Gap::BetweenEpochs).map(age),
-            blackout: group.last.as_ref().map(|last| (age(last.since), age(last.until), last.facts.clone())),
+        SavedTotalOutage {
+            unheard_ms: group.heard.filter(|_| group.gap != SilenceReason::BetweenEpochs).map(age),
+            total_outage: group
+                .last
+                .as_ref()
+                .map(|last| (age(last.since), age(last.until), last.facts.clone())),
         }
     }
 
     /// Continues with what an earlier run of this watcher, or the active watcher, knew.
-    pub(super) fn recall(&mut self, key: &Name, recollection: Recollection<'_>) {
-        let Recollection { saved, runs, times, was_stopped } = recollection;
+    pub(super) fn recall(&mut self, key: &Name, recollection: SavedGroupState<'_>) {
+        let SavedGroupState { saved, runs, times, was_stopped } = recollection;
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
-        let last = saved.blackout.clone().map(|(since, until, facts)| Blackout {
+        let last = saved.total_outage.clone().map(|(since, until, facts)| TotalOutage {
             since: times.ago(since),
             until: times.ago(until),
             facts,
@@ -147,9 +152,9 @@ impl Blackouts {
         let group = self.0.entry(key.clone()).or_default();
         let is_newer = group.heard.is_none_or(|own| heard > own);
         let stays = group.last.as_ref().is_some_and(|own| match own.facts.stage {
-            Stage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
-            // If the other watcher has seen the new runs and found no blackout, only we were away.
-            Stage::Possible | Stage::Confirmed => {
+            OutageStage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
+            // If the other watcher has seen the new runs and found no total outage, only we were away.
+            OutageStage::Possible | OutageStage::Confirmed => {
                 !own.facts.restarted.iter().any(|peer| runs.get(peer) == group.runs.get(peer))
             }
         });
@@ -157,64 +162,73 @@ impl Blackouts {
             group.last = last;
         }
         if is_newer {
-            group.gap = if was_stopped { Gap::WatcherStopped } else { Gap::WatcherDied };
+            group.gap = if was_stopped { SilenceReason::WatcherStopped } else { SilenceReason::WatcherDied };
             (group.runs, group.heard) = (runs, Some(heard));
         }
     }
 }
 
-impl Group {
+impl GroupOutages {
     fn follow(&mut self, group: &GroupView, view: &ClusterView) {
         let answers = |peer: &&PeerView| peer.answer != Answer::None && !peer.server_id.is_empty();
         let answering = || group.peers.iter().filter(answers);
         if answering().next().is_none() {
             self.gap = match self.gap {
-                Gap::BetweenEpochs | Gap::OnlyThisGroup if view.epoch.informative => Gap::OnlyThisGroup,
-                Gap::BetweenEpochs | Gap::OnlyThisGroup => Gap::NoServerAnswered,
-                Gap::NoServerAnswered | Gap::WatcherDied | Gap::WatcherStopped => self.gap,
+                SilenceReason::BetweenEpochs | SilenceReason::OnlyThisGroup if view.epoch.informative => {
+                    SilenceReason::OnlyThisGroup
+                }
+                SilenceReason::BetweenEpochs | SilenceReason::OnlyThisGroup => {
+                    SilenceReason::NoServerAnswered
+                }
+                SilenceReason::NoServerAnswered
+                | SilenceReason::WatcherDied
+                | SilenceReason::WatcherStopped => self.gap,
             };
             return;
         }
         let now = view.epoch.closed;
         let is_new = |peer: &PeerView| self.runs.get(&peer.id).map(|run| *run != peer.server_id);
         let are_new = || answering().filter_map(is_new);
-        let is_pending = self.last.as_ref().is_some_and(|last| last.facts.stage != Stage::Reported);
+        let is_pending = self.last.as_ref().is_some_and(|last| last.facts.stage != OutageStage::Reported);
         if !is_pending && are_new().next().is_some() && are_new().all(|is_new| is_new) {
-            self.last = self.possible_blackout(group, now).or(self.last.take());
+            self.last = self.possible_total_outage(group, now).or(self.last.take());
         }
-        if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == Stage::Possible) {
+        if let Some(last) = self.last.as_mut().filter(|last| last.facts.stage == OutageStage::Possible) {
             // One server knows no leader for a moment in a rolling restart, too.
             let is_telling = !group.quorum_gone() || now.since(last.until) >= ROLLING_RESTART_MIN;
             last.facts.is_certain |= is_telling && !group.led && !group.followed;
         }
-        self.last
-            .take_if(|last| last.facts.stage == Stage::Possible && !last.facts.follow(group, answering()));
+        self.last.take_if(|last| {
+            last.facts.stage == OutageStage::Possible && !last.facts.follow(group, answering())
+        });
         if group.led {
             self.runs.retain(|id, _| group.peer(*id).is_some());
         }
         self.runs.extend(answering().map(|peer| (peer.id, peer.server_id.clone())));
-        (self.heard, self.gap) = (Some(now), Gap::BetweenEpochs);
+        (self.heard, self.gap) = (Some(now), SilenceReason::BetweenEpochs);
     }
 
-    fn possible_blackout(&self, group: &GroupView, until: Stamp) -> Option<Blackout> {
+    fn possible_total_outage(&self, group: &GroupView, until: Stamp) -> Option<TotalOutage> {
         let since = self.heard?;
         let is_certain = until.since(since) < ROLLING_RESTART_MIN;
         // Two epochs may be days apart if somebody asks by hand.
-        if self.gap == Gap::OnlyThisGroup || (self.gap == Gap::BetweenEpochs && group.led && !is_certain) {
+        if self.gap == SilenceReason::OnlyThisGroup
+            || (self.gap == SilenceReason::BetweenEpochs && group.led && !is_certain)
+        {
             return None;
         }
-        let facts = BlackoutFacts {
+        let facts = TotalOutageFacts {
             is_certain,
-            was_watched: self.gap == Gap::NoServerAnswered,
+            was_watched: self.gap == SilenceReason::NoServerAnswered,
             restarted: BTreeSet::new(),
             awaited: self.runs.clone(),
-            stage: Stage::Possible,
+            stage: OutageStage::Possible,
         };
-        Some(Blackout { since, until, facts })
+        Some(TotalOutage { since, until, facts })
     }
 }
 
-impl BlackoutFacts {
+impl TotalOutageFacts {
     /// Takes in the members that answer. Returns false if one of them has run all the time.
     fn follow<'a>(&mut self, group: &GroupView, answering: impl Iterator<Item = &'a PeerView>) -> bool {
         for peer in answering {
@@ -228,7 +242,7 @@ impl BlackoutFacts {
         let is_down = |id: &PeerId| group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online);
         let are_enough = group.quorum.is_some_and(|quorum| self.restarted.len() as u64 >= quorum);
         if are_enough && self.awaited.keys().all(is_down) {
-            (self.stage, self.awaited) = (Stage::Confirmed, BTreeMap::new());
+            (self.stage, self.awaited) = (OutageStage::Confirmed, BTreeMap::new());
         }
         true
     }

@@ -16,11 +16,12 @@ use tokio::time::{sleep, timeout};
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
-use super::request::Request;
-use crate::diagnosis::Question;
-use crate::name::{Name, bytes};
-use crate::observe::census::{
-    AssetKey, Census, Detail, Envelope, Gateways, Raftz, Reply, Sample, Scope, Target,
+use super::request::OpenRequest;
+use crate::base::name::{Name, bytes};
+use crate::decide::diagnosis::Question;
+use crate::observe::asset_snapshot::{
+    ApiReply, AssetKey, AssetListReply, AssetSnapshot, Gateways, ListDetail, RaftzSupport, Sample,
+    SampleScope, TargetServer,
 };
 use crate::observe::replication::sample_wanted;
 
@@ -36,7 +37,7 @@ const STREAM_BYTES: u64 = 1_000;
 const UNCOMPRESSED_MAX: u64 = 8;
 
 /// Runs work that grows with the number of assets on another thread.
-pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -45,50 +46,55 @@ pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// Adds the lists of these servers to a census. Each reply may take as long as `patience`.
+/// Adds the lists of these servers to a snapshot. Each reply may take as long as `reply_timeout`.
 pub(crate) async fn take(
     link: &mut Link,
-    mut census: Census,
-    targets: &[Target],
-    detail: Detail,
-    patience: Duration,
-) -> Census {
+    mut snapshot: AssetSnapshot,
+    targets: &[TargetServer],
+    detail: ListDetail,
+    reply_timeout: Duration,
+) -> AssetSnapshot {
     for target in targets {
-        let reply = list(link, target, detail, patience).await;
+        let reply = list(link, target, detail, reply_timeout).await;
         let target = target.clone();
-        census = aside(move || {
-            census.add(&target, reply);
-            census
+        snapshot = run_blocking(move || {
+            snapshot.add(&target, reply);
+            snapshot
         })
         .await;
     }
-    census
+    snapshot
 }
 
-/// Adds the samples that the comparison of the replicas needs to the later census.
+/// Adds the samples that the comparison of the replicas needs to the later snapshot.
 pub(crate) async fn compare(
     link: &mut Link,
-    mut both: [Census; 2],
-    targets: &[Target],
-    patience: Duration,
-) -> [Census; 2] {
+    mut both: [AssetSnapshot; 2],
+    targets: &[TargetServer],
+    reply_timeout: Duration,
+) -> [AssetSnapshot; 2] {
     let mut taken = None;
     loop {
         let wanted;
-        (wanted, both) = aside(move || {
+        (wanted, both) = run_blocking(move || {
             taken.into_iter().for_each(|sample| both[1].add_sample(sample));
             (sample_wanted(&both[0], &both[1]), both)
         })
         .await;
         let Some(scope) = wanted else { return both };
-        taken = Some(sample(link, &scope, targets, patience).await);
+        taken = Some(sample(link, &scope, targets, reply_timeout).await);
     }
 }
 
 /// Asks servers that have just listed their assets for the counts of their streams, all at the same moment. Each
 /// gets a request of its own: one for all would also be answered from behind leaf links, which a reply can cut.
-pub(crate) async fn sample(link: &mut Link, scope: &Scope, targets: &[Target], patience: Duration) -> Sample {
-    let targets: Vec<&Target> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
+pub(crate) async fn sample(
+    link: &mut Link,
+    scope: &SampleScope,
+    targets: &[TargetServer],
+    reply_timeout: Duration,
+) -> Sample {
+    let targets: Vec<&TargetServer> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
     let (client, mut sample) = (link.client.clone(), Sample::default());
     sleep(SAMPLE_PAUSE).await;
     for account in scope.requests() {
@@ -96,7 +102,7 @@ pub(crate) async fn sample(link: &mut Link, scope: &Scope, targets: &[Target], p
         let gzip = account.is_none() || needs_gzip(link, &targets);
         let asked = targets
             .iter()
-            .map(|it| ask(&client, PING_JSZ, it.sample_request(account), &it.run, gzip, patience));
+            .map(|it| ask(&client, PING_JSZ, it.sample_request(account), &it.run, gzip, reply_timeout));
         let replies = tokio::select! {
             biased;
             replies = join_all(asked) => replies,
@@ -111,43 +117,43 @@ pub(crate) async fn sample(link: &mut Link, scope: &Scope, targets: &[Target], p
     sample
 }
 
-/// Adds the sizes of the Raft groups to a census. The first failure ends that, since the next is likely the same.
+/// Adds the sizes of the Raft groups to a snapshot. The first failure ends that, since the next is likely the same.
 pub(crate) async fn count_voters(
     link: &mut Link,
-    census: &mut Census,
-    targets: &[Target],
-    patience: Duration,
+    snapshot: &mut AssetSnapshot,
+    targets: &[TargetServer],
+    reply_timeout: Duration,
 ) {
-    for target in targets.iter().filter(|target| target.raftz() != Raftz::Absent) {
-        if census.raftz_failure.is_some() || !census.failures.is_empty() {
+    for target in targets.iter().filter(|target| target.raftz() != RaftzSupport::Absent) {
+        if snapshot.raftz_failure.is_some() || !snapshot.failures.is_empty() {
             return;
         }
-        let accounts = census.replicated_accounts(target.peer);
+        let accounts = snapshot.replicated_accounts(target.peer);
         let payloads = accounts.iter().map(|account| target.voters_request(account)).collect();
-        let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, patience).await;
-        census.add_voters(target, accounts, replies);
+        let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
+        snapshot.add_voters(target, accounts, replies);
     }
 }
 
 /// Adds the Raft groups of a server's system account, which the empty name stands for.
 pub(crate) async fn add_system_groups(
     link: &mut Link,
-    census: &mut Census,
-    target: &Target,
-    patience: Duration,
+    snapshot: &mut AssetSnapshot,
+    target: &TargetServer,
+    reply_timeout: Duration,
 ) {
     let payloads = vec![target.voters_request("")];
-    let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, patience).await;
-    census.add_voters(target, ["".into()], replies);
+    let replies = ask_all(link, &Question::Raft.subject(), payloads, &target.run, reply_timeout).await;
+    snapshot.add_voters(target, ["".into()], replies);
 }
 
 /// Adds what servers say about streams that they do not list, where they can be asked without harm. Each stream
 /// comes with whether it is replicated.
 pub(crate) async fn explain(
     link: &mut Link,
-    census: &mut Census,
-    streams: Vec<(Target, AssetKey, bool)>,
-    patience: Duration,
+    snapshot: &mut AssetSnapshot,
+    streams: Vec<(TargetServer, AssetKey, bool)>,
+    reply_timeout: Duration,
 ) {
     let mut by_server = BTreeMap::<_, Vec<_>>::new();
     for (target, key, is_replicated) in streams {
@@ -156,21 +162,27 @@ pub(crate) async fn explain(
     }
     for ((peer, run), streams) in by_server {
         let (keys, payloads): (Vec<_>, Vec<_>) = streams.into_iter().take(HEALTH_MAX).unzip();
-        let replies = ask_all(link, &Question::Health(run.clone()).subject(), payloads, &run, patience).await;
+        let replies =
+            ask_all(link, &Question::Health(run.clone()).subject(), payloads, &run, reply_timeout).await;
         for (key, reply) in keys.into_iter().zip(replies.unwrap_or_default()) {
-            census.add_health(peer, key, reply);
+            snapshot.add_health(peer, key, reply);
         }
     }
 }
 
 /// A server closes a leaf link over which a message above its `max_payload` arrives. Routes and gateways have no
 /// such limit (nats-server, `server/leafnode.go`).
-async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Duration) -> Result<Reply, String> {
+async fn list(
+    link: &mut Link,
+    target: &TargetServer,
+    detail: ListDetail,
+    reply_timeout: Duration,
+) -> Result<AssetListReply, String> {
     let own = link.client.server_info();
     if !is_near(link, target) && target.may_exceed(own.max_payload) {
         let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
         let run = Name::new(&own.server_id);
-        let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, patience);
+        let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
         if !asked.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
             return Err(format!(
                 "it was not asked, because a reply above max_payload ({}) would cut a leaf link on the way: \
@@ -179,12 +191,13 @@ async fn list(link: &mut Link, target: &Target, detail: Detail, patience: Durati
             ));
         }
     }
-    let replies = ask_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, patience).await?;
+    let replies =
+        ask_all(link, PING_JSZ, vec![target.list_request(detail)], &target.run, reply_timeout).await?;
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
 }
 
 /// Whether the lists of the streams of these servers must be compressed. That more than doubles a server's cost.
-fn needs_gzip(link: &Link, targets: &[&Target]) -> bool {
+fn needs_gzip(link: &Link, targets: &[&TargetServer]) -> bool {
     let streams = targets.iter().map(|target| target.totals.map_or(u64::MAX, |(streams, _)| streams));
     let size = streams.fold(0, u64::saturating_add).saturating_mul(STREAM_BYTES);
     size > UNCOMPRESSED_MAX.saturating_mul(link.client.server_info().max_payload as u64)
@@ -192,7 +205,7 @@ fn needs_gzip(link: &Link, targets: &[&Target]) -> bool {
 }
 
 /// Whether a server is in the cluster that we are connected to.
-fn is_near(link: &Link, target: &Target) -> bool {
+fn is_near(link: &Link, target: &TargetServer) -> bool {
     let own = link.client.server_info();
     own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster)
@@ -204,11 +217,12 @@ async fn ask_all<D: DeserializeOwned + Send + 'static>(
     subject: &str,
     payloads: Vec<String>,
     run: &Name,
-    patience: Duration,
-) -> Result<Vec<Envelope<D>>, String> {
+    reply_timeout: Duration,
+) -> Result<Vec<ApiReply<D>>, String> {
     while link.events.try_recv().is_ok() {}
     let client = link.client.clone();
-    let asked = stream::iter(payloads).map(|payload| ask(&client, subject, payload, run, true, patience));
+    let asked =
+        stream::iter(payloads).map(|payload| ask(&client, subject, payload, run, true, reply_timeout));
     let replies = asked.buffered(AT_ONCE).try_collect();
     // The refusal of an earlier request may still be on its way.
     let concerns_us = |refused: &str| refused == subject || !refused.starts_with("$SYS.");
@@ -225,23 +239,23 @@ async fn ask<D: DeserializeOwned + Send + 'static>(
     payload: String,
     run: &Name,
     gzip: bool,
-    patience: Duration,
-) -> Result<Envelope<D>, String> {
+    reply_timeout: Duration,
+) -> Result<ApiReply<D>, String> {
     let mut headers = HeaderMap::new();
     headers.insert("Accept-Encoding", "gzip");
-    let request = Request { headers: gzip.then_some(headers), ..Request::new(subject, payload) };
+    let request = OpenRequest { headers: gzip.then_some(headers), ..OpenRequest::new(subject, payload) };
     let reply = async {
         let mut replies = request.send(client).await?;
         loop {
             let message = replies.next().await.ok_or("nobody takes the request")?;
-            let reply = aside(move || decode::<D>(&message)).await?;
+            let reply = run_blocking(move || decode::<D>(&message)).await?;
             if reply.is_from(run) {
                 return Ok(reply);
             }
         }
     };
-    let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(patience)));
-    timeout(patience, reply).await.unwrap_or_else(late)
+    let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(reply_timeout)));
+    timeout(reply_timeout, reply).await.unwrap_or_else(late)
 }
 
 /// Returns, with the reason, once the connection shows that no reply will come.
@@ -259,11 +273,11 @@ pub(super) async fn broken(link: &mut Link, concerns_us: impl Fn(&str) -> bool) 
     }
 }
 
-fn decode<D: DeserializeOwned>(message: &Message) -> Result<Envelope<D>, String> {
+fn decode<D: DeserializeOwned>(message: &Message) -> Result<ApiReply<D>, String> {
     let encoding = message.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
     if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
-        Envelope::read(GzDecoder::new(&*message.payload))
+        ApiReply::read(GzDecoder::new(&*message.payload))
     } else {
-        Envelope::read(&*message.payload)
+        ApiReply::read(&*message.payload)
     }
 }

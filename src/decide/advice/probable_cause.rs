@@ -1,4 +1,4 @@
-//! Chooses the advice for a judgement: by its situation, and by what servers answered to further questions.
+//! Chooses the advice for a check result: by its probable cause, and by what servers answered to further questions.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use super::store::{
 use super::{Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say};
 use crate::base::code;
 use crate::base::name::Name;
-use crate::decide::check::{self, CauseKind, Finding, Impact, Judgement, Situation, Verdict};
+use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
 
-/// What is known besides the judgement itself.
+/// What is known besides the check result itself.
 #[derive(Clone, Copy)]
-pub(crate) struct Circumstances<'a> {
+pub(crate) struct AdviceContext<'a> {
     pub(crate) view: &'a ClusterView,
     pub(crate) group: &'a GroupView,
     /// The findings of the epoch, or at least those about the group.
@@ -27,65 +27,65 @@ pub(crate) struct Circumstances<'a> {
 }
 
 /// Returns what to do about a fault or a suspicion.
-pub(crate) fn for_judgement(judgement: &Judgement, around: Circumstances<'_>) -> Vec<Advice> {
-    let situation = judgement.situation.unwrap_or(Situation::Plain(CauseKind::Unknown));
-    let peer = judgement.peer.and_then(|id| around.group.peer(id));
+pub(crate) fn for_check_result(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<Advice> {
+    let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
+    let peer = check_result.peer.and_then(|id| around.group.peer(id));
     let name = peer.map(PeerView::label).unwrap_or_default();
     // What a peer says about itself comes first.
     let is_diagnosed =
         around.diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
     let by_cause = || match peer {
-        Some(peer) => of_peer(situation.kind(), peer, around),
-        None => of_group(situation.kind(), around),
+        Some(peer) => of_peer(probable_cause.kind(), peer, around),
+        None => of_group(probable_cause.kind(), around),
     };
-    match situation {
-        Situation::MemoryFilling => for_full_memory(&name),
-        Situation::LeaderDisputed => for_disagreement(),
-        Situation::StreamsLost => for_lost_streams(),
-        Situation::AssetsBroken => for_broken_assets(),
-        Situation::ReplicasCannotWrite => for_stopped_replicas(),
-        Situation::WatcherImpaired => vec![
+    match probable_cause {
+        ProbableCause::MemoryFilling => for_full_memory(&name),
+        ProbableCause::LeaderDisputed => for_disagreement(),
+        ProbableCause::StreamsLost => for_lost_streams(),
+        ProbableCause::AssetsBroken => for_broken_assets(),
+        ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
+        ProbableCause::WatcherImpaired => vec![
             say("run `metawatch doctor` on the host of the watcher, with the same flags"),
             say("do not restart the watcher before that works: it may be unable to connect again"),
         ],
-        Situation::MessagesLost => for_lost_messages(),
-        Situation::AllWereDown => for_blackout(),
-        Situation::StopsBlocked => vec![
+        ProbableCause::MessagesLost => for_lost_messages(),
+        ProbableCause::AllWereDown => for_total_outage(),
+        ProbableCause::StopsBlocked => vec![
             ask("list what blocks, and mend it", "ok-to-stop --any"),
             say("if a restart is the cure, restart only the faulty server, by hand"),
         ],
-        Situation::CannotWrite => for_write_error(&name),
-        Situation::WithoutRoutes => for_lost_routes(&name),
+        ProbableCause::CannotWrite => for_write_error(&name),
+        ProbableCause::WithoutRoutes => for_lost_routes(&name),
         // Its own "not current" would advise to wait, but the leader has waited long enough.
-        Situation::CutOffFromLeader if judgement.verdict == Verdict::Fault || !is_diagnosed => {
+        ProbableCause::CutOffFromLeader if check_result.verdict == Verdict::Fault || !is_diagnosed => {
             for_lost_contact(&name)
         }
         _ if is_diagnosed => by_cause(),
-        Situation::CrashLoop => for_crash_loop(),
-        Situation::LameDuck => for_lame_duck(&name),
-        Situation::RouteMissing => for_missing_route(),
-        Situation::OutOfSight | Situation::Plain(CauseKind::HiddenFromUs)
+        ProbableCause::CrashLoop => for_crash_loop(),
+        ProbableCause::LameDuck => for_lame_duck(&name),
+        ProbableCause::RouteMissing => for_missing_route(),
+        ProbableCause::OutOfSight | ProbableCause::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && around.group.authority.is_none() =>
         {
             check_own_routes().into()
         }
-        Situation::MajorityUnreachable | Situation::Plain(CauseKind::TooFewMembers) => {
+        ProbableCause::MajorityUnreachable | ProbableCause::Plain(CauseKind::TooFewMembers) => {
             beside_a_cut(around.group, by_cause())
         }
-        Situation::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
-        Situation::Busy => vec![
+        ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
+        ProbableCause::Busy => vec![
             say(format!("check the load of {name}, and its log for slow consumers on routes")),
             say(format!("if it is idle, check the network between {name} and metawatch's server")),
         ],
-        Situation::ListDisputed => {
+        ProbableCause::ListDisputed => {
             vec![say("find out who else answers under the name of the leader"), list()]
         }
-        Situation::Plain(_)
-        | Situation::CutOffFromLeader
-        | Situation::OutOfSight
-        | Situation::Overloaded
-        | Situation::GroupOutOfSight
-        | Situation::LeaderOverloaded => by_cause(),
+        ProbableCause::Plain(_)
+        | ProbableCause::CutOffFromLeader
+        | ProbableCause::OutOfSight
+        | ProbableCause::Overloaded
+        | ProbableCause::GroupOutOfSight
+        | ProbableCause::LeaderOverloaded => by_cause(),
     }
 }
 
@@ -97,7 +97,7 @@ fn for_write_error(name: &str) -> Vec<Advice> {
              memory streams"
         )),
         // No public cause leads a reader to this part of the runbook.
-        ask("read the runbook", &format!("explain {} {}", code::META_001, Situation::CANNOT_WRITE)),
+        ask("read the runbook", &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE)),
     ]
 }
 
@@ -151,7 +151,7 @@ fn for_missing_route() -> Vec<Advice> {
     ]
 }
 
-fn for_blackout() -> Vec<Advice> {
+fn for_total_outage() -> Vec<Advice> {
     vec![
         say("find out what stopped them all: read the end of their previous logs, and those of their hosts"),
         say(
@@ -171,8 +171,8 @@ fn for_crash_loop() -> Vec<Advice> {
     ]
 }
 
-fn of_peer(cause: CauseKind, peer: &PeerView, around: Circumstances<'_>) -> Vec<Advice> {
-    let Circumstances { view, group, impact, diagnosis, losses, .. } = around;
+fn of_peer(cause: CauseKind, peer: &PeerView, around: AdviceContext<'_>) -> Vec<Advice> {
+    let AdviceContext { view, group, impact, diagnosis, losses, .. } = around;
     let answers = |peer: &&PeerView| peer.answer == Answer::Member;
     let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
     let others = view.answering_groups > usize::from(group.answering > 0);
@@ -187,11 +187,11 @@ fn of_peer(cause: CauseKind, peer: &PeerView, around: Circumstances<'_>) -> Vec<
             || group.unagreed_removal.as_ref().is_some_and(|held| held.lacks.contains(&peer.id)),
         diagnosis,
     };
-    peer::advise(cause, &peer::Case { peer: &case, losses })
+    peer::advise(cause, &peer::PeerAdviceInput { peer: &case, losses })
 }
 
-fn of_group(cause: CauseKind, around: Circumstances<'_>) -> Vec<Advice> {
-    let Circumstances { view, group, findings, diagnosis, .. } = around;
+fn of_group(cause: CauseKind, around: AdviceContext<'_>) -> Vec<Advice> {
+    let AdviceContext { view, group, findings, diagnosis, .. } = around;
     let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());
     let down = down.filter_map(|other| other.peer.and_then(|id| group.peer(id)));
     let down =

@@ -2,14 +2,14 @@
 
 /// The first and the last sequence of a replica, and its numbers of messages and subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::observe) struct Counts {
+pub(in crate::observe) struct ReplicaCounts {
     pub(in crate::observe) first: u64,
     pub(in crate::observe) last: u64,
     pub(in crate::observe) messages: u64,
     pub(in crate::observe) subjects: u64,
 }
 
-impl Counts {
+impl ReplicaCounts {
     /// Returns how many of its sequences have no message any more. That never falls on a sound replica.
     pub(in crate::observe) fn removed(self) -> u64 {
         self.last.saturating_sub(self.messages)

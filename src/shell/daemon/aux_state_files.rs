@@ -1,4 +1,4 @@
-//! Saves each annex in a file of its own beside the state file, so that damage to one costs nothing else.
+//! Saves each auxiliary state in a file of its own beside the state file, so that damage to one costs nothing else.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
-use crate::shell::state_file::{Persistent, StateFile, StateLocation, StateWriter};
-use crate::watcher::daemon::{Annex, AnnexContents, Input};
+use crate::shell::files::state_file::{Persistent, StateFile, StateLocation, StateWriter};
+use crate::watcher::daemon::{AuxState, AuxStateContents, Input};
 
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
@@ -22,34 +22,35 @@ impl Persistent for Content {
 }
 
 /// The threads that write the files.
-pub(super) struct AnnexFiles {
-    writers: BTreeMap<Annex, StateWriter<Content>>,
+pub(super) struct AuxStateFiles {
+    writers: BTreeMap<AuxState, StateWriter<Content>>,
     results: mpsc::Receiver<Input>,
 }
 
-impl AnnexFiles {
+impl AuxStateFiles {
     /// Opens the files beside this state file, and returns their contents, too.
-    pub(super) fn open(state: Option<&Path>) -> (Self, AnnexContents) {
+    pub(super) fn open(state: Option<&Path>) -> (Self, AuxStateContents) {
         // Each file has one write at a time, so the channel has room.
-        let (report, results) = mpsc::channel(Annex::ALL.len());
-        let open = |annex: Annex| {
+        let (report, results) = mpsc::channel(AuxState::ALL.len());
+        let open = |aux_state: AuxState| {
             let mut path = state?.as_os_str().to_owned();
-            path.push(format!(".{}", annex.name()));
+            path.push(format!(".{}", aux_state.name()));
             let (file, held) = StateFile::open(&StateLocation::IfPossible(path.into())).ok()??;
             let report = report.clone();
             let writer =
-                file.into_writer(move |saved| drop(report.try_send(Input::AnnexSaved(annex, saved))));
-            let writer = writer.inspect_err(|why| tracing::warn!("cannot save the {}: {why}", annex.name()));
-            Some(((annex, writer.ok()?), (annex, held.map(|Content(content)| content))))
+                file.into_writer(move |saved| drop(report.try_send(Input::AuxStateSaved(aux_state, saved))));
+            let writer =
+                writer.inspect_err(|why| tracing::warn!("cannot save the {}: {why}", aux_state.name()));
+            Some(((aux_state, writer.ok()?), (aux_state, held.map(|Content(content)| content))))
         };
-        let (writers, contents) = Annex::ALL.into_iter().filter_map(open).unzip();
+        let (writers, contents) = AuxState::ALL.into_iter().filter_map(open).unzip();
         (Self { writers, results }, contents)
     }
 
     /// Starts a write. If that is not possible, returns its result at once.
-    pub(super) fn save(&self, annex: Annex, content: Arc<RawValue>) -> Option<Input> {
-        let started = self.writers.get(&annex).is_some_and(|writer| writer.save(Content(content)));
-        (!started).then(|| Input::AnnexSaved(annex, Err("its thread has ended".to_owned())))
+    pub(super) fn save(&self, aux_state: AuxState, content: Arc<RawValue>) -> Option<Input> {
+        let started = self.writers.get(&aux_state).is_some_and(|writer| writer.save(Content(content)));
+        (!started).then(|| Input::AuxStateSaved(aux_state, Err("its thread has ended".to_owned())))
     }
 
     /// Returns the result of the next write; `None` if there are no files.

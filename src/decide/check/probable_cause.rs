@@ -6,7 +6,7 @@ use crate::observe::view::{Answer, PeerView};
 
 /// The most likely explanation of a fault or a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Situation {
+pub(crate) enum ProbableCause {
     /// The public cause says it all.
     Plain(CauseKind),
     /// The peer answers, but contradicting lists came under the leader's name.
@@ -57,7 +57,7 @@ pub(crate) enum Situation {
     StopsBlocked,
 }
 
-impl Situation {
+impl ProbableCause {
     /// The name of the rule, and of the part in the runbook, for a peer that cannot write. No released cause fits.
     pub(crate) const CANNOT_WRITE: &str = "cannot_write";
 
@@ -93,7 +93,8 @@ impl Situation {
         if self == Self::CannotWrite { Self::CANNOT_WRITE.to_owned() } else { self.kind().to_string() }
     }
 
-    /// Returns the situation of an offline peer of which only the public cause is known, as from another watcher.
+    /// Returns the probable cause of an offline peer of which only the public cause is known, as from another
+    /// watcher.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have one meaning")]
     pub(crate) fn of_reported(kind: CauseKind, peer: &PeerView) -> Self {
         match kind {
@@ -106,7 +107,7 @@ impl Situation {
     }
 }
 
-impl From<CauseKind> for Situation {
+impl From<CauseKind> for ProbableCause {
     fn from(kind: CauseKind) -> Self {
         Self::Plain(kind)
     }

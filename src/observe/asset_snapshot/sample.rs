@@ -3,30 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{AssetKey, Census, Counts, Reply, Target};
-use crate::name::PeerId;
+use super::{AssetKey, AssetListReply, AssetSnapshot, ReplicaCounts, TargetServer};
+use crate::base::name::PeerId;
 
 /// Each request makes a server read all its streams, so with more accounts one request for all is cheaper.
 const ACCOUNTS_MAX: usize = 4;
 
 /// What a sample must cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Scope {
+pub(crate) struct SampleScope {
     pub(crate) servers: BTreeSet<PeerId>,
     pub(crate) accounts: BTreeSet<Arc<str>>,
 }
 
-/// The replies to the requests of one [`Scope`].
+/// The replies to the requests of one [`SampleScope`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sample {
-    streams: BTreeMap<AssetKey, Moment>,
+    streams: BTreeMap<AssetKey, SampledCounts>,
     failures: BTreeMap<PeerId, String>,
 }
 
 /// The counts of the replicas of one stream in one sample.
-pub(in crate::observe) type Moment = Vec<(PeerId, Counts)>;
+pub(in crate::observe) type SampledCounts = Vec<(PeerId, ReplicaCounts)>;
 
-impl Scope {
+impl SampleScope {
     /// Returns the account of each request; `None` stands for all.
     pub(crate) fn requests(&self) -> Vec<Option<&str>> {
         if self.accounts.len() > ACCOUNTS_MAX {
@@ -38,8 +38,8 @@ impl Scope {
 
 impl Sample {
     /// Adds a reply of a server, or the reason why there is none.
-    pub(crate) fn add(&mut self, target: &Target, reply: Result<Reply, String>) {
-        match reply.and_then(Reply::into_counts) {
+    pub(crate) fn add(&mut self, target: &TargetServer, reply: Result<AssetListReply, String>) {
+        match reply.and_then(AssetListReply::into_counts) {
             Ok(streams) => {
                 for (key, counts) in streams {
                     self.streams.entry(key).or_default().push((target.peer, counts));
@@ -52,8 +52,8 @@ impl Sample {
     }
 }
 
-impl Census {
-    /// Adds a sample that was taken after this census. A server that failed in it has not listed its assets.
+impl AssetSnapshot {
+    /// Adds a sample that was taken after this snapshot. A server that failed in it has not listed its assets.
     pub(crate) fn add_sample(&mut self, Sample { streams, failures }: Sample) {
         self.samples += 1;
         for (key, moment) in streams.into_iter().filter(|(_, moment)| moment.len() > 1) {

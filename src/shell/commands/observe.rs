@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::place::Place;
+use super::invocation::Invocation;
 use super::runtime::block_on;
 use super::settings::{instance, monitor, one_shot_settings};
 use crate::base::rules::Rules;
@@ -15,19 +15,20 @@ use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
-use crate::pipeline::{Outcome, Settings, Step};
-use crate::present::assets::Assets;
+use crate::pipeline::{EpochResult, Settings, Step};
+use crate::present::assets::AssetOverview;
 use crate::present::report::CheckReport;
 use crate::present::report::settled::SETTLED;
 use crate::publish::event::PREFIX;
 use crate::shell::cli::{RuleFlags, values};
 use crate::shell::failure::Failure;
+use crate::shell::files::offline;
 use crate::shell::nats::ask_watcher::NoAnswer;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::Roamer;
+use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::inventory;
-use crate::shell::one_shot::{self, Looked, ObserveUntil, Observed};
-use crate::shell::{offline, report};
+use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
+use crate::shell::terminal::report;
 
 /// How long the streams and consumers may take.
 const ASSETS_WITHIN: Duration = Duration::from_secs(4);
@@ -60,17 +61,17 @@ impl AssetFlags {
 /// Asks what is affected and what still catches up, in the time that is `left`. What is broken on running servers
 /// becomes a finding, so that no verdict is OK above a stream that is down.
 pub(super) fn assets(
-    seen: &mut Observed,
+    seen: &mut FullObservation,
     flags: &AssetFlags,
     connection: Option<&ConnectConfig>,
     left: impl Fn() -> Option<Duration>,
-) -> Result<(Assets, Inventories), Failure> {
+) -> Result<(AssetOverview, Inventories), Failure> {
     let within = |limit: Duration| left().map_or(limit, |left| left.min(limit));
     let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| left() != Some(Duration::ZERO))
     else {
         return Ok(Default::default());
     };
-    let Outcome { step: Step { view, findings, checks, .. }, judgements, .. } = &mut seen.outcome;
+    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } = &mut seen.outcome;
     let is_chosen = checks.iter().any(|check| check.code == ASSETS_BROKEN.code);
     let broken = |group: &GroupView, inventories: &Inventories| {
         let inventory = inventories.get(&group.key).filter(|_| is_chosen)?;
@@ -90,15 +91,15 @@ pub(super) fn assets(
     let faults: Vec<_> = view.groups.iter().filter_map(|group| broken(group, &inventories)).collect();
     for fault in faults {
         findings.insert(findings.partition_point(|it| it.group <= fault.group), fault.finding.clone());
-        Arc::make_mut(judgements).insert(fault);
+        Arc::make_mut(check_results).insert(fault);
     }
     let reports = impact::reports(&inventories, view, findings, &seen.alerts, true);
-    Ok((Assets::new(&reports, view), inventories))
+    Ok((AssetOverview::new(&reports, view), inventories))
 }
 
 /// How long to look.
 #[derive(Clone, Copy)]
-pub(super) enum Depth {
+pub(super) enum PollDepth {
     /// One epoch.
     Once,
     /// Until every verdict is final, or until the deadline.
@@ -107,7 +108,7 @@ pub(super) enum Depth {
 
 /// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
 pub(super) fn adopt_causes(
-    outcome: &mut Outcome,
+    outcome: &mut EpochResult,
     asked: Result<Vec<OpenAlert>, NoAnswer>,
     groups: &[String],
     rules: &Rules,
@@ -122,7 +123,7 @@ pub(super) fn adopt_causes(
     alerts
 }
 
-/// Adds the connection of the look to the commands that a report suggests.
+/// Adds the connection of the observation to the commands that a report suggests.
 pub(super) fn with_connection(
     report: CheckReport,
     connection: Option<&ConnectConfig>,
@@ -139,26 +140,26 @@ pub(super) fn with_connection(
 pub(super) fn observe_and_then(
     path: Option<&Path>,
     flags: &RuleFlags,
-    place: &Place<'_>,
-    depth: Depth,
-    then: impl AsyncFnOnce(&Roamer, &Step),
-) -> Result<(Observed, Option<ConnectConfig>), Failure> {
+    invocation: &Invocation<'_>,
+    depth: PollDepth,
+    then: impl AsyncFnOnce(&FailoverHandle, &Step),
+) -> Result<(FullObservation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
-        let settings = ending_at_once(one_shot_settings(flags, monitor(place.name(), "file")));
+        let settings = ending_at_once(one_shot_settings(flags, monitor(invocation.name(), "file")));
         return offline::read(path, settings, &mut report::warn).map(|seen| (seen, None));
     }
-    let config = place.config()?;
+    let config = invocation.config()?;
     let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));
     let mut progress = |message: &str| {
-        if !place.quiet {
+        if !invocation.quiet {
             report::note(message);
         }
     };
     let (how, deadline) = match depth {
-        Depth::Once => (ObserveUntil::Once, None),
-        Depth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
+        PollDepth::Once => (ObserveUntil::Once, None),
+        PollDepth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
-    let Looked { mut seen, pipeline, connection, .. } = block_on(async {
+    let ObservationResult { mut seen, pipeline, connection, .. } = block_on(async {
         let looked = one_shot::observe_within(&config, settings, how, deadline).await?;
         if let Some(link) = &looked.link {
             then(link, &looked.seen.outcome.step).await;

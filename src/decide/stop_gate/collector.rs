@@ -6,22 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::Stop;
-use super::assets::Assets;
-use super::evidence::{Evidence, Watcher};
-use super::lists::{Lists, Round};
+use super::StopRequest;
+use super::assets::AssetDecision;
+use super::decision::LAST_POLL_AGE_MAX;
+use super::evidence::{GateEvidence, WatcherAnswer};
+use super::lists::{GroupSnapshots, SnapshotRound};
 use super::members::{has_announced_its_stop, may_miss_a_distant_member, members};
-use super::routes::{Connection, Routes, heartbeat_request, pairs};
-use super::ruling::LAST_POLL_AGE_MAX;
+use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
-use crate::observe::census::{AssetKey, Census, Detail, Scope, Target};
+use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, ListDetail, SampleScope, TargetServer};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::replication;
 use crate::observe::view::{self, Answer, ClusterView, GroupView, History, PeerView};
 
-/// The time from the start of one census to the next: a little more than a Raft heartbeat, so that the meta
+/// The time from the start of one snapshot to the next: a little more than a Raft heartbeat, so that the meta
 /// leader hears every running server in it.
 pub(crate) const APART: Duration = Duration::from_millis(1_100);
 /// The least time between the two, in which a distant follower gets what the last server has listed.
@@ -39,43 +39,43 @@ const REPEATS_MAX: usize = 2;
 
 /// What the gate wants next. The replies go into the value that the request lends.
 #[derive(Debug)]
-pub(crate) enum Request<'a> {
+pub(crate) enum GateRequest<'a> {
     /// Nothing until this time.
     Wait(Stamp),
     /// One epoch.
     Epoch(&'a mut Polls),
     /// The list of each of these servers.
-    Lists(&'a mut Census, &'a [Target], Detail),
+    Lists(&'a mut AssetSnapshot, &'a [TargetServer], ListDetail),
     /// Their Raft groups.
-    Voters(&'a mut Census, &'a [Target]),
+    Voters(&'a mut AssetSnapshot, &'a [TargetServer]),
     /// Their health checks.
-    Health(&'a mut Census, &'a [Target]),
+    Health(&'a mut AssetSnapshot, &'a [TargetServer]),
     /// The Raft groups of one server's system account.
-    SystemGroups(&'a mut Census, Target),
+    SystemGroups(&'a mut AssetSnapshot, TargetServer),
     /// The counts of some streams, from several servers at the same moment.
-    Sample(&'a mut Census, &'a [Target], Scope),
+    Sample(&'a mut AssetSnapshot, &'a [TargetServer], SampleScope),
     /// Why a server does not list a stream. Each stream comes with whether it is replicated.
-    Explain(&'a mut Census, Vec<(Target, AssetKey, bool)>),
+    Explain(&'a mut AssetSnapshot, Vec<(TargetServer, AssetKey, bool)>),
     /// The critical alerts of a running watcher.
-    Watcher(&'a mut Watcher),
+    Watcher(&'a mut WatcherAnswer),
     /// `PING.STATSZ` with each of these payloads, and without a reply subject.
     Heartbeats(Vec<String>),
     /// `PING.JSZ` through each server that can be reached. A poll is over when these runs have answered.
-    PollThroughEach(&'a mut Routes, BTreeSet<Name>),
+    PollThroughEach(&'a mut RouteEvidence, BTreeSet<Name>),
 }
 
 /// A request that is not due yet. The names are keys of meta groups.
 #[derive(Debug)]
-enum Step {
+enum QueuedRequest {
     WaitUntil(Stamp),
     Pause(Duration),
     Epoch(Duration),
-    Lists(Name, Round, Detail),
+    Lists(Name, SnapshotRound, ListDetail),
     Voters(Name),
     Health(Name),
-    SystemGroups(Name, Target),
-    Sample(Name, Scope),
-    Explain(Name, Vec<(Target, AssetKey, bool)>),
+    SystemGroups(Name, TargetServer),
+    Sample(Name, SampleScope),
+    Explain(Name, Vec<(TargetServer, AssetKey, bool)>),
     Watcher,
     Heartbeats(Vec<String>),
     PollThroughEach(BTreeSet<Name>),
@@ -83,7 +83,7 @@ enum Step {
 
 /// What is decided when the steps so far are done.
 #[derive(Clone, Copy, Debug)]
-enum Phase {
+enum CollectorPhase {
     FirstPoll,
     SecondPoll,
     EarlierLists,
@@ -95,12 +95,12 @@ enum Phase {
     LastPoll,
 }
 
-/// The epochs of one gathering.
+/// The epochs of one round of questions.
 #[derive(Debug, Default)]
 pub(crate) struct Polls {
     history: History,
     view: Option<ClusterView>,
-    routes: Routes,
+    routes: RouteEvidence,
     /// The domains whose routes are asked for.
     domains: BTreeSet<Name>,
     /// How long the next epoch waits at least for servers that missed the last one.
@@ -133,24 +133,24 @@ impl Polls {
 /// One round of questions, for any number of stops. Call [`Self::advance`] and carry out [`Self::request`] in
 /// turn, until there is none.
 #[derive(Debug)]
-pub(crate) struct Gathering {
-    stops: Vec<Stop>,
-    phase: Option<Phase>,
-    steps: VecDeque<Step>,
+pub(crate) struct EvidenceCollector {
+    stops: Vec<StopRequest>,
+    phase: Option<CollectorPhase>,
+    steps: VecDeque<QueuedRequest>,
     polls: Polls,
     first: Option<ClusterView>,
-    lists: BTreeMap<Name, Lists>,
-    assets: BTreeMap<(Stop, Name), Vec<Assets>>,
-    watcher: Watcher,
+    lists: BTreeMap<Name, GroupSnapshots>,
+    assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
+    watcher: WatcherAnswer,
     heartbeats: usize,
     has_polled_through: bool,
     repeats: usize,
 }
 
-impl Gathering {
-    pub(crate) fn new(stops: Vec<Stop>) -> Self {
+impl EvidenceCollector {
+    pub(crate) fn new(stops: Vec<StopRequest>) -> Self {
         let (steps, polls, first, lists, assets, watcher) = Default::default();
-        let (phase, heartbeats, has_polled_through, repeats) = (Some(Phase::FirstPoll), 0, false, 0);
+        let (phase, heartbeats, has_polled_through, repeats) = (Some(CollectorPhase::FirstPoll), 0, false, 0);
         Self {
             stops,
             phase,
@@ -170,152 +170,161 @@ impl Gathering {
     pub(crate) fn advance(&mut self, now: Stamp) {
         while let Some(phase) = self.phase.filter(|_| self.steps.is_empty()) {
             self.phase = match phase {
-                Phase::FirstPoll => {
-                    self.steps.push_back(Step::Epoch(Duration::ZERO));
-                    Some(Phase::SecondPoll)
+                CollectorPhase::FirstPoll => {
+                    self.steps.push_back(QueuedRequest::Epoch(Duration::ZERO));
+                    Some(CollectorPhase::SecondPoll)
                 }
-                Phase::SecondPoll => self.poll_again(),
-                Phase::EarlierLists => self.list_once(now),
-                Phase::Health => self.check_health(),
-                Phase::LaterLists => self.list_again(now),
-                Phase::Samples => self.sample(),
-                Phase::Explanations => self.explain(),
-                Phase::Assets => self.judge_assets(),
-                Phase::LastPoll => self.close(now),
+                CollectorPhase::SecondPoll => self.poll_again(),
+                CollectorPhase::EarlierLists => self.list_once(now),
+                CollectorPhase::Health => self.check_health(),
+                CollectorPhase::LaterLists => self.list_again(now),
+                CollectorPhase::Samples => self.sample(),
+                CollectorPhase::Explanations => self.explain(),
+                CollectorPhase::Assets => self.judge_assets(),
+                CollectorPhase::LastPoll => self.close(now),
             };
         }
     }
 
     /// Returns what to ask now; `None` if the evidence is complete.
-    pub(crate) fn request(&mut self, now: Stamp) -> Option<Request<'_>> {
+    pub(crate) fn request(&mut self, now: Stamp) -> Option<GateRequest<'_>> {
         Some(match self.steps.pop_front()? {
-            Step::WaitUntil(then) => Request::Wait(then),
-            Step::Pause(pause) => Request::Wait(now.plus(pause)),
-            Step::Epoch(least) => {
+            QueuedRequest::WaitUntil(then) => GateRequest::Wait(then),
+            QueuedRequest::Pause(pause) => GateRequest::Wait(now.plus(pause)),
+            QueuedRequest::Epoch(least) => {
                 self.polls.least = least;
-                Request::Epoch(&mut self.polls)
+                GateRequest::Epoch(&mut self.polls)
             }
-            Step::Lists(group, round, detail) => {
-                let (census, targets) = self.lists.get_mut(&group)?.begin(round, now);
-                Request::Lists(census, targets, detail)
+            QueuedRequest::Lists(group, round, detail) => {
+                let (snapshot, targets) = self.lists.get_mut(&group)?.begin(round, now);
+                GateRequest::Lists(snapshot, targets, detail)
             }
-            Step::Voters(group) => {
+            QueuedRequest::Voters(group) => {
                 let lists = self.lists.get_mut(&group)?;
-                Request::Voters(&mut lists.earlier, &lists.targets)
+                GateRequest::Voters(&mut lists.earlier, &lists.targets)
             }
-            Step::Health(group) => {
+            QueuedRequest::Health(group) => {
                 let lists = self.lists.get_mut(&group)?;
-                Request::Health(&mut lists.earlier, &lists.targets)
+                GateRequest::Health(&mut lists.earlier, &lists.targets)
             }
-            Step::SystemGroups(group, target) => {
-                Request::SystemGroups(&mut self.lists.get_mut(&group)?.earlier, target)
+            QueuedRequest::SystemGroups(group, target) => {
+                GateRequest::SystemGroups(&mut self.lists.get_mut(&group)?.earlier, target)
             }
-            Step::Sample(group, scope) => {
+            QueuedRequest::Sample(group, scope) => {
                 let lists = self.lists.get_mut(&group)?;
-                Request::Sample(&mut lists.later, &lists.targets, scope)
+                GateRequest::Sample(&mut lists.later, &lists.targets, scope)
             }
-            Step::Explain(group, streams) => {
-                Request::Explain(&mut self.lists.get_mut(&group)?.later, streams)
+            QueuedRequest::Explain(group, streams) => {
+                GateRequest::Explain(&mut self.lists.get_mut(&group)?.later, streams)
             }
-            Step::Watcher => Request::Watcher(&mut self.watcher),
-            Step::Heartbeats(payloads) => Request::Heartbeats(payloads),
-            Step::PollThroughEach(runs) => Request::PollThroughEach(&mut self.polls.routes, runs),
+            QueuedRequest::Watcher => GateRequest::Watcher(&mut self.watcher),
+            QueuedRequest::Heartbeats(payloads) => GateRequest::Heartbeats(payloads),
+            QueuedRequest::PollThroughEach(runs) => {
+                GateRequest::PollThroughEach(&mut self.polls.routes, runs)
+            }
         })
     }
 
     /// Returns the evidence; `None` if no epoch was carried out.
-    pub(crate) fn finish(self) -> Option<Evidence> {
+    pub(crate) fn finish(self) -> Option<GateEvidence> {
         let Self { first, polls, lists, assets, watcher, .. } = self;
-        Some(Evidence { first: first?, last: polls.view?, lists, assets, routes: polls.routes, watcher })
+        Some(GateEvidence { first: first?, last: polls.view?, lists, assets, routes: polls.routes, watcher })
     }
 
     /// A member that is silent in the first epoch may be far away, or unknown to that epoch's leader. One that has
     /// announced its stop may be in lame duck mode, which its routes show.
-    fn poll_again(&mut self) -> Option<Phase> {
+    fn poll_again(&mut self) -> Option<CollectorPhase> {
         let view = self.polls.view.as_ref()?;
         let groups = self.groups_of(view);
         let is_unplaced = self.stops.iter().any(|stop| stop.groups(view).is_err());
         let doubtful = if is_unplaced { view.groups.iter().collect() } else { groups.clone() };
         let is_leaving = |peer: &PeerView| peer.answer == Answer::None && has_announced_its_stop(peer);
         if doubtful.into_iter().any(may_miss_a_distant_member) {
-            self.steps.push_back(Step::Epoch(DISTANT));
+            self.steps.push_back(QueuedRequest::Epoch(DISTANT));
         } else if groups.iter().any(|group| members(group).any(is_leaving)) {
-            self.steps.push_back(Step::Epoch(Duration::ZERO));
+            self.steps.push_back(QueuedRequest::Epoch(Duration::ZERO));
         }
         self.polls.domains = groups.iter().map(|group| group.domain.clone()).collect();
-        Some(Phase::EarlierLists)
+        Some(CollectorPhase::EarlierLists)
     }
 
-    fn list_once(&mut self, now: Stamp) -> Option<Phase> {
+    fn list_once(&mut self, now: Stamp) -> Option<CollectorPhase> {
         let first = self.polls.view.clone()?;
         for group in self.groups_of(&first) {
             let key = || group.key.clone();
-            self.lists.insert(key(), Lists::new(Target::all_of(group), now));
-            self.steps
-                .extend([Step::Lists(key(), Round::Earlier, Detail::Configurations), Step::Voters(key())]);
+            self.lists.insert(key(), GroupSnapshots::new(TargetServer::all_of(group), now));
+            self.steps.extend([
+                QueuedRequest::Lists(key(), SnapshotRound::Earlier, ListDetail::Configurations),
+                QueuedRequest::Voters(key()),
+            ]);
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
-        (!self.lists.is_empty()).then_some(Phase::Health)
+        (!self.lists.is_empty()).then_some(CollectorPhase::Health)
     }
 
-    fn check_health(&mut self) -> Option<Phase> {
+    fn check_health(&mut self) -> Option<CollectorPhase> {
         // After a failure, the answer about that group is "cannot tell" already.
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
-            self.steps.push_back(Step::Health(key.clone()));
+            self.steps.push_back(QueuedRequest::Health(key.clone()));
             let leader = self.first.as_ref()?.group(key)?.authority.as_ref();
             let hiding = leader.and_then(|leader| lists.may_hide_a_write_error(leader.peer));
-            self.steps.extend(hiding.map(|leader| Step::SystemGroups(key.clone(), leader.clone())));
+            self.steps.extend(hiding.map(|leader| QueuedRequest::SystemGroups(key.clone(), leader.clone())));
         }
-        Some(Phase::LaterLists)
+        Some(CollectorPhase::LaterLists)
     }
 
-    fn list_again(&mut self, now: Stamp) -> Option<Phase> {
+    fn list_again(&mut self, now: Stamp) -> Option<CollectorPhase> {
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
-            let detail = replication::doubts(&lists.earlier).unwrap_or(Detail::Streams);
+            let detail = replication::doubts(&lists.earlier).unwrap_or(ListDetail::Streams);
             let again = lists.earlier.began.plus(APART).max(now.plus(GAP_MIN));
-            self.steps.extend([Step::WaitUntil(again), Step::Lists(key.clone(), Round::Later, detail)]);
+            self.steps.extend([
+                QueuedRequest::WaitUntil(again),
+                QueuedRequest::Lists(key.clone(), SnapshotRound::Later, detail),
+            ]);
         }
-        Some(Phase::Samples)
+        Some(CollectorPhase::Samples)
     }
 
-    fn sample(&mut self) -> Option<Phase> {
+    fn sample(&mut self) -> Option<CollectorPhase> {
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
             let scope = replication::sample_wanted(&lists.earlier, &lists.later);
-            self.steps.extend(scope.map(|scope| Step::Sample(key.clone(), scope)));
+            self.steps.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
         }
-        Some(if self.steps.is_empty() { Phase::Explanations } else { Phase::Samples })
+        Some(if self.steps.is_empty() { CollectorPhase::Explanations } else { CollectorPhase::Samples })
     }
 
-    fn explain(&mut self) -> Option<Phase> {
+    fn explain(&mut self) -> Option<CollectorPhase> {
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
             let streams = lists.unexplained();
-            self.steps.extend((!streams.is_empty()).then(|| Step::Explain(key.clone(), streams)));
+            self.steps.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
             if lists.may_show_a_deletion() {
-                self.steps
-                    .extend([Step::Pause(DELETION), Step::Lists(key.clone(), Round::Last, Detail::Streams)]);
+                self.steps.extend([
+                    QueuedRequest::Pause(DELETION),
+                    QueuedRequest::Lists(key.clone(), SnapshotRound::Last, ListDetail::Streams),
+                ]);
             }
         }
-        Some(Phase::Assets)
+        Some(CollectorPhase::Assets)
     }
 
-    fn judge_assets(&mut self) -> Option<Phase> {
+    fn judge_assets(&mut self) -> Option<CollectorPhase> {
         let first = self.first.as_ref()?;
         for stop in &self.stops {
             for group in stop.groups(first).unwrap_or_default() {
                 let lists = self.lists.get(&group.key)?;
-                let judge = |stopping| Assets::judge(stop, stopping, group, lists);
+                let judge = |stopping| AssetDecision::judge(stop, stopping, group, lists);
                 let alternatives = alternatives(stop, group).into_iter().map(judge).collect();
                 self.assets.insert((stop.clone(), group.key.clone()), alternatives);
             }
         }
         self.polls.is_closing = true;
-        self.steps.extend([Step::Watcher, Step::Epoch(Duration::ZERO)]);
-        Some(Phase::LastPoll)
+        self.steps.extend([QueuedRequest::Watcher, QueuedRequest::Epoch(Duration::ZERO)]);
+        Some(CollectorPhase::LastPoll)
     }
 
     /// Every step that is added here ends with an epoch, so the last evidence is always a poll of all servers.
-    fn close(&mut self, now: Stamp) -> Option<Phase> {
+    fn close(&mut self, now: Stamp) -> Option<CollectorPhase> {
         let (last, routes) = (self.polls.view.as_ref()?, &self.polls.routes);
         let groups = || self.lists.keys().filter_map(|key| last.group(key));
         let (mut heartbeats, mut unseen) = (BTreeSet::new(), BTreeSet::new());
@@ -323,17 +332,17 @@ impl Gathering {
             let Some(group) = last.group(key) else { continue };
             for pair in alternatives.iter().flat_map(|assets| pairs(group, &assets.stopping)) {
                 match routes.between(pair) {
-                    Connection::Works(_) => {}
-                    Connection::Cut | Connection::Unanswered if routes.can_count(pair) => {
+                    RouteState::Works(_) => {}
+                    RouteState::Cut | RouteState::Unanswered if routes.can_count(pair) => {
                         heartbeats.extend(pair.iter().filter_map(|peer| heartbeat_request(group, peer)));
                     }
-                    Connection::Cut | Connection::Unanswered | Connection::Unseen => {
+                    RouteState::Cut | RouteState::Unanswered | RouteState::Unseen => {
                         unseen.extend(pair.map(|peer| peer.server_id.clone()));
                     }
                 }
             }
         }
-        let is_missing = |target: &Target| last.servers.iter().all(|server| server.id != target.run);
+        let is_missing = |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
         let lacks_one = self.lists.values().flat_map(|lists| &lists.targets).any(is_missing)
             || groups().any(|group| group.silent_leader.is_some());
         let is_old = now.since(last.epoch.opened) > LAST_POLL_AGE_MAX / 2;
@@ -341,11 +350,11 @@ impl Gathering {
         if let Some(wait) = HEARTBEAT_WAITS_MS.get(self.heartbeats).filter(|_| !heartbeats.is_empty()) {
             self.heartbeats += 1;
             least = Duration::from_millis(*wait).min(DISTANT / 3);
-            let heartbeats = Step::Heartbeats(heartbeats.into_iter().collect());
-            self.steps.extend([heartbeats, Step::Pause(Duration::from_millis(*wait))]);
+            let heartbeats = QueuedRequest::Heartbeats(heartbeats.into_iter().collect());
+            self.steps.extend([heartbeats, QueuedRequest::Pause(Duration::from_millis(*wait))]);
         } else if !unseen.is_empty() && !self.has_polled_through {
             self.has_polled_through = true;
-            self.steps.push_back(Step::PollThroughEach(unseen));
+            self.steps.push_back(QueuedRequest::PollThroughEach(unseen));
         } else if (lacks_one || is_old) && self.repeats < REPEATS_MAX {
             // Waiting longer may find a slow server. A server of another group that has died costs time only once.
             self.repeats += if lacks_one { REPEATS_MAX } else { 1 };
@@ -353,8 +362,8 @@ impl Gathering {
         } else {
             return None;
         }
-        self.steps.push_back(Step::Epoch(least));
-        Some(Phase::LastPoll)
+        self.steps.push_back(QueuedRequest::Epoch(least));
+        Some(CollectorPhase::LastPoll)
     }
 
     /// Returns the meta groups that any of the stops concerns.
@@ -365,7 +374,7 @@ impl Gathering {
 }
 
 /// Returns each set of members that may be the one to stop.
-fn alternatives(stop: &Stop, group: &GroupView) -> Vec<BTreeSet<PeerId>> {
+fn alternatives(stop: &StopRequest, group: &GroupView) -> Vec<BTreeSet<PeerId>> {
     if stop.any && members(group).next().is_some() {
         members(group).map(|peer| [peer.id].into()).collect()
     } else {

@@ -5,14 +5,14 @@ use crate::shell::failure::Failure;
 use crate::shell::nats::config::{ConnectConfig, ConnectFlags, Env};
 
 /// What every command gets: the connection flags and the environment.
-pub(super) struct Place<'a> {
+pub(super) struct Invocation<'a> {
     pub(super) connect: &'a ConnectFlags,
     pub(super) env: &'a Env,
     /// Whether to report only warnings and errors.
     pub(super) quiet: bool,
 }
 
-impl Place<'_> {
+impl Invocation<'_> {
     pub(super) fn config(&self) -> Result<ConnectConfig, Failure> {
         ConnectConfig::resolve(self.connect, self.env)
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{AssetKey, Census};
+use super::{AssetKey, AssetSnapshot};
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::observe::wire::health::errno_in_words;
 
@@ -21,7 +21,7 @@ const ERROR_MAX: usize = 120;
 
 /// What a server's health check says about one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Complaint {
+pub(crate) enum ReplicaHealthError {
     /// It lasts until the server restarts.
     WriteError(Arc<str>),
     /// Nothing applies the Raft log to the replica.
@@ -33,12 +33,12 @@ pub(crate) enum Complaint {
 /// The result of a health check that has looked at every replica of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
-    pub(crate) complaints: BTreeMap<AssetKey, Complaint>,
+    pub(crate) complaints: BTreeMap<AssetKey, ReplicaHealthError>,
 }
 
 /// Why a replica does not work, although its server lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum ReplicaFault {
     WriteError(Arc<str>),
     Stopped,
 }
@@ -46,9 +46,9 @@ pub(crate) enum Fault {
 /// The running Raft nodes of one account on one server, each with its write error if it has one.
 type RaftNodes = BTreeMap<Box<str>, Option<Arc<str>>>;
 
-/// The replies about faults in one census.
+/// The replies about faults in one snapshot.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Faults {
+pub(crate) struct FaultReports {
     /// The health check of each server, or why there is none.
     checks: BTreeMap<PeerId, Result<HealthCheck, String>>,
     /// By server and account.
@@ -103,7 +103,7 @@ impl HealthCheck {
             match (account, stream) {
                 (Some(account), Some(stream)) => {
                     let key = AssetKey { account, stream, consumer };
-                    complaints.extend(Complaint::of(&error).map(|complaint| (key, complaint)));
+                    complaints.extend(ReplicaHealthError::of(&error).map(|complaint| (key, complaint)));
                 }
                 // It does not know this account, and goes on with the others.
                 (Some(_), None) => {}
@@ -131,7 +131,7 @@ impl HealthCheck {
     }
 }
 
-impl Complaint {
+impl ReplicaHealthError {
     /// Reads an error such as `JetStream stream 'APP > ORDERS' is not current: node write error: …`. The texts are
     /// those of `isStreamHealthy` and `isConsumerHealthy` (nats-server, `server/jetstream_cluster.go`).
     fn of(error: &str) -> Option<Self> {
@@ -171,7 +171,7 @@ fn wal_error_in_words(error: &Value) -> Arc<str> {
     format!("node write error{reason}").into()
 }
 
-impl Faults {
+impl FaultReports {
     pub(crate) fn add_check(&mut self, server: PeerId, check: Result<HealthCheck, String>) {
         self.checks.insert(server, check);
     }
@@ -193,16 +193,23 @@ impl Faults {
     }
 
     /// Returns the fault of a server's replica, if a reply shows one.
-    pub(crate) fn of(&self, server: PeerId, key: &AssetKey, raft_group: Option<&str>) -> Option<Fault> {
+    pub(crate) fn of(
+        &self,
+        server: PeerId,
+        key: &AssetKey,
+        raft_group: Option<&str>,
+    ) -> Option<ReplicaFault> {
         let complaint = self.check_of(server).and_then(|check| check.complaints.get(key));
         let node = self.nodes_of(server, key).zip(raft_group).map(|(nodes, name)| nodes.get(name));
         match (complaint, node) {
-            (Some(Complaint::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
-                Some(Fault::WriteError(error.clone()))
+            (Some(ReplicaHealthError::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
+                Some(ReplicaFault::WriteError(error.clone()))
             }
             // A node is also missing from `RAFTZ` if its stream has just been deleted, which causes no complaint.
-            (Some(Complaint::Stopped), _) | (Some(Complaint::Unhealthy), Some(None)) => Some(Fault::Stopped),
-            (Some(Complaint::Unhealthy), None | Some(Some(None))) | (None, _) => None,
+            (Some(ReplicaHealthError::Stopped), _) | (Some(ReplicaHealthError::Unhealthy), Some(None)) => {
+                Some(ReplicaFault::Stopped)
+            }
+            (Some(ReplicaHealthError::Unhealthy), None | Some(Some(None))) | (None, _) => None,
         }
     }
 
@@ -228,7 +235,7 @@ impl Faults {
     }
 }
 
-impl Census {
+impl AssetSnapshot {
     /// Whether the replies would have shown that a server cannot write its replica. Before 2.14 that takes
     /// `RAFTZ`, which is not asked once a server has failed to list its streams.
     pub(crate) fn has_checked(&self, server: PeerId, key: &AssetKey) -> bool {
@@ -263,7 +270,7 @@ mod tests {
 
     #[test]
     fn the_errors_of_servers_are_told_apart() {
-        let write_error = |text: &str| Some(Complaint::WriteError(text.into()));
+        let write_error = |text: &str| Some(ReplicaHealthError::WriteError(text.into()));
         for (reason, wanted) in [
             (
                 "node write error: write /js/SYS/_js_/S-R3F-af8Kqjtu/msgs/1.blk: file too large",
@@ -273,9 +280,9 @@ mod tests {
                 r"stream write error: sync C:\js\APP\streams\S\msgs\1.blk: input/output error",
                 write_error("stream write error: input/output error"),
             ),
-            ("monitor goroutine not running", Some(Complaint::Stopped)),
-            ("group node unhealthy", Some(Complaint::Unhealthy)),
-            ("stream assignment error: node write error", Some(Complaint::Unhealthy)),
+            ("monitor goroutine not running", Some(ReplicaHealthError::Stopped)),
+            ("group node unhealthy", Some(ReplicaHealthError::Unhealthy)),
+            ("stream assignment error: node write error", Some(ReplicaHealthError::Unhealthy)),
             ("stream catching up", None),
         ] {
             assert_eq!(check(&[about("S", reason)]).complaints.remove(&key("S")), wanted, "{reason}");
@@ -318,20 +325,20 @@ mod tests {
     fn hostile_text_is_cut_and_made_printable() {
         let reason = format!("node write error: \u{1b}[2J\r\n\u{202e}{}", "é".repeat(100_000));
         let complaint = check(&[about("S", &reason)]).complaints.remove(&key("S"));
-        let Some(Complaint::WriteError(error)) = complaint else { panic!("{complaint:?}") };
+        let Some(ReplicaHealthError::WriteError(error)) = complaint else { panic!("{complaint:?}") };
         assert!(error.len() <= ERROR_MAX && !error.contains(['\u{1b}', '\n', '\u{202e}']), "{error}");
     }
 
     #[test]
     fn raftz_shows_what_the_health_check_of_older_servers_hides() {
-        let (server, mut faults) = (PeerId::of_server("s1"), Faults::default());
+        let (server, mut faults) = (PeerId::of_server("s1"), FaultReports::default());
         let unhealthy = ["STOPPED", "ELECTING"].map(|stream| about(stream, "group node unhealthy"));
         faults.add_check(server, Ok(check(&unhealthy)));
         let error = json!({"Op": "write", "Path": "/js/1.blk", "Err": 28});
         faults.add_nodes(server, "APP".into(), [("ELECTING", None), ("FULL", Some(&error))].into_iter());
-        let full = Fault::WriteError("node write error: no space left on device".into());
+        let full = ReplicaFault::WriteError("node write error: no space left on device".into());
         let found =
             ["STOPPED", "ELECTING", "FULL", "DELETED"].map(|it| faults.of(server, &key(it), Some(it)));
-        assert_eq!(found, [Some(Fault::Stopped), None, Some(full), None]);
+        assert_eq!(found, [Some(ReplicaFault::Stopped), None, Some(full), None]);
     }
 }

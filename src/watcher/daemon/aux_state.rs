@@ -1,0 +1,103 @@
+//! The documents that are saved and shared beside the state: typed access, and when their files are written.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::{AuxState, Daemon, GOODBYE_MAX, Line, Output, Phase};
+use crate::base::name::parser_error;
+use crate::base::stamp::Stamp;
+use crate::watcher::election::AUX_STATE_BYTES_MAX;
+
+/// The auxiliary states that have a file, and what each holds at the start.
+pub(crate) type AuxStateContents = BTreeMap<AuxState, Option<Arc<RawValue>>>;
+
+/// The auxiliary states that have a file, and how far each is written.
+pub(super) type AuxStateWrites = BTreeMap<AuxState, Write>;
+
+/// The pause after a failed write.
+const BACKOFF: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Write {
+    is_running: bool,
+    /// When the last write failed, unless one has succeeded since.
+    failed: Option<Stamp>,
+}
+
+impl Write {
+    /// A shutdown ends the backoff, for one last attempt.
+    fn may_start(self, phase: Phase, now: Stamp) -> bool {
+        let precedes_shutdown = |at| matches!(phase, Phase::Leaving(until) if until.since(at) > GOODBYE_MAX);
+        !self.is_running && self.failed.is_none_or(|at| now.since(at) >= BACKOFF || precedes_shutdown(at))
+    }
+}
+
+impl Daemon {
+    pub(super) fn restore_aux_states(&mut self, contents: AuxStateContents) {
+        for (aux_state, content) in contents {
+            self.aux_state_writes.insert(aux_state, Write::default());
+            match content {
+                Some(content) => self.coordinator.aux_states().restore(aux_state, content),
+                None => self.coordinator.aux_states().has_lost_file = true,
+            }
+        }
+    }
+
+    /// Has a document saved and, if this watcher is active, sent to the others.
+    pub(super) fn keep_aux_state(&mut self, aux_state: AuxState, document: &impl Serialize) {
+        let why = match serde_json::value::to_raw_value(document) {
+            Ok(content) if content.get().len() <= AUX_STATE_BYTES_MAX => {
+                return self.coordinator.keep_aux_state(aux_state, content.into());
+            }
+            Ok(content) => format!("{} bytes are more than {AUX_STATE_BYTES_MAX}", content.get().len()),
+            Err(error) => error.to_string(),
+        };
+        self.lines.push(Line::warn(format!("cannot save or share the {}: {why}", aux_state.name())));
+    }
+
+    /// Returns, once, a document that came from its file or from the active watcher.
+    pub(super) fn take_aux_state<T: DeserializeOwned>(&mut self, aux_state: AuxState) -> Option<T> {
+        let content = self.coordinator.aux_states().take_unread(aux_state)?;
+        let read = serde_json::from_str(content.get());
+        if let Err(error) = &read {
+            let (name, why) = (aux_state.name(), parser_error(error));
+            self.lines.push(Line::warn(format!("cannot read the saved or shared {name}: {why}")));
+        }
+        read.ok()
+    }
+
+    pub(super) fn save_aux_states(&mut self, now: Stamp, outputs: &mut Vec<Output>) {
+        for (aux_state, write) in
+            self.aux_state_writes.iter_mut().filter(|(_, write)| write.may_start(self.phase, now))
+        {
+            if let Some(content) = self.coordinator.aux_states().take_unsaved(*aux_state) {
+                write.is_running = true;
+                outputs.push(Output::SaveAuxState(*aux_state, content));
+            }
+        }
+    }
+
+    pub(super) fn aux_state_saved(&mut self, aux_state: AuxState, result: Result<(), String>, now: Stamp) {
+        let write = Write { is_running: false, failed: result.is_err().then_some(now) };
+        let before = self.aux_state_writes.insert(aux_state, write).unwrap_or_default();
+        if let Err(why) = result {
+            self.coordinator.aux_states().mark_unsaved(aux_state);
+            if before.failed.is_none() {
+                self.lines.push(Line::warn(format!("cannot save the {}: {why}", aux_state.name())));
+            }
+        }
+    }
+
+    /// Whether no write is running or due.
+    pub(super) fn has_saved_aux_states(&mut self, now: Stamp) -> bool {
+        let aux_states = self.coordinator.aux_states();
+        self.aux_state_writes.iter().all(|(aux_state, write)| {
+            !(write.is_running || (write.may_start(self.phase, now) && aux_states.is_unsaved(*aux_state)))
+        })
+    }
+}

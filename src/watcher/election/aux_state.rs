@@ -1,0 +1,201 @@
+//! Documents that are shared beside the replicated state, because they are large and change seldom.
+//!
+//! Every state names the digests of the active watcher's auxiliary states. Their contents follow with a repetition of
+//! the state, so they never lengthen a state that an event waits for. A watcher that lacks one asks for the
+//! state again. A state that is handed to a new active watcher carries them all, because it may have none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+
+use crate::base::name::base62;
+
+/// The largest auxiliary state, in bytes of JSON.
+pub(crate) const AUX_STATE_BYTES_MAX: usize = 8 << 20;
+
+/// A document beside the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AuxState {
+    /// Which streams and consumers live on which peers.
+    Inventory,
+    /// The closed incidents.
+    Incidents,
+    /// The last run of each server, and the recent restarts.
+    Runs,
+}
+
+impl AuxState {
+    pub(crate) const ALL: [Self; 3] = [Self::Inventory, Self::Incidents, Self::Runs];
+
+    /// Its key in a state, and the ending of its file.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Inventory => "inventory",
+            Self::Incidents => "incidents",
+            Self::Runs => "runs",
+        }
+    }
+}
+
+/// What a state says about the auxiliary states of its sender.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Offers {
+    #[serde(rename = "annexes", default, skip_serializing_if = "BTreeMap::is_empty")]
+    aux_states: BTreeMap<String, Offer>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Offer {
+    digest: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    content: Option<Arc<RawValue>>,
+}
+
+impl PartialEq for Offer {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest && self.content.is_some() == other.content.is_some()
+    }
+}
+
+impl Eq for Offer {}
+
+/// The auxiliary states of one watcher.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AuxStates {
+    /// The digest and the content of each.
+    held: BTreeMap<AuxState, (String, Arc<RawValue>)>,
+    /// The digests that came from the active watcher. What is held may have been added to since.
+    received: BTreeMap<AuxState, String>,
+    unread: BTreeMap<AuxState, Arc<RawValue>>,
+    unsaved: BTreeMap<AuxState, Arc<RawValue>>,
+    unsent: BTreeMap<AuxState, Arc<RawValue>>,
+    lacking: bool,
+    /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states since.
+    pub(crate) has_lost_file: bool,
+}
+
+impl AuxStates {
+    /// Stores a new content. Returns whether it differs from the last one.
+    pub(super) fn keep(&mut self, aux_state: AuxState, content: Arc<RawValue>) -> bool {
+        let digest = digest_of(&content);
+        if self.holds(aux_state, &digest) {
+            return false;
+        }
+        self.unsaved.insert(aux_state, content.clone());
+        self.unsent.insert(aux_state, content.clone());
+        self.held.insert(aux_state, (digest, content));
+        true
+    }
+
+    fn holds(&self, aux_state: AuxState, digest: &str) -> bool {
+        self.held.get(&aux_state).is_some_and(|(held, _)| held == digest)
+    }
+
+    /// Continues with a content that an earlier run or another watcher has made.
+    pub(crate) fn restore(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
+        self.unsent.remove(&aux_state);
+        self.unread.insert(aux_state, content.clone());
+        self.held.insert(aux_state, (digest_of(&content), content));
+    }
+
+    pub(crate) fn held(&self, aux_state: AuxState) -> Option<&RawValue> {
+        self.held.get(&aux_state).map(|(_, content)| &**content)
+    }
+
+    /// Saves a content that differs from the held one only in its times, and is not worth sending.
+    pub(crate) fn refresh(&mut self, aux_state: AuxState, content: Arc<RawValue>) {
+        self.unread.entry(aux_state).and_modify(|unread| *unread = content.clone());
+        self.unsaved.insert(aux_state, content);
+    }
+
+    /// Returns, once, a content that was restored.
+    pub(crate) fn take_unread(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
+        self.unread.remove(&aux_state)
+    }
+
+    /// Returns, once, a content that its file lacks.
+    pub(crate) fn take_unsaved(&mut self, aux_state: AuxState) -> Option<Arc<RawValue>> {
+        self.unsaved.remove(&aux_state)
+    }
+
+    /// Records that a write has failed.
+    pub(crate) fn mark_unsaved(&mut self, aux_state: AuxState) {
+        self.unsaved.extend(self.held.get(&aux_state).map(|(_, content)| (aux_state, content.clone())));
+    }
+
+    pub(crate) fn is_unsaved(&self, aux_state: AuxState) -> bool {
+        self.unsaved.contains_key(&aux_state)
+    }
+
+    /// Whether the active watcher has an auxiliary state that never arrived here.
+    pub(super) fn is_lacking(&self) -> bool {
+        self.lacking
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Another watcher lacks something. If a change is about to be sent, it is most likely that.
+    pub(super) fn ask(&mut self) {
+        if self.unsent.is_empty() {
+            self.unsent =
+                self.held.iter().map(|(aux_state, (_, content))| (*aux_state, content.clone())).collect();
+        }
+    }
+
+    /// Returns the digests and, if `with_contents`, the unsent contents, which then count as sent.
+    pub(super) fn offers(&mut self, with_contents: bool) -> Offers {
+        let offers = self.held.iter().map(|(aux_state, (digest, _))| {
+            let content = if with_contents { self.unsent.remove(aux_state) } else { None };
+            (aux_state.name().to_owned(), Offer { digest: digest.clone(), content })
+        });
+        Offers { aux_states: offers.collect() }
+    }
+
+    /// Returns all contents, for a watcher that takes over.
+    pub(super) fn all(&self) -> Offers {
+        let offers = self.held.iter().map(|(aux_state, (digest, content))| {
+            (aux_state.name().to_owned(), Offer { digest: digest.clone(), content: Some(content.clone()) })
+        });
+        Offers { aux_states: offers.collect() }
+    }
+
+    /// Takes in what was handed over. Histories are merged, but an active watcher's own inventory is the newer.
+    pub(super) fn inherit(&mut self, mut offers: Offers, active: bool) {
+        if active && self.held.contains_key(&AuxState::Inventory) {
+            offers.aux_states.remove(AuxState::Inventory.name());
+        }
+        self.receive(offers);
+    }
+
+    /// Takes in the offers of the active watcher. Auxiliary states of later versions are ignored.
+    pub(super) fn receive(&mut self, mut offers: Offers) {
+        (self.lacking, self.has_lost_file) = (false, false);
+        for aux_state in AuxState::ALL {
+            let Some(Offer { digest, content }) = offers.aux_states.remove(aux_state.name()) else {
+                continue;
+            };
+            if self.holds(aux_state, &digest) || self.received.get(&aux_state) == Some(&digest) {
+                continue;
+            }
+            match content.filter(|content| digest_of(content) == digest) {
+                Some(content) => {
+                    self.received.insert(aux_state, digest);
+                    if content.get().len() <= AUX_STATE_BYTES_MAX {
+                        self.unsaved.insert(aux_state, content.clone());
+                        self.restore(aux_state, content);
+                    }
+                }
+                None => self.lacking = true,
+            }
+        }
+    }
+}
+
+fn digest_of(content: &RawValue) -> String {
+    base62(&Sha256::digest(content.get())).take(16).map(char::from).collect()
+}
