@@ -6,10 +6,13 @@
 //! 90 s; measured 142 to 239 s). So this check also uses other evidence ([`super::Witness`]): two independent
 //! witnesses that agree are a fault too. So is a peer that answers, but cannot write or is not heard by its leader.
 //!
-//! [`facts`] applies the thresholds, [`table`] gives the verdict, and [`causes`] explains it.
+//! [`facts`] says what can be true of a peer, and [`examine`] finds out what is. From these facts, [`table`] gives
+//! the verdict and [`causes`] the likely cause, which [`reasons`] puts into words.
 
 mod causes;
+mod examine;
 mod facts;
+mod reasons;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,7 +20,7 @@ mod tests;
 use super::{CauseKind, Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject};
 use crate::base::code;
 use crate::observe::view::GroupView;
-use facts::Case;
+use examine::ExaminedPeer;
 
 pub(super) const CHECK: Check = Check {
     code: code::META_001,
@@ -32,17 +35,17 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let majority = group.has_majority();
+    let has_majority = group.has_majority();
     // A server that is in no list is not a peer, whatever it answers.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
-        let case = Case::new(group, peer, majority, context);
-        let rule = table::first_match(case.facts);
+        let examined = ExaminedPeer::new(group, peer, has_majority, context);
+        let rule = table::first_match(examined.facts);
         let (verdict, grounds) = rule.verdict(context.rules.basis);
         let mut finding = CheckResult::new(check, group, Some(peer.id), verdict);
         finding.rule = Some(rule.name);
         if verdict.is_bad() {
-            let witnesses = case.facts.witnesses(rule.needs);
-            let (probable_cause, because, words) = causes::most_likely(&case);
+            let witnesses = examined.facts.witnesses(rule.needs);
+            let (probable_cause, because, words) = causes::most_likely(&examined);
             let announced = peer.symptoms.announced.map(|(at, _)| at);
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();

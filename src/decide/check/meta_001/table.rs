@@ -7,30 +7,32 @@ use crate::decide::check::Verdict::{self, Clear, Fault, Gone, Suspect, Unknown};
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Rule] = &[
-    //   name                   needs all of                    unless one of      verdict
-    rule("reported",            &[Flagged],                     &[FlagDoubted],    Fault),
-    rule("removed",             &[Absent],                      &[],               Gone),
-    rule("crashed",             &[Missing, Disconnected],       &[],               Fault),
-    rule("stopped",             &[Silent, Announced],           &[MayBeBack],      Fault),
-    rule("frozen_leader",       &[Missing, Standstill],         &[],               Fault),
-    rule("disk_full",           &[Disabled, OutOfStorage],      &[],               Fault),
-    rule("cannot_write",        &[CannotWrite],                 &[],               Fault),
-    rule("stopping",            &[Announced, ContactLost],      &[],               Fault),
-    rule("congested",           &[CatchingUp, StillSending],    &[Announced],      Unknown),
-    rule("unreachable",         &[Out, ContactLost],            &[MayPause],       Fault),
-    rule("out_of_contact",      &[Unheard],                     &[MayPause],       Fault),
-    rule("out_of_sight",        &[Accused, WeAreCutOff],        &[Announced],      Suspect),
-    rule("lost_without_leader", &[Unled, Out, Corroborated],    &[],               Fault),
-    rule("lost_with_quorum",    &[Unled, Out, QuorumGone],      &[BrieflyMissing], Fault),
-    rule("route_missing",       &[OnlySilent, RouteMissing],    &[Looping],        Clear),
-    rule("catching_up",         &[OnlySilent, CatchingUp],      &[],               Unknown),
-    rule("suspected",           &[Accused],                     &[],               Suspect),
-    rule("crash_loop",          &[AnswersAsMember, Looping],    &[],               Suspect),
-    rule("well",                &[AnswersAsMember, InContact],  &[],               Clear),
+    //   name                   needs all of                                               unless one of           verdict
+    rule("reported",            &[FlaggedOffline],                                         &[FlagDoubted],         Fault),
+    rule("removed",             &[RemovedFromList],                                        &[],                    Gone),
+    rule("crashed",             &[NoSignOfLife, AllRoutesLost],                            &[],                    Fault),
+    rule("stopped",             &[Silent, StopAnnounced],                                  &[MayHaveRestarted],    Fault),
+    rule("frozen_leader",       &[NoSignOfLife, SendsNoHeartbeats],                        &[],                    Fault),
+    rule("disk_full",           &[JetStreamDisabled, OutOfStorage],                        &[],                    Fault),
+    rule("cannot_write",        &[CannotWrite],                                            &[],                    Fault),
+    rule("stopping",            &[StopAnnounced, LeaderLostContact],                       &[],                    Fault),
+    rule("congested",           &[DelayedByCatchUp, StillSending],                         &[StopAnnounced],       Unknown),
+    rule("unreachable",         &[NoSignOfLifeOrDisabled, LeaderLostContact],              &[WithinAllowedPause],  Fault),
+    rule("out_of_contact",      &[AnswersButCutOff],                                       &[WithinAllowedPause],  Fault),
+    rule("out_of_sight",        &[HasWitness, OwnServerIsolated],                          &[StopAnnounced],       Suspect),
+    rule("lost_without_leader", &[Leaderless, NoSignOfLifeOrDisabled, OutageCorroborated], &[],                    Fault),
+    rule("lost_with_quorum",    &[Leaderless, NoSignOfLifeOrDisabled, QuorumGone],         &[BrieflyNoSignOfLife], Fault),
+    rule("route_missing",       &[OnlySilent, OwnRouteMissing],                            &[InCrashLoop],         Clear),
+    rule("catching_up",         &[OnlySilent, DelayedByCatchUp],                           &[],                    Unknown),
+    rule("suspected",           &[HasWitness],                                             &[],                    Suspect),
+    rule("crash_loop",          &[AnswersAsMember, InCrashLoop],                           &[],                    Suspect),
+    rule("well",                &[AnswersAsMember, InContactWithLeader],                   &[],                    Clear),
 ];
 pub(super) const OTHERWISE: Rule = rule("unknown", &[], &[], Unknown);
 
+/// A row of the table.
 pub(super) struct Rule {
+    /// Events show this name in their field `rule`.
     pub(super) name: &'static str,
     pub(super) needs: Facts,
     pub(super) unless: Facts,
@@ -49,7 +51,7 @@ impl Rule {
     /// Returns the verdict, and the grounds of a fault. On the basis `Reported`, only the flag makes a fault.
     pub(super) fn verdict(&self, basis: Basis) -> (Verdict, Option<Grounds>) {
         match (self.verdict, basis) {
-            (Fault, _) if self.needs.has(Flagged) => (Fault, Some(Grounds::Reported)),
+            (Fault, _) if self.needs.has(FlaggedOffline) => (Fault, Some(Grounds::Reported)),
             (Fault, Basis::Observed) => (Fault, Some(Grounds::Observed)),
             (Fault, Basis::Reported) => (Suspect, None),
             (verdict, _) => (verdict, None),

@@ -1,65 +1,104 @@
+use super::causes::CauseRule;
 use super::facts::{Fact, Fact::*, Facts};
 use super::{causes, table};
 use crate::base::rules::Basis;
 use crate::decide::check::{CauseKind, Grounds, Verdict};
 
+/// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The witnesses come first.
 #[rustfmt::skip]
-const PLAIN: &[Fact] = &[
-    Flagged, ContactLost, Silent, Disconnected, Disabled, Announced, Hearsay, Unlisted, Standstill, OutOfStorage,
-    AnswersAsMember, InContact, OtherSignOfLife, FlagIsNew, Absent, MayBeBack, MayPause, SilenceIsBrief, Unled,
-    QuorumGone, ContactLostEarlier,
+const BASIC: &[Fact] = &[
+    FlaggedOffline, LeaderLostContact, Silent, AllRoutesLost, JetStreamDisabled, StopAnnounced, FlaggedByMembers,
+    RunsUnlisted, SendsNoHeartbeats, OutOfStorage, AnswersAsMember, InContactWithLeader, OtherSignOfLife,
+    FlagUnconfirmed, RemovedFromList, MayHaveRestarted, WithinAllowedPause, SilenceIsBrief, Leaderless, QuorumGone,
+    LastLeaderLostContact,
+];
+/// The facts about a peer that runs but is not well, or that runs but is not heard.
+#[rustfmt::skip]
+const SPECIAL: &[Fact] = &[
+    OwnServerIsolated, OwnRouteMissing, DelayedByCatchUp, StillSending, InCrashLoop, CannotWrite, AnswersButCutOff,
+];
+#[rustfmt::skip]
+const DERIVED: &[Fact] = &[
+    NoSignOfLife, BrieflyNoSignOfLife, NoSignOfLifeOrDisabled, FlagDoubted, OutageCorroborated, HasWitness,
+    OnlySilent,
 ];
 
-fn for_each_combination(free: &[Fact], mut fixed: Facts, test: &impl Fn(Facts)) {
-    let [first, rest @ ..] = free else { return test(fixed.combined()) };
-    for_each_combination(rest, fixed, test);
-    fixed.set(*first, true);
-    for_each_combination(rest, fixed, test);
+/// Calls `test` with every set that has the facts of `fixed`, and up to `at_most` of `free`.
+fn for_each_combination(fixed: Facts, free: &[Fact], at_most: usize, test: &mut impl FnMut(Facts)) {
+    test(fixed.with_derived());
+    let Some(fewer) = at_most.checked_sub(1) else { return };
+    for (index, fact) in free.iter().enumerate() {
+        for_each_combination(fixed.with(*fact, true), &free[index + 1..], fewer, test);
+    }
 }
 
-/// The released rule, written as conditions.
+/// The released rule, written as conditions that use neither the table nor the derived facts.
 fn released(facts: Facts, basis: Basis) -> (Verdict, Option<Grounds>) {
     let is = |fact| facts.has(fact);
-    let silence = is(Silent) && !is(OtherSignOfLife);
-    let short = silence && is(SilenceIsBrief);
-    let corroborated = is(ContactLostEarlier) || is(Announced) || is(Hearsay) || (is(QuorumGone) && !short);
-    let observed = (silence && (is(Disconnected) || is(Standstill)))
-        || (is(Silent) && is(Announced) && !is(MayBeBack))
-        || (is(Disabled) && is(OutOfStorage))
-        || (is(ContactLost) && (is(Announced) || ((silence || is(Disabled)) && !is(MayPause))))
-        || (is(Unled) && (silence || is(Disabled)) && corroborated);
+    let witnesses = BASIC[1..10].iter().filter(|witness| is(**witness)).count();
+    let only_silent = is(Silent) && witnesses == 1 && !is(FlaggedOffline);
+    let lifeless = is(Silent) && !is(OtherSignOfLife);
+    let takes_no_part = lifeless || is(JetStreamDisabled);
+
+    let proven = (lifeless && (is(AllRoutesLost) || is(SendsNoHeartbeats)))
+        || (is(StopAnnounced) && (is(LeaderLostContact) || (is(Silent) && !is(MayHaveRestarted))))
+        || (is(JetStreamDisabled) && is(OutOfStorage))
+        || is(CannotWrite);
+    let lost_by_leader =
+        ((is(LeaderLostContact) && takes_no_part) || is(AnswersButCutOff)) && !is(WithinAllowedPause);
+    let corroborated = is(LastLeaderLostContact)
+        || is(StopAnnounced)
+        || is(FlaggedByMembers)
+        || (is(QuorumGone) && !(lifeless && is(SilenceIsBrief)));
+    let lost_without_leader = is(Leaderless) && takes_no_part && corroborated;
+
+    let congested = is(DelayedByCatchUp) && is(StillSending) && !is(StopAnnounced);
+    let out_of_sight = witnesses > 0 && is(OwnServerIsolated) && !is(StopAnnounced);
+    let observed = proven || (!congested && (lost_by_leader || (lost_without_leader && !out_of_sight)));
     match () {
-        () if is(Flagged) && !(is(AnswersAsMember) && is(FlagIsNew)) => {
+        () if is(FlaggedOffline) && !(is(AnswersAsMember) && is(FlagUnconfirmed)) => {
             (Verdict::Fault, Some(Grounds::Reported))
         }
-        () if is(Absent) => (Verdict::Gone, None),
+        () if is(RemovedFromList) => (Verdict::Gone, None),
         () if observed && basis == Basis::Observed => (Verdict::Fault, Some(Grounds::Observed)),
-        () if observed || PLAIN[1..10].iter().any(|witness| is(*witness)) => (Verdict::Suspect, None),
-        () if is(AnswersAsMember) && is(InContact) => (Verdict::Clear, None),
+        () if observed => (Verdict::Suspect, None),
+        () if congested => (Verdict::Unknown, None),
+        () if out_of_sight => (Verdict::Suspect, None),
+        () if only_silent && is(OwnRouteMissing) && !is(InCrashLoop) => (Verdict::Clear, None),
+        () if only_silent && is(DelayedByCatchUp) => (Verdict::Unknown, None),
+        () if witnesses > 0 || (is(AnswersAsMember) && is(InCrashLoop)) => (Verdict::Suspect, None),
+        () if is(AnswersAsMember) && is(InContactWithLeader) => (Verdict::Clear, None),
         () => (Verdict::Unknown, None),
     }
 }
 
 #[test]
-fn the_table_equals_the_released_rule_on_all_combinations_of_its_facts() {
-    for_each_combination(PLAIN, Facts::default(), &|facts| {
+fn the_table_equals_the_released_rule_and_each_row_is_matched() {
+    let mut unmatched: Vec<_> =
+        table::TABLE.iter().chain([&table::OTHERWISE]).map(|rule| rule.name).collect();
+    let mut compare = |facts| {
         let rule = table::first_match(facts);
+        unmatched.retain(|name| *name != rule.name);
         for basis in [Basis::Observed, Basis::Reported] {
             assert_eq!(rule.verdict(basis), released(facts, basis), "{}: {facts:?}", rule.name);
         }
-    });
+    };
+    // All 2^28 combinations would take too long. No row needs more than three facts, so six make any two rows
+    // compete.
+    for_each_combination(Facts::default(), &[BASIC, SPECIAL].concat(), 6, &mut compare);
+    for_each_combination(Facts::default(), BASIC, BASIC.len(), &mut compare);
+    assert!(unmatched.is_empty(), "no combination matches {unmatched:?}");
 }
 
 #[test]
 fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
-    for sign in [Answers, OtherSignOfLife, OthersReceive] {
+    for sign in [AnswersJsz, OtherSignOfLife, TrafficOnRoutes] {
         // A row that the sign excludes by itself cannot match, whatever the other facts are.
-        for (probable_cause, needs, unless, _) in causes::CAUSES {
+        for CauseRule { probable_cause, needs, unless, .. } in causes::CAUSES {
             let kind = probable_cause.kind();
-            let mut facts = Facts::of(needs);
-            facts.set(sign, true);
+            let facts = needs.with(sign, true);
             let is_gone = matches!(kind, CauseKind::Ghost | CauseKind::Replaced);
-            assert!(!(is_gone && facts.matches(Facts::of(needs), Facts::of(unless))), "{kind} with {sign:?}");
+            assert!(!(is_gone && facts.matches(*needs, *unless)), "{kind} with {sign:?}");
         }
     }
 }
@@ -67,10 +106,10 @@ fn no_peer_with_a_sign_of_life_is_a_ghost_or_replaced() {
 #[test]
 fn no_peer_that_answers_is_frozen_or_crashed() {
     use CauseKind::{Crashed, CrashedOrUnreachable, FrozenOrPartitioned};
-    for (probable_cause, _, unless, _) in causes::CAUSES {
+    for CauseRule { probable_cause, unless, .. } in causes::CAUSES {
         let kind = probable_cause.kind();
         let is_down = matches!(kind, Crashed | CrashedOrUnreachable | FrozenOrPartitioned);
-        assert!(!is_down || Facts::of(unless).has(Answers), "{kind}");
+        assert!(!is_down || unless.has(AnswersJsz), "{kind}");
     }
 }
 
@@ -81,11 +120,9 @@ fn read(file: &str) -> String {
 #[test]
 fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/internals/how-it-decides.md");
-    let combined = [Missing, BrieflyMissing, Out, FlagDoubted, Corroborated, Accused, OnlySilent];
-    let grey = [WeAreCutOff, RouteMissing, CatchingUp, StillSending, Looping, CannotWrite, Unheard];
     let words = |facts: Facts| {
         let own: Vec<Fact> =
-            combined.iter().chain(PLAIN).chain(&grey).copied().filter(|fact| facts.has(*fact)).collect();
+            DERIVED.iter().chain(BASIC).chain(SPECIAL).copied().filter(|fact| facts.has(*fact)).collect();
         assert_eq!(Facts::of(&own), facts, "this test lacks a fact");
         own.iter().for_each(|fact| assert!(manual.contains(&format!("\n| {fact:?} |")), "{fact:?}"));
         own.iter().map(|fact| format!(" {fact:?}")).collect::<Vec<_>>().join(",")
@@ -102,14 +139,13 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
     let manual = read("docs/internals/causes.md");
     causes::CAUSES
         .iter()
-        .map(|(probable_cause, ..)| probable_cause.kind())
+        .map(|rule| rule.probable_cause.kind())
         .for_each(|kind| assert!(manual.contains(&format!("| `{kind}` |")), "{kind}"));
 }
 
 #[test]
 fn the_runbook_has_one_part_for_each_cause() {
-    let mut possible: Vec<_> =
-        causes::CAUSES.iter().map(|(probable_cause, ..)| probable_cause.topic()).collect();
+    let mut possible: Vec<_> = causes::CAUSES.iter().map(|rule| rule.probable_cause.topic()).collect();
     possible.sort();
     possible.dedup();
     let runbook = read("docs/runbook.md");
