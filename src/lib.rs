@@ -139,6 +139,7 @@
 //! | a check | one file in `decide/check`, its name in `checks!` in `decide/check.rs`, one scenario, an entry in the runbook |
 //! | a way to be offline | a fact and a row in `decide/check/meta_001`, one scenario |
 //! | a cause | a `ProbableCause` in `decide/check/probable_cause.rs`, with its headline and its advice |
+//! | a number from `JSZ` | a field of `ExtraUsage` and a row of `FIELDS` in `observe/wire/extra.rs`; checks read `load.usage.extra()` |
 //! | something to remember | a tracker in `observe/view/trackers`; checks read it from [`view::History`] |
 //! | a warning or a note | `observe/view/inconsistencies.rs` or `notes.rs`, with its `RemarkScope` |
 //! | a way for a replica to be wrong | a `ReplicaState` in `observe/replication.rs`, and its words in `decide/asset_words.rs` |

@@ -2,7 +2,7 @@
 //!
 //! An [`Epoch`] is opened from a [`Plan`] and receives everything that arrives. It says when it wants to be
 //! woken and why it ended. [`Epoch::close`] turns it into [`EpochData`]. A reply can never fail an epoch: a
-//! bad one is data. [`crate::shell`] talks to the servers, and [`crate::view`] interprets the replies.
+//! bad one is data. [`crate::shell`] talks to the servers, and [`crate::observe::view`] interprets the replies.
 
 mod announced;
 mod conflict;

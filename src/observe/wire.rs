@@ -6,9 +6,10 @@
 //! what a server sends is read again field by field, and the reply lists what was wrong ([`Reply::flaws`]). A
 //! payload is rejected if it names no server, is not complete JSON, or does not contain what was asked for.
 //!
-//! This module does not know what a reply means for a peer: see [`crate::view`].
+//! This module does not know what a reply means for a peer: see [`crate::observe::view`].
 
 mod advisory;
+mod extra;
 mod fields;
 pub mod health;
 mod json;
@@ -32,6 +33,7 @@ pub(crate) use version::{answers_in_lame_duck_mode, has_raftz, hides_write_error
 use serde::{Deserialize, Serialize};
 
 use crate::base::name::{Name, PeerId};
+use extra::WithExtra;
 use fields::Flaws;
 use shapes::Object;
 
@@ -180,8 +182,8 @@ pub struct Usage {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reading {
     number: Option<NonZeroU64>,
-    /// For a number about file storage, the same number about memory storage. [`Usage`] can get no further field.
-    of_memory: Option<NonZeroU64>,
+    /// [`Usage`] can get no further field, so its readings carry the numbers of [`extra::ExtraUsage`].
+    extra: extra::Slots,
 }
 
 impl Reading {
@@ -195,7 +197,7 @@ impl From<u64> for Reading {
     /// Stores one more than the number, because 0 stands for an absent one. Valid numbers are far below the
     /// greatest.
     fn from(number: u64) -> Self {
-        Self { number: NonZeroU64::new(number.saturating_add(1)), of_memory: None }
+        Self { number: NonZeroU64::new(number.saturating_add(1)), ..Self::default() }
     }
 }
 
@@ -232,20 +234,26 @@ enum UsageField {
     Storage,
     ReservedStorage,
     MaxStorage,
-    Memory,
-    ReservedMemory,
-    MaxMemory,
     Pending,
     Snapshot,
     SnapshotTime,
+    /// The number with this index in [`extra::FIELDS`].
+    Extra(usize),
+}
+
+impl UsageField {
+    fn is_limit(self) -> bool {
+        if let Self::Extra(index) = self { extra::FIELDS[index].is_limit } else { self == Self::MaxStorage }
+    }
 }
 
 impl Usage {
     /// Returns the load with `memory`, `reserved_memory` and `max_memory` in place of those of file storage.
     pub(crate) fn of_memory(self) -> Self {
+        let extra = self.extra();
         let [storage, reserved_storage, max_storage] =
-            [self.storage, self.reserved_storage, self.max_storage]
-                .map(|reading| Reading { number: reading.of_memory, of_memory: None });
+            [extra.memory, extra.reserved_memory, extra.max_memory]
+                .map(|number| number.map(Reading::from).unwrap_or_default());
         Self { storage, reserved_storage, max_storage, ..self }
     }
 
@@ -260,16 +268,14 @@ impl Usage {
             UsageField::Storage => &mut self.storage.number,
             UsageField::ReservedStorage => &mut self.reserved_storage.number,
             UsageField::MaxStorage => &mut self.max_storage.number,
-            UsageField::Memory => &mut self.storage.of_memory,
-            UsageField::ReservedMemory => &mut self.reserved_storage.of_memory,
-            UsageField::MaxMemory => &mut self.max_storage.of_memory,
             UsageField::Pending => &mut self.pending.number,
             UsageField::Snapshot => &mut self.snapshot_ns.number,
             UsageField::SnapshotTime => &mut self.snapshot_time.number,
+            UsageField::Extra(index) => self.slot(index),
         };
         *place = believed.and_then(|number| Reading::from(number).number);
         // A server without a limit sends a negative number. It counts as absent and is not an error.
-        believed.is_some() || (matches!(field, UsageField::MaxStorage | UsageField::MaxMemory) && number < 0)
+        believed.is_some() || (number < 0 && field.is_limit())
     }
 }
 
@@ -364,7 +370,7 @@ fn jsz(json: json::JszReply<'_>, flaws: Flaws) -> Result<Reply, Reject> {
     let server = json.server.0.into_server()?;
     match (json.error, json.data) {
         (Some(Object(error)), _) => Err(error.into_reject(server)),
-        (None, Some(Object(data))) => data.into_reply(server, flaws),
+        (None, Some(WithExtra(data, extra))) => data.into_reply(extra, server, flaws),
         (None, None) => Err(malformed("the reply holds neither data nor an error", Some(server))),
     }
 }

@@ -61,7 +61,7 @@ pub struct Late {
     pub heard: Stamp,
 }
 
-/// Everything that one epoch collected. It is created here and consumed by [`crate::view`].
+/// Everything that one epoch collected. It is created here and consumed by [`crate::observe::view`].
 #[derive(Clone, Debug)]
 pub struct EpochData {
     /// The number of the epoch.

@@ -1,10 +1,12 @@
 //! The JSON of nats-server, field by field. Unknown fields are ignored. Optional fields are absent in at
 //! least one version from 2.9 to 2.15. Strings are borrowed from the payload unless they contain escapes.
+//! A new number of `JSZ` belongs in [`super::extra`].
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer};
 
+use super::extra::{ExtraAmounts, InSection, Section, WithExtra};
 use super::fields::Flaws;
 use super::shapes::{Amount, Bounded, Object};
 use super::statsz::StatszData;
@@ -17,7 +19,7 @@ pub(super) struct JszReply<'a> {
     #[serde(borrow)]
     pub(super) server: Object<Server<'a>>,
     #[serde(borrow)]
-    pub(super) data: Option<Object<JszData<'a>>>,
+    pub(super) data: Option<WithExtra<JszData<'a>>>,
     #[serde(borrow)]
     pub(super) error: Option<Object<ApiError<'a>>>,
 }
@@ -96,14 +98,12 @@ pub(super) struct JszData<'a> {
     pub(super) disabled: Option<bool>,
     pub(super) storage: Option<Amount>,
     pub(super) reserved_storage: Option<Amount>,
-    pub(super) memory: Option<Amount>,
-    pub(super) reserved_memory: Option<Amount>,
     pub(super) streams: Option<Amount>,
     pub(super) consumers: Option<Amount>,
     #[serde(borrow)]
-    pub(super) config: Option<Object<Config<'a>>>,
+    pub(super) config: Option<WithExtra<Config<'a>>>,
     #[serde(borrow)]
-    pub(super) meta_cluster: Option<Object<MetaCluster<'a>>>,
+    pub(super) meta_cluster: Option<WithExtra<MetaCluster<'a>>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -111,7 +111,6 @@ pub(super) struct Config<'a> {
     #[serde(borrow, default)]
     pub(super) domain: Cow<'a, str>,
     pub(super) max_storage: Option<Amount>,
-    pub(super) max_memory: Option<Amount>,
 }
 
 #[derive(Default, Deserialize)]
@@ -131,6 +130,18 @@ pub(super) struct MetaCluster<'a> {
     pub(super) rescue: bool,
     pub(super) pending: Option<Amount>,
     pub(super) snapshot: Option<Object<Snapshot>>,
+}
+
+impl InSection for JszData<'_> {
+    const SECTION: Section = Section::Data;
+}
+
+impl InSection for Config<'_> {
+    const SECTION: Section = Section::Config;
+}
+
+impl InSection for MetaCluster<'_> {
+    const SECTION: Section = Section::MetaCluster;
 }
 
 #[derive(Deserialize)]
@@ -171,17 +182,22 @@ pub(super) struct Replica<'a> {
 }
 
 impl JszData<'_> {
-    pub(super) fn into_reply(self, mut server: super::Server, mut flaws: Flaws) -> Result<Reply, Reject> {
+    pub(super) fn into_reply(
+        self,
+        extra: ExtraAmounts,
+        mut server: super::Server,
+        mut flaws: Flaws,
+    ) -> Result<Reply, Reject> {
         if server.domain.is_empty()
-            && let Some(Object(config)) = &self.config
+            && let Some(WithExtra(config, _)) = &self.config
         {
             server.domain = Name::new(&config.domain);
         }
         let jetstream = match (self.disabled, self.meta_cluster) {
             (Some(true), _) => JetStream::Disabled,
-            (_, Some(Object(meta))) => {
-                let max_storage = self.config.as_ref().and_then(|Object(config)| config.max_storage);
-                let max_memory = self.config.as_ref().and_then(|Object(config)| config.max_memory);
+            (_, Some(WithExtra(meta, of_meta))) => {
+                let config = self.config.map(|WithExtra(config, extra)| (config.max_storage, extra));
+                let (max_storage, of_config) = config.unwrap_or_default();
                 let mut usage = Usage::default();
                 let reported = [
                     ("streams", UsageField::Streams, self.streams),
@@ -189,11 +205,9 @@ impl JszData<'_> {
                     ("storage", UsageField::Storage, self.storage),
                     ("reserved_storage", UsageField::ReservedStorage, self.reserved_storage),
                     ("max_storage", UsageField::MaxStorage, max_storage),
-                    ("memory", UsageField::Memory, self.memory),
-                    ("reserved_memory", UsageField::ReservedMemory, self.reserved_memory),
-                    ("max_memory", UsageField::MaxMemory, max_memory),
                 ];
-                reported.into_iter().for_each(|reported| take(reported, &mut usage, &mut flaws));
+                let extra = [extra, of_config, of_meta].into_iter().flat_map(ExtraAmounts::named);
+                reported.into_iter().chain(extra).for_each(|reported| take(reported, &mut usage, &mut flaws));
                 let meta = meta.into_meta(&server, usage, &mut flaws);
                 if meta.tells_nothing() {
                     return Err(malformed(

@@ -3,6 +3,7 @@
 use super::token::{ignored_string, number, string};
 use super::{Gap, Text, Value};
 use crate::observe::wire::UsageField;
+use crate::observe::wire::extra::Section;
 
 /// Values nested deeper than this are left to the decoder.
 const DEPTH_MAX: u8 = 16;
@@ -31,6 +32,7 @@ impl Place {
     fn field(self, name: &[u8]) -> Option<Self> {
         let text = |text| Self::Taken(Value::Text(text));
         let usage = |field| Self::Taken(Value::Usage(field));
+        let extra = |section: Section| section.find(name).map(UsageField::Extra).map_or(Self::Skipped, usage);
         Some(match (self, name) {
             (Self::Reply, b"server") => Self::Server,
             (Self::Reply, b"data") => Self::Data,
@@ -47,9 +49,6 @@ impl Place {
             (Self::Data, b"consumers") => usage(UsageField::Consumers),
             (Self::Data, b"storage") => usage(UsageField::Storage),
             (Self::Data, b"reserved_storage") => usage(UsageField::ReservedStorage),
-            (Self::Data, b"memory") => usage(UsageField::Memory),
-            (Self::Data, b"reserved_memory") => usage(UsageField::ReservedMemory),
-            (Self::Config, b"max_memory") => usage(UsageField::MaxMemory),
             (Self::Config, b"domain") => text(Text::ConfigDomain),
             (Self::Config, b"max_storage") => usage(UsageField::MaxStorage),
             (Self::Meta, b"name") => text(Text::MetaCluster),
@@ -68,6 +67,9 @@ impl Place {
             | (Self::Meta, b"cluster_size" | b"quorum_needed" | b"rescue")
             | (Self::Row, b"offline" | b"current")
             | (Self::Taken(_) | Self::Fixed, _) => Self::Fixed,
+            (Self::Data, _) => extra(Section::Data),
+            (Self::Config, _) => extra(Section::Config),
+            (Self::Meta, _) => extra(Section::MetaCluster),
             _ => Self::Skipped,
         })
     }

@@ -1,0 +1,68 @@
+use std::time::Duration;
+
+use super::*;
+use crate::base::rules::Rules;
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Ended, Epoch, EpochInput, LastReplies};
+use crate::observe::view::{History, merge};
+use crate::observe::wire::{Templates, decode_jsz};
+
+const REPLY: &str = r#"{"server":{"name":"s1","id":"N1","cluster":"c1","ver":"2.15.1"},"data":{"memory":1,"reserved_memory":2,"config":{"max_memory":3},"meta_cluster":{"name":"c1","leader":"s1","cluster_size":1,"peer":"k2My6qdB","example":4}}}"#;
+const SENT: ExtraUsage =
+    ExtraUsage { memory: Some(1), reserved_memory: Some(2), max_memory: Some(3), example: Some(4) };
+
+fn decoded(text: &str) -> (ExtraUsage, Vec<String>) {
+    let reply = decode_jsz(text.as_bytes()).unwrap();
+    (reply.jetstream.usage().unwrap().extra(), reply.flaws)
+}
+
+/// Nothing but its field and its row knows `example`.
+#[test]
+fn a_number_with_a_field_and_a_row_reaches_the_view_that_checks_read() {
+    let (mut history, mut last_replies, rules) = (History::default(), LastReplies::new(), Rules::default());
+    // A field of the wrong type leaves the payload to the lenient decoder.
+    let flawed = REPLY.replace(r#""memory""#, r#""streams":"many","memory""#);
+    for (number, text) in (1..).zip([REPLY, REPLY, REPLY, &flawed]) {
+        let now = Stamp::new(0, 0).plus(Duration::from_secs(number));
+        let text = text.replace(r#""example":4"#, &format!(r#""example":{number}"#));
+        let plan = history.plan(number, now, Duration::from_secs(1));
+        let mut epoch = Epoch::open_after(plan, now, last_replies);
+        epoch.receive(now, EpochInput::Jsz { epoch: number, payload: text.as_bytes() });
+        let data;
+        (data, last_replies) = epoch.close_with_replies(now, Ended::AllHeard);
+        let view = merge(&data, &mut history, &rules);
+        let load = view.groups[0].peers[0].load.as_ref().unwrap();
+        assert_eq!(load.usage.extra(), ExtraUsage { example: Some(number), ..SENT });
+    }
+}
+
+#[test]
+fn a_bad_number_is_a_flaw_and_costs_no_other() {
+    let mut templates = Templates::default();
+    templates.decode_jsz(REPLY.as_bytes()).unwrap();
+    for (value, example, flaw) in [
+        ("0", Some(0), None),
+        ("null", None, None),
+        ("-4", None, Some("example is -4, which is impossible")),
+        (r#""4""#, None, Some("data.meta_cluster.example is not of type number")),
+        (
+            r#"4,"example":5"#,
+            Some(5),
+            Some("data.meta_cluster.example occurs more than once, with different values"),
+        ),
+    ] {
+        let text = REPLY.replace(r#""example":4"#, &format!(r#""example":{value}"#));
+        let flaws = flaw.map(String::from).into_iter().collect();
+        assert_eq!(decoded(&text), (ExtraUsage { example, ..SENT }, flaws), "{value}");
+        assert_eq!(
+            templates.decode_jsz(text.as_bytes()).map(|(reply, _)| reply),
+            decode_jsz(text.as_bytes())
+        );
+    }
+}
+
+#[test]
+fn a_negative_limit_is_no_limit_and_a_name_counts_only_in_its_object() {
+    let text = REPLY.replace(r#""max_memory":3"#, r#""max_memory":-1,"memory":8,"example":9"#);
+    assert_eq!(decoded(&text), (ExtraUsage { max_memory: None, ..SENT }, Vec::new()));
+}
