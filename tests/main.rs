@@ -1,5 +1,5 @@
-//! The promises of metawatch, checked in one binary: with real replies, recordings of real clusters, scripted
-//! histories, the command line, and live clusters.
+//! The promises of metawatch, checked with real replies, recordings of real clusters, scripted histories, the
+//! command line, and a few stories on real servers. `tests/live` has the other tests with real servers.
 //!
 //! `UPDATE=1 cargo test --test metawatch` rewrites the golden files. Read the difference before you keep it.
 
@@ -8,17 +8,21 @@
 #[cfg(feature = "cli")]
 mod cli;
 #[cfg(feature = "cli")]
-#[expect(unreachable_pub, reason = "the harness is shared with the examples")]
+#[expect(unreachable_pub, dead_code, unused_imports, reason = "the live tests use the rest of the harness")]
 #[path = "support/cluster/mod.rs"]
 mod cluster;
 mod core;
 #[cfg(feature = "cli")]
-mod live;
+#[allow(dead_code, reason = "the live tests use the rest")]
+#[path = "support/fixtures/mod.rs"]
+mod fixtures;
 /// The simulations run inside the library. Other tests share their model of the servers.
 #[allow(dead_code, reason = "the simulations use the rest")]
 mod simulation {
     pub(crate) mod model;
     pub(crate) mod player;
 }
+#[cfg(feature = "cli")]
+mod stories;
 #[allow(dead_code, reason = "the simulations use the rest")]
 mod support;

@@ -18,7 +18,7 @@ const STOPS: usize = 10;
 pub(crate) async fn run() -> io::Result<()> {
     progress("alert: starting three servers …");
     let mut cluster = Cluster::start(Layout::cluster(3)).await?;
-    let leader = cluster.leader().await?.unwrap_or_default();
+    let leader = cluster.leader().await?;
     let followers: Vec<String> = cluster.names().into_iter().filter(|name| *name != leader).collect();
     // Connect through the server that stays: a client of the one that stops would have to reconnect first.
     let servers = cluster.url(&leader);

@@ -68,7 +68,7 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     move_store(&mut cluster, &victim, &disk).await?;
     let leader = loop {
         match cluster.leader().await? {
-            Some(leader) if (leader == victim) == leads => break leader,
+            leader if (leader == victim) == leads => break leader,
             _ => cluster.step_down().await?,
         }
         cluster.wait_until_well().await?;

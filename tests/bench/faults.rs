@@ -406,9 +406,8 @@ async fn led_by_another(cluster: &Cluster, server: &str) -> io::Result<String> {
     let deadline = Instant::now() + LONG;
     while Instant::now() < deadline {
         match cluster.leader().await? {
-            Some(leader) if leader != server => return Ok(leader),
-            Some(_) => cluster.step_down().await?,
-            None => {}
+            leader if leader != server => return Ok(leader),
+            _ => cluster.step_down().await?,
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

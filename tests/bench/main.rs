@@ -1,8 +1,8 @@
 //! Measures the figures of docs/internals/figures.md.
 //!
-//! `cargo build --release && cargo run --release --example bench -- all`
+//! `cargo bench --bench bench -- all`
 //!
-//! Between edits, `--profile quick` in place of both `--release` builds much sooner.
+//! Between edits, `--profile quick` or `--profile dev` builds much sooner.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
@@ -114,9 +114,8 @@ options:
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
 
-`check`, `memory`, `delivery`, `hardship`, `watchers` and `churn` measure the release build of metawatch: run
-`cargo build --release` first, or name another build in BENCH_METAWATCH. Built with `--profile quick`, they measure
-the quick build, which is made sooner after an edit but is larger.
+`check`, `memory`, `delivery`, `hardship`, `watchers` and `churn` measure the metawatch that cargo builds with this
+benchmark, in the same profile. BENCH_METAWATCH names another one.
 ";
 
 /// The command line arguments.
@@ -137,7 +136,7 @@ struct Arguments {
 }
 
 fn main() -> io::Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let words = tools::arguments();
     if words.iter().any(|word| word == "--help" || word == "-h") {
         return write!(io::stdout(), "{HELP}");
     }

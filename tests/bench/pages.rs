@@ -98,7 +98,7 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let fits = |leader: String| {
         victims.contains(&leader) == leads && (situation != Situation::Second || leader != "s3")
     };
-    while !cluster.leader().await?.is_some_and(fits) {
+    while !fits(cluster.leader().await?) {
         cluster.step_down().await?;
         cluster.wait_until_well().await?;
     }
@@ -150,7 +150,7 @@ async fn freeze_host(leads: bool) -> io::Result<Duration> {
     sleep(SETTLE).await;
     let mut watch = cluster.observe(Watching::default()).await?;
     let host = cluster.server_of(&watch.expect_status(Status::Ok).await.speaker).await?;
-    while cluster.leader().await?.is_none_or(|leader| (leader == host) != leads) {
+    while (cluster.leader().await? == host) != leads {
         cluster.step_down().await?;
         cluster.wait_until_well().await?;
     }

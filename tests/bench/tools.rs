@@ -12,21 +12,15 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Returns `$BENCH_METAWATCH`, or else the release build of metawatch; the quick one if this program is quick.
+/// Returns `$BENCH_METAWATCH`, or else the metawatch that cargo has built with this benchmark.
 pub(crate) fn metawatch() -> io::Result<PathBuf> {
-    if let Some(named) = std::env::var_os("BENCH_METAWATCH") {
-        return Ok(named.into());
-    }
-    let own = std::env::current_exe()?;
-    let built =
-        own.ancestors().nth(2).ok_or_else(|| io::Error::other("this program has no target folder"))?;
-    let profile = if built.ends_with("quick") { "quick" } else { "release" };
-    let binary = built.with_file_name(profile).join("metawatch");
-    if binary.is_file() {
-        return Ok(binary);
-    }
-    let hint = format!("`cargo build --profile {profile}` makes it");
-    Err(io::Error::other(format!("{} is missing\nhint: {hint}", binary.display())))
+    let named = std::env::var_os("BENCH_METAWATCH");
+    std::path::absolute(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_metawatch").into()))
+}
+
+/// Returns the arguments of this program, without the `--bench` that `cargo bench` adds.
+pub(crate) fn arguments() -> Vec<String> {
+    std::env::args().skip(1).filter(|word| word != "--bench").collect()
 }
 
 /// A program and its arguments, run in an environment without settings of the user.

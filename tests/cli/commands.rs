@@ -1,7 +1,6 @@
 //! Every command that an alert suggests is one that its program accepts.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::process::Command;
 
 use metawatch::advice::{self, GroupCase, PeerCase};
@@ -47,7 +46,7 @@ fn suggested() -> BTreeSet<String> {
 
 /// Returns the address of a port that takes no connection.
 fn closed_port() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    crate::fixtures::http::free_address().to_string()
 }
 
 #[test]

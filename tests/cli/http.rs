@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use crate::core::metrics::Samples;
 use crate::core::status::{Looking, group, healthy};
+use crate::fixtures::http::{ask, read_to_end};
 use crate::simulation::model::World;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -29,26 +30,6 @@ fn looking(epochs: usize) -> Looking {
     let mut looking = Looking::new(Limits::PAGE);
     looking.watch(&healthy(), epochs);
     looking
-}
-
-/// Returns everything that the server sends in answer to these bytes, until it closes the connection.
-pub(crate) async fn ask(address: SocketAddr, request: &[u8]) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    // A server that refuses early may close before it has read everything.
-    stream.write_all(request).await.ok();
-    read_to_end(&mut stream).await
-}
-
-async fn read_to_end(stream: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
-    let mut part = [0; 4_096];
-    let reading = async {
-        while let Ok(count @ 1..) = stream.read(&mut part).await {
-            answer.extend_from_slice(&part[..count]);
-        }
-    };
-    timeout(LONG, reading).await.expect("the server closes the connection");
-    String::from_utf8_lossy(&answer).into_owned()
 }
 
 async fn get(address: SocketAddr, line: &str, more: &str) -> String {

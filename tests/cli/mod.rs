@@ -15,57 +15,10 @@ pub(crate) mod releases;
 mod usage;
 mod verdicts;
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
-
 use metawatch::name::PeerId;
 use serde_json::{Value, json};
 
-/// Returns the command `metawatch` with these arguments and an empty environment.
-fn metawatch(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_metawatch"));
-    command.args(arguments).env_clear().env("XDG_CONFIG_HOME", "/nowhere").stdin(Stdio::null());
-    command
-}
-
-/// The output of a command.
-#[derive(Debug)]
-pub(crate) struct Said {
-    pub(crate) code: Option<i32>,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
-impl From<Output> for Said {
-    fn from(output: Output) -> Self {
-        Self {
-            code: output.status.code(),
-            out: String::from_utf8(output.stdout).expect("UTF-8 on stdout"),
-            err: String::from_utf8(output.stderr).expect("UTF-8 on stderr"),
-        }
-    }
-}
-
-/// Runs `metawatch` with `input` on stdin.
-pub(crate) fn run(arguments: &[&str], input: &str) -> Said {
-    finish(metawatch(arguments), input)
-}
-
-fn finish(mut command: Command, input: &str) -> Said {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("metawatch starts");
-    let mut stdin = child.stdin.take().expect("a pipe");
-    let input = input.to_owned();
-    // The command may end without reading all of its input.
-    let writer = std::thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
-    let said = child.wait_with_output().expect("metawatch ends").into();
-    writer.join().expect("the writer ends");
-    said
-}
+use crate::fixtures::program::{Said, finish, metawatch, run};
 
 /// Runs `metawatch` and checks the exit code and the words on both output streams.
 fn check(arguments: &[&str], input: &str, code: i32, out: &[&str], err: &[&str]) -> Said {

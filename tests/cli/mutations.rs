@@ -19,7 +19,7 @@ use crate::core::recordings::{Line, lines};
 use crate::support::{Random, files, pipeline};
 use damage::{Damage, every_field};
 
-/// How many random histories CI plays. Each is a case with a few damages.
+/// How many random histories `tests/run` plays. Each is a case with a few damages.
 const HISTORIES: u64 = 800;
 /// Inputs with more epochs are skipped here. Other tests play them once.
 const EPOCHS_MAX: usize = 40;
@@ -105,6 +105,7 @@ fn first(wrong: &[String]) -> String {
 
 /// One damaged field of one reply can hide a fault, but can never turn it into health.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn one_damaged_field_of_one_reply_is_never_health() {
     let mut random = Random::new(17);
     let (cases, captures) = (of_cases(), of_captures());
@@ -138,7 +139,7 @@ fn a_damaged_history_of_an_outage_is_never_health() {
     let inputs = of_cases();
     let seeds = match std::env::var("MUTATION").ok().and_then(|seed| seed.parse().ok()) {
         Some(seed) => seed..seed + 1,
-        None => 0..crate::support::tries(HISTORIES / 8, HISTORIES),
+        None => 0..crate::support::tries(HISTORIES / 40, HISTORIES),
     };
     let mut wrong = Vec::new();
     for seed in seeds {
@@ -176,7 +177,7 @@ fn verdicts(said: &CheckReport) -> Vec<String> {
 #[test]
 fn what_is_swapped_or_doubled_changes_no_verdict() {
     let mut random = Random::new(23);
-    for input in of_cases() {
+    for input in crate::support::one_in(4, of_cases()) {
         let before = judged(&input.lines, input.interval);
         for _ in 0..crate::support::tries(1, 4) {
             let mut damaged = input.lines.clone();

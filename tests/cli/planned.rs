@@ -149,7 +149,9 @@ fn a_real_rolling_restart_is_only_warned_of() {
 fn real_crashes_and_freezes_are_reported_as_without_the_flag() {
     crate::support::lower_priority();
     let is_fault = |name: &str| ["R_crash", "R_freeze", "S_full"].iter().any(|kind| name.contains(kind));
-    for file in files("recordings", ".ndjson.gz").iter().filter(|file| is_fault(&file.to_string_lossy())) {
+    let recordings = files("recordings", ".ndjson.gz");
+    let faults = recordings.iter().filter(|file| is_fault(&file.to_string_lossy()));
+    for file in crate::support::one_in(6, faults) {
         let ids = |grace| {
             let events = firing(file, grace, "critical");
             events.iter().map(|event| format!("{} {}", event["seq"], event["summary"])).collect::<Vec<_>>()

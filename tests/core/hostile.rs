@@ -243,12 +243,14 @@ fn check_does_not_grow(epochs: u64, flood: impl Fn(&mut Random) -> Vec<String>) 
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_flood_of_invented_servers_does_not_stay() {
     crate::support::lower_priority();
     check_does_not_grow(5, |random| invented(3_000, random));
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_leader_that_invents_peers_does_not_fill_the_memory() {
     crate::support::lower_priority();
     check_does_not_grow(20, |random| {
@@ -264,6 +266,7 @@ fn a_leader_that_invents_peers_does_not_fill_the_memory() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_crash_is_told_in_the_middle_of_a_flood() {
     crate::support::lower_priority();
     let mut random = Random::new(5);

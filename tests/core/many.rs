@@ -116,6 +116,7 @@ fn a_server_that_answers_once_and_never_again_is_awaited_once_at_most() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn invented_names_stretch_no_epoch_however_many_and_however_slow() {
     crate::support::lower_priority();
     let own = three().jsz();

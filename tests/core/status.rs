@@ -1,147 +1,17 @@
 //! What people look at: the document behind the web page, and the lines of the terminal.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+mod looking;
 
-use metawatch::epoch::{Epoch, EpochInput};
-use metawatch::event::Monitor;
-use metawatch::pipeline::{Pipeline, Step};
+use std::sync::Arc;
+
 use metawatch::report::Status;
 use metawatch::report::selection::ChosenGroups;
 use metawatch::screen::{Key, Line, Reaction, Size, Sort, Viewer, plain_line};
-use metawatch::stamp::Stamp;
-use metawatch::status::numbers::{LeaderChanges, Numbers, Seen};
-use metawatch::status::{Limits, PublishingStatus, RecentEvents, StatusContext, SystemStatus, Totals, page};
+use metawatch::status::{Limits, page};
 
-use crate::simulation::model::{Answers, Group, World, server};
-use crate::support::{Random, golden, path, pipeline};
-
-const START: i64 = 1_795_380_222_000_000_000;
-
-/// A watcher of a simulated system.
-pub(crate) struct Looking {
-    pipeline: Pipeline,
-    recent: RecentEvents,
-    totals: Totals,
-    leaders: LeaderChanges,
-    now: Stamp,
-    number: u64,
-    limits: Limits,
-    step: Option<Step>,
-}
-
-impl Looking {
-    pub(crate) fn new(limits: Limits) -> Self {
-        Self {
-            pipeline: pipeline(Duration::from_secs(1)),
-            recent: RecentEvents::default(),
-            totals: Totals::default(),
-            leaders: LeaderChanges::default(),
-            now: Stamp::new(0, START),
-            number: 0,
-            limits,
-            step: None,
-        }
-    }
-
-    fn epoch(&mut self, jsz: &[String], statsz: &[String]) {
-        self.number += 1;
-        let mut plan = self.pipeline.plan(self.number, self.now, Duration::from_secs(5));
-        plan.ask_statsz = true;
-        let mut epoch = Epoch::open(plan, self.now);
-        for reply in jsz {
-            epoch.receive(self.now, EpochInput::Jsz { epoch: self.number, payload: reply.as_bytes() });
-        }
-        for reply in statsz {
-            epoch.receive(self.now, EpochInput::Statsz { epoch: self.number, payload: reply.as_bytes() });
-        }
-        let closed = self.now.plus(Duration::from_millis(4));
-        let ended = epoch.ended(closed.plus(Duration::from_secs(60))).expect("an end");
-        let step = self.pipeline.step(&epoch.close(closed, ended));
-        self.totals.take(&step.view.epoch);
-        self.leaders.take(&step.view);
-        for outgoing in &step.events {
-            self.recent.take(&outgoing.event);
-        }
-        self.step = Some(step);
-        self.now = self.now.plus(Duration::from_secs(1));
-    }
-
-    pub(crate) fn watch(&mut self, world: &World, epochs: usize) {
-        for _ in 0..epochs {
-            self.epoch(&world.jsz(), &world.statsz());
-        }
-    }
-
-    pub(crate) fn status(&self) -> SystemStatus {
-        let publishing = PublishingStatus { role: "active", watchers: 1, ..PublishingStatus::default() };
-        self.with_context(|step, context| SystemStatus::new(step, Some(publishing), context))
-    }
-
-    fn status_of(&self, chosen: &ChosenGroups) -> SystemStatus {
-        self.with_context(|step, context| SystemStatus::of_groups(step, chosen, context))
-    }
-
-    /// Returns the same as numbers.
-    pub(crate) fn numbers(&self) -> Numbers {
-        let step = self.last();
-        Numbers {
-            monitor: monitor(),
-            since: Stamp::new(0, START),
-            system: Some("prod".to_owned()),
-            interval: Duration::from_secs(1),
-            role: "active",
-            totals: self.totals,
-            epochs_took: Duration::from_millis(4 * self.number),
-            complete: Some(step.view.epoch.closed),
-            reconnects: 0,
-            publishing: PublishingStatus::default(),
-            losses: vec![("replies", 0)],
-            seen: Some(self.with_context(|step, context| Seen::new(step, &self.leaders, context))),
-        }
-    }
-
-    fn last(&self) -> &Step {
-        self.step.as_ref().expect("an epoch")
-    }
-
-    fn with_context<T>(&self, make: impl FnOnce(&Step, &StatusContext<'_>) -> T) -> T {
-        let monitor = monitor();
-        let context = StatusContext {
-            alerts: self.pipeline.alert_table(),
-            recent: &self.recent,
-            totals: &self.totals,
-            monitor: &monitor,
-            since: Stamp::new(0, START),
-            system: Some("prod"),
-            login: "--context system",
-            limits: self.limits,
-        };
-        make(self.last(), &context)
-    }
-
-    fn viewer(&self) -> Viewer {
-        let mut viewer = Viewer::default();
-        viewer.take(Arc::new(self.status()));
-        viewer
-    }
-
-    fn wall_ns(&self) -> i64 {
-        self.now.wall_ns()
-    }
-}
-
-fn monitor() -> Monitor {
-    Monitor { name: "metawatch".into(), version: "0.1.0".into(), instance: "i1".into() }
-}
-
-pub(crate) fn group(names: &[&str], cluster: &str, domain: &str) -> Group {
-    let servers: Vec<_> = names.iter().map(|name| server(name, cluster, domain, 14)).collect();
-    let members = names.iter().map(|name| (*name).to_owned()).collect();
-    let leader = Some(names[0].to_owned());
-    Group { servers, members, leader, said: BTreeMap::new(), rescue: false, quorum: None }
-}
+use crate::simulation::model::{Answers, Group, World};
+use crate::support::{Random, golden, path};
+pub(crate) use looking::{Looking, group};
 
 /// Returns two groups and a leaf group, all without a fault.
 pub(crate) fn healthy() -> World {
@@ -394,6 +264,7 @@ fn nothing_from_the_cluster_becomes_markup_in_the_page() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn ten_thousand_servers_make_no_large_page() {
     crate::support::lower_priority();
     let mut groups = Vec::new();
@@ -428,6 +299,7 @@ fn ten_thousand_servers_make_no_large_page() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn what_is_kept_of_the_past_stays_small() {
     crate::support::lower_priority();
     let mut looking = Looking::new(Limits::PAGE);

@@ -135,6 +135,7 @@ fn play(both: &mut Both, what: &str, line: &Line) {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn recordings_lead_to_the_same_with_and_without_a_memory() {
     let mut unchanged = 0;
     for Recording { name, lines, .. } in recordings::all() {

@@ -1,6 +1,6 @@
 //! A simulated fleet of servers on a real nats-server, and what it costs to monitor it. See docs/internals/figures.md.
 //!
-//! `cargo build --release && cargo run --release --example fleet -- measure`
+//! `cargo bench --bench fleet -- measure`
 
 #![expect(clippy::disallowed_methods, reason = "a simulation runs in real time")]
 
@@ -55,8 +55,8 @@ options:
   --nats PATH        the nats CLI to compare with [default: the one on PATH; without one it is left out]
   -h, --help         this text
 
-`measure` measures the release build of metawatch: run `cargo build --release` first. Built with `--profile quick`, it
-measures the quick build.
+`measure` measures the metawatch that cargo builds with this benchmark, in the same profile. BENCH_METAWATCH names
+another one.
 ";
 
 /// One real nats-server without JetStream.
@@ -127,7 +127,7 @@ struct Arguments {
 }
 
 fn main() -> io::Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let words = tools::arguments();
     if words.iter().any(|word| word == "--help" || word == "-h") {
         return write!(io::stdout(), "{HELP}");
     }

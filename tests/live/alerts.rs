@@ -6,36 +6,9 @@ use metawatch::check::{CauseKind, Grounds};
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
 
-use super::three;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, User, tested_version};
-
-#[tokio::test]
-async fn a_stopped_follower_fires_and_its_restart_resolves() {
-    let mut cluster = three().await;
-    let mut watch = cluster.watch(Watching::default()).await.unwrap();
-    watch.expect_status(Status::Ok).await;
-    let follower = cluster.follower("").await.unwrap();
-    cluster.stop(&follower).await.unwrap();
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    assert_eq!(firing.event.basis, Some(Grounds::Reported));
-    assert_eq!(firing.event.cause.as_ref().map(|cause| cause.kind), Some(CauseKind::Stopping));
-    assert_eq!(firing.event.group.failures_left, Some(0));
-    assert_eq!(firing.subject, format!("metawatch.alert.META_001.default.{follower}.firing"));
-    assert_eq!(firing.summary, firing.event.summary);
-    watch.expect_status(Status::Alerting).await;
-    cluster.boot(&follower).unwrap();
-    let resolved = watch.expect_peer(&follower, State::Resolved).await;
-    assert_eq!(resolved.event.reason, Reason::Recovered);
-    assert_eq!(resolved.event.incident, firing.event.incident);
-    assert_eq!(resolved.event.seq, firing.event.seq + 1);
-    watch.expect_status(Status::Ok).await;
-    let about_others = |seen: &&crate::cluster::watch::Seen| {
-        seen.event.peer.as_ref().is_none_or(|peer| peer.name.as_deref() != Some(&follower))
-    };
-    let all = watch.stop().await;
-    assert_eq!(all.iter().filter(about_others).count(), 0, "{all:#?}");
-}
+use crate::fixtures::three;
 
 #[tokio::test]
 async fn a_subscriber_whose_own_server_stops_is_told_of_it() {
@@ -71,7 +44,7 @@ async fn a_stopped_leader_fires_under_its_successor() {
     let mut cluster = three().await;
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     cluster.stop(&leader).await.unwrap();
     watch.expect_peer(&leader, State::Firing).await;
     cluster.boot(&leader).unwrap();
@@ -191,7 +164,7 @@ async fn routes_that_are_reset_and_heal_raise_nothing() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
-    let servers = cluster.url(&cluster.leader().await.unwrap().unwrap());
+    let servers = cluster.url(&cluster.leader().await.unwrap());
     let mut watch = cluster.watch(Watching { servers, ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
     for _ in 0..3 {

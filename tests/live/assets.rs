@@ -8,91 +8,21 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use metawatch::event::heartbeat::Status;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 use tokio::process::Command;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::recipes::with_accounts;
 use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, LONG, Layout, Mode, Node, tested_version};
+use crate::cluster::{Cluster, Layout, Mode, Node, tested_version};
+use crate::fixtures::accounts::with_accounts;
+use crate::fixtures::commands::{ADMIN, LEAST, allowed, ask, connect, eventually, next_event, refused};
 use crate::support::skipped;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
-const ADMIN: &str = "--user admin --password admin";
-const LEAST: &str = "--user metawatch --password metawatch --inbox-prefix _METAWATCH";
-
-/// Returns the exit code and the JSON of a command.
-async fn ask(url: &str, login: &str, words: &str) -> (i32, Value) {
-    let words = format!("{words} {login} --server {url} --no-context --format json");
-    let output = Command::new(BINARY).args(words.split(' ')).env_clear().output().await.unwrap();
-    let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| json!(format!("{output:?}")));
-    (output.status.code().unwrap(), json)
-}
-
-/// Asks until the stop is refused for certain. It must not be allowed meanwhile.
-async fn refused(url: &str, login: &str, servers: &str) -> Value {
-    eventually(async || {
-        let (code, answer) = ask(url, login, &format!("ok-to-stop {servers}")).await;
-        assert_ne!(code, 0, "{answer:#}");
-        (code == 2, answer)
-    })
-    .await
-}
-
-async fn allowed(url: &str, login: &str, servers: &str) -> Value {
-    let (code, answer) = ask(url, login, &format!("ok-to-stop {servers} --wait 90s")).await;
-    assert_eq!(code, 0, "{answer:#}");
-    answer
-}
-
-/// Returns the first value that comes with `true`.
-async fn eventually(mut attempt: impl AsyncFnMut() -> (bool, Value)) -> Value {
-    let (mut fits, mut last) = (false, Value::Null);
-    let waited = timeout(LONG, async {
-        while !fits {
-            sleep(Duration::from_millis(100)).await;
-            (fits, last) = attempt().await;
-        }
-    });
-    assert!(waited.await.is_ok(), "{last:#}");
-    last
-}
-
-async fn next_event(events: &mut async_nats::Subscriber, fits: impl Fn(&Value) -> bool) -> Value {
-    eventually(async || {
-        let event = serde_json::from_slice(&events.next().await.unwrap().payload).unwrap();
-        (fits(&event), event)
-    })
-    .await
-}
-
-async fn connect(url: &str, user: &str) -> async_nats::Client {
-    async_nats::ConnectOptions::with_user_and_password(user.into(), user.into()).connect(url).await.unwrap()
-}
-
-#[tokio::test]
-async fn any_one_server_may_stop_until_one_is_gone_and_the_watchers_are_told() {
-    let mut cluster = with_accounts("user.conf").await;
-    Application(cluster.client("app").await.unwrap()).create(&assets(&[(3, 1)]), "file").await.unwrap();
-    let url = cluster.url("s1");
-    let mut reports =
-        connect(&url, "admin").await.subscribe("metawatch.watcher.inventory-gate").await.unwrap();
-    assert_eq!(allowed(&url, LEAST, "--any").await["summary"], "OK to stop any one server");
-    next_event(&mut reports, |report| report["open"] == true).await;
-    cluster.stop("s3").await.unwrap();
-    eventually(async || {
-        let answer = refused(&url, LEAST, "--any").await;
-        (answer["may_not_stop"] == json!(["s1", "s2"]), answer)
-    })
-    .await;
-    next_event(&mut reports, |report| report["open"] == false && report["reasons"][0] == "s3 is offline")
-        .await;
-}
 
 #[tokio::test]
 async fn the_impact_is_what_an_application_finds_when_the_active_watcher_dies_with_its_server() {
@@ -152,7 +82,7 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
     if Command::new("jq").arg("--version").output().await.is_err() {
         return skipped("the script for rolling restarts, because there is no jq");
     }
-    let mut cluster = super::three().await;
+    let mut cluster = crate::fixtures::three().await;
     let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
     app.create(&all, "memory").await.unwrap();
     app.fill(&all, 2_000).await.unwrap();

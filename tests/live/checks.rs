@@ -10,9 +10,9 @@ use metawatch::event::heartbeat::Status;
 use metawatch::event::{AlertEvent, Outgoing};
 use metawatch::rules::{Limits, Rules};
 
-use super::three;
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, Layout, tested_version};
+use crate::fixtures::three;
 
 /// Returns options with every check, and with limits that a test can reach.
 fn all(limits: Limits) -> Watching {
@@ -111,7 +111,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
     for _ in 0..2 {
         let before = cluster.leader().await.unwrap();
         cluster.step_down().await.unwrap();
-        while cluster.leader().await.unwrap().is_none_or(|leader| Some(leader) == before) {
+        while cluster.leader().await.unwrap() == before {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // The watcher must see each leader.

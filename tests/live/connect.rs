@@ -8,129 +8,22 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use metawatch::shell::config::{ConnectConfig, ConnectFlags, Env, Secret};
+use metawatch::shell::config::{ConnectFlags, Secret};
 use metawatch::shell::connect::{Link, LinkEvent, Operation, Retry, connect};
-use metawatch::shell::failure::{Failure, FailureKind};
+use metawatch::shell::failure::FailureKind;
 use nkeys::KeyPair;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair as TlsKey};
-use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::tested_version;
-use metawatch::shell::demo::binary::nats_server;
-use metawatch::shell::demo::process::{Process, Reaper};
-
-const SOON: Duration = Duration::from_secs(60);
+use crate::fixtures::server::{Certificates, SOON, Server, config, fails, once, works};
+use metawatch::shell::demo::process::Process;
 
 fn free_port() -> u16 {
     crate::cluster::config::Ports::free().expect("a port").client
 }
 
-/// A directory with a configuration, and the server that runs with it.
-pub(super) struct Server {
-    pub(super) home: TempDir,
-    port: u16,
-    process: Option<Process>,
-    pub(super) reaper: Reaper,
-}
-
-impl Server {
-    pub(super) fn new() -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        let reaper = Reaper::start(home.path()).expect("a reaper");
-        Self { home, port: free_port(), process: None, reaper }
-    }
-
-    pub(super) async fn with(config: &str) -> Self {
-        let mut server = Self::new();
-        server.start(config).await;
-        server
-    }
-
-    pub(super) fn write(&self, name: &str, text: &str) -> String {
-        let path = self.home.path().join(name);
-        std::fs::write(&path, text).expect("a file");
-        path.to_str().expect("UTF-8").to_owned()
-    }
-
-    fn configure(&self, config: &str) -> String {
-        self.write("server.conf", &format!("listen: \"127.0.0.1:{}\"\n{config}\n", self.port))
-    }
-
-    pub(super) async fn start(&mut self, config: &str) {
-        let path = self.configure(config);
-        let binary = nats_server(tested_version().as_deref()).expect("a server");
-        let log = self.home.path().join("log");
-        let process = Process::start(&binary, path.as_ref(), &log, &mut self.reaper);
-        self.process = Some(process.expect("a process"));
-        for _ in 0..3_000 {
-            if tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.is_ok() {
-                return;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-        panic!("the server does not start: {}", self.log());
-    }
-
-    pub(super) fn stop(&mut self) {
-        self.process.take().expect("a process").kill(&mut self.reaper).expect("an end");
-    }
-
-    fn signal(&self, signal: &str) {
-        self.process.as_ref().expect("a process").signal(signal).expect("a signal");
-    }
-
-    /// Returns its address for clients.
-    pub(super) fn url(&self) -> String {
-        format!("nats://127.0.0.1:{}", self.port)
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.home.path().join("log")).unwrap_or_default()
-    }
-
-    /// Returns the connection flags for this server.
-    pub(super) fn flags(&self) -> ConnectFlags {
-        self.flags_with("nats", "")
-    }
-
-    pub(super) fn flags_with(&self, scheme: &str, login: &str) -> ConnectFlags {
-        let server = format!("{scheme}://{login}127.0.0.1:{}", self.port);
-        ConnectFlags {
-            server: Some(Secret::from(server)),
-            timeout: Some(Duration::from_secs(8)),
-            ..ConnectFlags::default()
-        }
-    }
-}
-
 fn secret(text: &str) -> Option<Secret> {
     Some(Secret::from(text))
-}
-
-fn config(flags: &ConnectFlags) -> ConnectConfig {
-    ConnectConfig::resolve(flags, &Env::default()).expect("a configuration")
-}
-
-async fn once(flags: &ConnectFlags) -> Result<Link, Failure> {
-    timeout(SOON, connect(&config(flags), Retry::Once)).await.expect("an end")
-}
-
-/// Checks that the connection works and the server answers.
-pub(super) async fn works(what: &str, server: &Server, flags: ConnectFlags) {
-    match once(&flags).await {
-        Ok(link) => link.client.flush().await.expect("an answer"),
-        Err(failure) => panic!("{what}: {failure}\n{}", server.log()),
-    }
-}
-
-/// Checks that the connection fails with this kind, these words and this hint, and that no secret is shown.
-pub(super) async fn fails(what: &str, flags: ConnectFlags, kind: FailureKind, words: &str, hint: &str) {
-    let failure = once(&flags).await.map(drop).expect_err(what);
-    assert_eq!(failure.kind(), kind, "{what}: {failure}");
-    assert!(failure.to_string().contains(words), "{what}: {failure}");
-    assert!(failure.hint().contains(hint), "{what}: {}", failure.hint());
-    assert!(!format!("{failure:?}").contains("hunter2"), "{what}: {failure:?}");
 }
 
 async fn next(link: &mut Link) -> LinkEvent {
@@ -277,46 +170,6 @@ async fn credentials_of_an_operator_work_as_a_file_and_in_parts() {
     works("flags", &server, apart).await;
     let alone = ConnectFlags { jwt: secret(&user_jwt), ..server.flags() };
     fails("a JWT alone", alone, FailureKind::Credentials, "refuses the credentials", "--seed").await;
-}
-
-/// Certificates as files in the directory of a server. Creating them again overwrites them.
-pub(super) struct Certificates {
-    pub(super) ca: String,
-    pub(super) other_ca: String,
-    pub(super) server: String,
-    pub(super) elsewhere: String,
-    pub(super) client: (String, String),
-    pub(super) foreign: (String, String),
-}
-
-impl Certificates {
-    pub(super) fn new(server: &Server) -> Self {
-        let authority = |name: &str| {
-            let mut params = CertificateParams::default();
-            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            params.distinguished_name.push(DnType::CommonName, name);
-            CertifiedIssuer::self_signed(params, TlsKey::generate().expect("a key")).expect("an authority")
-        };
-        let (ca, other) = (authority("one"), authority("two"));
-        let leaf = |file: &str, host: &str, issuer: &CertifiedIssuer<'_, TlsKey>| {
-            let key = TlsKey::generate().expect("a key");
-            let params = CertificateParams::new([host.to_owned()]).expect("parameters");
-            let certificate = params.signed_by(&key, issuer).expect("a certificate");
-            (
-                server.write(&format!("{file}.pem"), &certificate.pem()),
-                server.write(&format!("{file}.key"), &key.serialize_pem()),
-            )
-        };
-        let block = |(cert, key): (String, String)| format!("cert_file: {cert:?}, key_file: {key:?}");
-        Self {
-            ca: server.write("ca.pem", &ca.pem()),
-            other_ca: server.write("other.pem", &other.pem()),
-            server: block(leaf("server", "127.0.0.1", &ca)),
-            elsewhere: block(leaf("elsewhere", "elsewhere.example", &ca)),
-            client: leaf("client", "client", &ca),
-            foreign: leaf("foreign", "client", &other),
-        }
-    }
 }
 
 #[tokio::test]

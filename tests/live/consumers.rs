@@ -449,7 +449,7 @@ async fn follower_with_logs(cluster: &Cluster) -> String {
     for _ in 0..100 {
         let created = app.insist("$JS.API.STREAM.CREATE.LOGS", &json!({"name": "LOGS"})).await.unwrap();
         let host = created["cluster"]["leader"].as_str().unwrap();
-        if cluster.leader().await.unwrap().is_some_and(|leader| leader != host) {
+        if cluster.leader().await.unwrap() != host {
             return host.to_owned();
         }
         app.insist("$JS.API.STREAM.DELETE.LOGS", &json!({})).await.unwrap();

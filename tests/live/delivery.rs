@@ -17,12 +17,12 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::three;
 use crate::cluster::Mode::{Pass, Reset};
 use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, User, tested_version};
+use crate::fixtures::three;
 
 const APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
 
@@ -320,7 +320,7 @@ async fn a_subscriber_gets_each_event_of_a_burst_though_the_connection_breaks_ag
     let mut subscriber = app.subscribe("metawatch.alert.>").await.unwrap();
     app.flush().await.unwrap();
     let port = place.url("s1").rsplit(':').next().unwrap().parse().unwrap();
-    let proxy = Proxy::start(port).await.unwrap();
+    let proxy = Proxy::start(port).unwrap();
     let url = format!("nats://127.0.0.1:{}", proxy.port());
     let delivery = deliver(&url, "app", "_INBOX", Mode::Core, burst(100, 100));
     let mut ids = Vec::new();

@@ -35,7 +35,7 @@ fn check_seq(seen: &[Seen], incident: &str) {
 #[tokio::test]
 async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let servers = cluster.url(&leader);
     let mut watch = watched(&cluster, Watching { servers, ..Watching::default() }).await;
@@ -66,7 +66,7 @@ async fn what_the_leader_knows_of_a_frozen_follower_follows_the_alert() {
 async fn what_the_last_member_knows_of_a_lost_quorum_follows_the_alert() {
     let mut cluster = Cluster::start(Layout::cluster(3).version(tested_version().as_deref())).await.unwrap();
     let mut watch = watched(&cluster, Watching::default()).await;
-    let survivor = cluster.leader().await.unwrap().unwrap();
+    let survivor = cluster.leader().await.unwrap();
     for name in cluster.names().iter().filter(|name| **name != survivor) {
         cluster.kill(name).unwrap();
     }
@@ -113,7 +113,7 @@ async fn without_the_rights_there_is_no_diagnosis_and_nothing_else_is_missing() 
     let layout = Layout::cluster(3).version(tested_version().as_deref()).user(user);
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
-    let servers = cluster.url(&cluster.leader().await.unwrap().unwrap());
+    let servers = cluster.url(&cluster.leader().await.unwrap());
     let watching = Watching { user: "modest", inbox_prefix: Some("_MW"), servers, ..Watching::default() };
     let mut watch = watched(&cluster, watching).await;
     cluster.freeze(&follower).unwrap();

@@ -28,7 +28,7 @@ async fn a_leader_that_cannot_write_is_paged(version: &str) {
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some(version))).await.unwrap();
     let mut watch = cluster.watch(Watching::default()).await.unwrap();
     watch.expect_status(Status::Ok).await;
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     cluster.fail_writes(&leader).await.unwrap();
     let headline = format!("{leader} cannot write to its disk");
     let page = watch.expect(&headline, |event| event.summary.contains(&headline)).await.event;
@@ -73,7 +73,7 @@ async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
 async fn a_check_waits_until_a_peer_that_the_leader_does_not_hear_is_offline() {
     let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
     let cluster = Cluster::start(layout).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let victim = cluster.follower("").await.unwrap();
     let through = cluster.url(&cluster.follower(&victim).await.unwrap());
     let mut watch =

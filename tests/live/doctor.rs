@@ -12,11 +12,12 @@ use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::forward::Forwarder;
-use super::recipes::{shipped, with_accounts, with_accounts_of};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Node, tested_version};
+use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of};
+use crate::fixtures::alone;
+use crate::fixtures::forward::Forwarder;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Subjects for which the permission is optional.
@@ -288,14 +289,6 @@ async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
     let looks: Vec<_> = looks.collect();
     assert!(looks.len() > 20, "{} rights were tried", looks.len());
     futures_util::stream::iter(looks).buffer_unordered(6).collect::<Vec<()>>().await;
-}
-
-/// Starts a single server, which is in no meta group.
-pub(super) async fn alone(layout: Layout) -> Cluster {
-    let mut cluster = Cluster::prepare(layout.version(tested_version().as_deref())).await.unwrap();
-    cluster.boot("s1").unwrap();
-    cluster.client_soon("admin").await;
-    cluster
 }
 
 #[tokio::test]

@@ -9,62 +9,15 @@ use metawatch::alert::{Reason, State};
 use metawatch::check::{CauseKind, Grounds};
 use metawatch::event::heartbeat::Status;
 
-use crate::cluster::watch::{Seen, Watch, Watching};
+use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, Node, binary, tested_version};
+use crate::fixtures::faults::{check, fired, watched, watched_through};
 use crate::support::skipped;
-
-async fn watched(layout: Layout) -> (Cluster, Watch) {
-    let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
-    let mut watch = cluster.watch(Watching::default()).await.unwrap();
-    watch.expect_status(Status::Ok).await;
-    (cluster, watch)
-}
-
-/// Starts a watcher that uses only one server: the one that is not cut off.
-async fn watched_through(cluster: &Cluster, server: &str) -> Watch {
-    let servers = cluster.url(server);
-    let mut watch = cluster.watch(Watching { servers, ..Watching::default() }).await.unwrap();
-    watch.expect_status(Status::Ok).await;
-    watch
-}
-
-#[track_caller]
-fn check(seen: &Seen, grounds: Grounds, causes: &[CauseKind]) {
-    let event = &seen.event;
-    assert_eq!(event.basis, Some(grounds), "{event:#?}");
-    let cause = event.cause.as_ref().map(|cause| cause.kind);
-    assert!(
-        cause.is_some_and(|cause| causes.contains(&cause)),
-        "{cause:?} is none of {causes:?}\n{event:#?}"
-    );
-}
-
-fn fired(seen: &[Seen]) -> Vec<&Seen> {
-    seen.iter().filter(|seen| seen.event.state == State::Firing).collect()
-}
-
-#[tokio::test]
-async fn a_killed_follower_is_found_by_its_routes() {
-    let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
-    let follower = cluster.follower("").await.unwrap();
-    cluster.kill(&follower).unwrap();
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    check(&firing, Grounds::Observed, &[CauseKind::Crashed]);
-    let evidence = firing.event.evidence.unwrap();
-    assert!(
-        evidence.routes.values().all(|route| route == "lost") && evidence.routes.len() == 2,
-        "{evidence:?}"
-    );
-    cluster.boot(&follower).unwrap();
-    watch.expect_peer(&follower, State::Resolved).await;
-    let seen = watch.stop().await;
-    assert!(fired(&seen).iter().all(|seen| seen.event.check == "META_001"), "{seen:#?}");
-}
 
 #[tokio::test]
 async fn a_killed_leader_is_found_before_its_successor_flags_it() {
     let (mut cluster, mut watch) = watched(Layout::cluster(5)).await;
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     cluster.kill(&leader).unwrap();
     let firing = watch.expect_peer(&leader, State::Firing).await;
     check(&firing, Grounds::Observed, &[CauseKind::Crashed]);
@@ -73,27 +26,11 @@ async fn a_killed_leader_is_found_before_its_successor_flags_it() {
 }
 
 #[tokio::test]
-async fn a_frozen_follower_is_told_from_a_crashed_one() {
-    let layout = Layout::cluster(3).version(tested_version().as_deref());
-    let mut cluster = Cluster::start(layout).await.unwrap();
-    let follower = cluster.follower("").await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
-    let mut watch = watched_through(&cluster, &leader).await;
-    cluster.freeze(&follower).unwrap();
-    let suspected = watch.expect_peer(&follower, State::Suspected).await;
-    assert_eq!(suspected.event.reason, Reason::Suspected);
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
-    cluster.thaw(&follower).unwrap();
-    watch.expect_peer(&follower, State::Resolved).await;
-}
-
-#[tokio::test]
 async fn a_frozen_leader_is_told_by_its_followers_or_by_its_successor() {
     let layout = Layout::cluster(3).version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
     let follower = cluster.follower("").await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let mut watch = watched_through(&cluster, &follower).await;
     cluster.freeze(&leader).unwrap();
     let firing = watch.expect_peer(&leader, State::Firing).await;
@@ -130,7 +67,7 @@ const SHORT_PAUSE_MAX: Duration = Duration::from_millis(2_900);
 async fn short_pauses_and_slow_routes_raise_no_alarm() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let stays = cluster.follower(&follower).await.unwrap();
     let mut watch = watched_through(&cluster, &stays).await;
@@ -176,7 +113,7 @@ async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_a
         return skipped(&format!("lame duck mode of nats-server {VERSION}, because it is not installed"));
     }
     let mut cluster = Cluster::start(Layout::cluster(3).version(Some(VERSION))).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched_through(&cluster, &leader).await;
     // Without a client it would exit at once.
@@ -196,29 +133,10 @@ async fn a_server_that_answers_in_lame_duck_mode_is_stopping_until_another_run_a
 }
 
 #[tokio::test]
-async fn a_follower_that_is_cut_off_fires_and_returns() {
-    let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
-    let mut cluster = Cluster::start(layout).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
-    let follower = cluster.follower("").await.unwrap();
-    let mut watch = watched_through(&cluster, &leader).await;
-    cluster.routes(&follower, Mode::Hold);
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
-    cluster.routes(&follower, Mode::Pass);
-    watch.expect_peer(&follower, State::Resolved).await;
-    cluster.wait_until_well().await.unwrap();
-    watch.expect_status(Status::Ok).await;
-    let about: Vec<_> = watch.stop().await;
-    let names = fired(&about).into_iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone());
-    assert!(names.into_iter().all(|name| name == follower), "only {follower} was away: {about:#?}");
-}
-
-#[tokio::test]
 async fn a_leader_that_is_cut_off_fires_on_the_side_of_the_majority() {
     let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
     let mut cluster = Cluster::start(layout).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let follower = cluster.follower("").await.unwrap();
     let mut watch = watched_through(&cluster, &follower).await;
     cluster.routes(&leader, Mode::Hold);
@@ -242,44 +160,6 @@ async fn a_kill_with_a_quick_restart_raises_nothing() {
     }
     let seen = watch.stop().await;
     assert!(fired(&seen).is_empty(), "{seen:#?}");
-}
-
-#[tokio::test]
-async fn lost_quorum_fires_for_the_group_and_for_each_lost_peer() {
-    for crash in [true, false] {
-        let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
-        let survivor = cluster.leader().await.unwrap().unwrap();
-        let lost: Vec<String> = cluster.names().into_iter().filter(|name| *name != survivor).collect();
-        for name in &lost {
-            if crash {
-                cluster.kill(name).unwrap();
-            } else {
-                cluster.stop(name).await.unwrap();
-            }
-        }
-        watch
-            .expect("META_006 firing", |event| event.check == "META_006" && event.state == State::Firing)
-            .await;
-        for name in &lost {
-            let mut seen = watch.seen().to_vec();
-            let fires = |seen: &Seen| {
-                let peer = seen.event.peer.as_ref().and_then(|peer| peer.name.as_ref());
-                peer == Some(name) && seen.event.state == State::Firing
-            };
-            if !seen.iter().any(fires) {
-                seen.push(watch.expect_peer(name, State::Firing).await);
-            }
-            assert!(seen.iter().any(fires), "{name}, crash: {crash}");
-        }
-        assert!(watch.seen().iter().all(|seen| seen.event.state != State::Resolved));
-        for name in &lost {
-            cluster.boot(name).unwrap();
-        }
-        watch
-            .expect("META_006 resolved", |event| event.check == "META_006" && event.state == State::Resolved)
-            .await;
-        watch.expect_status(Status::Ok).await;
-    }
 }
 
 #[tokio::test]
@@ -395,7 +275,7 @@ async fn a_full_disk_that_switches_jetstream_off_is_found_though_the_flag_never_
     let mut layout = Layout::cluster(3).version(Some("2.10.25"));
     layout.nodes[2].tiny_disk = true;
     let mut cluster = Cluster::start(layout).await.unwrap();
-    while cluster.leader().await.unwrap().as_deref() == Some("s3") {
+    while cluster.leader().await.unwrap() == "s3" {
         cluster.step_down().await.unwrap();
         cluster.wait_until_well().await.unwrap();
     }
@@ -432,7 +312,7 @@ async fn a_server_that_comes_back_under_another_name_leaves_its_old_peer_behind(
     cluster.stop(&follower).await.unwrap();
     watch.expect_peer(&follower, State::Firing).await;
     cluster.rename(&follower, "s9").unwrap();
-    cluster.wait_for_replies(&cluster.leader().await.unwrap().unwrap(), 3).await.unwrap();
+    cluster.wait_for_replies(&cluster.leader().await.unwrap(), 3).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(watch.seen().iter().all(|seen| seen.event.state != State::Resolved), "{}", watch.story());
     cluster.peer_remove(&follower).await.unwrap();

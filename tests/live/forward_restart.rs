@@ -3,9 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::doctor::alone;
-use super::forward::{Alertmanager, Forwarder, Mock, event, publish};
+use super::forward::Alertmanager;
 use crate::cluster::Layout;
+use crate::fixtures::alone;
+use crate::fixtures::forward::{Forwarder, Mock, event, publish};
 
 #[tokio::test]
 async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder_was_killed_and_restarted() {

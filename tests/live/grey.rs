@@ -10,11 +10,11 @@ use metawatch::event::heartbeat::Status;
 use metawatch::event::{AlertEvent, Heartbeat};
 use metawatch::shell::one_shot::{ObserveUntil, observe};
 
-use super::three;
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching, settings};
 use crate::cluster::{Cluster, LONG, Layout, Mode, tested_version};
+use crate::fixtures::three;
 use crate::support::texts;
 
 async fn proxied() -> Cluster {
@@ -67,7 +67,7 @@ async fn the_third_crash_is_a_loop() {
 #[tokio::test]
 async fn a_missing_route_between_followers_is_named_from_every_server() {
     let cluster = proxied().await;
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let ends: Vec<String> = cluster.names().into_iter().filter(|name| *name != leader).collect();
     let between = format!("between {}", ends.join(" and "));
     let mut watch = watch_at(&cluster, &ends[0]).await;

@@ -9,17 +9,15 @@ use metawatch::alert::State;
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
 
-use super::three;
+use crate::cluster::capacity::Slot;
 use crate::cluster::disk::Disk;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::fixtures::three;
 use crate::support::skipped;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
-
-/// Held by the tests that keep a core busy. Side by side, they would starve each other's watchers.
-static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub(super) fn watcher(cluster: &Cluster, more: &[&str]) -> Sidecar {
     Sidecar::start(cluster, Path::new(BINARY), "alone", &cluster.urls(), more).unwrap()
@@ -126,7 +124,7 @@ fn announced(log: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn floods_of_requests_and_of_foreign_messages_hold_up_no_epoch_and_take_no_memory() {
-    let _alone = BUSY.lock().await;
+    let _core = Slot::whole_core().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecar = watcher(&cluster, &[]);
@@ -208,7 +206,7 @@ async fn events_are_shortened_for_a_server_that_takes_little_and_counted_where_t
 
 #[tokio::test]
 async fn a_watcher_keeps_its_place_though_strangers_flood_the_subject_of_the_watchers() {
-    let _alone = BUSY.lock().await;
+    let _core = Slot::whole_core().await;
     let cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let sidecar = watcher(&cluster, &["--state", "none"]);

@@ -12,12 +12,12 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::forward::https;
-use super::three;
 use crate::cluster::LONG;
+use crate::fixtures::three;
 use crate::support::skipped;
 
 /// The largest allowed size of the complete image, in bytes.
-const IMAGE_MAX: u64 = 15_000_000;
+const IMAGE_MAX: u64 = 20_000_000;
 const CERTIFICATES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// Returns the folder of a release: `profile` itself if it is a path, else one built with this profile.

@@ -9,10 +9,10 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use tokio::process::{Child, Command};
 
-use super::three;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 

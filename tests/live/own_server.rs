@@ -11,10 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
-use super::three;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watching};
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -25,7 +25,7 @@ fn accused(seen: &[Seen]) -> Vec<String> {
 
 /// Makes sure that a different server than this one is the leader.
 async fn led_by_another(cluster: &mut Cluster, server: &str) {
-    while cluster.leader().await.unwrap().as_deref() == Some(server) {
+    while cluster.leader().await.unwrap() == server {
         cluster.step_down().await.unwrap();
         cluster.wait_until_well().await.unwrap();
     }

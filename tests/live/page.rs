@@ -2,7 +2,7 @@
 
 mod sidecars;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,17 +14,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::helper::Helper;
-use super::three;
 use crate::cluster::LONG;
 use crate::cluster::watch::Watching;
-use crate::core::status::{Looking, group};
+use crate::fixtures::http::free_address;
+use crate::fixtures::three;
+use crate::looking::{Looking, group};
 use crate::simulation::model::{Answers, World};
-
-/// Returns an address that is free at the moment.
-fn free() -> SocketAddr {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    listener.local_addr().unwrap()
-}
 
 /// Returns the path of Chromium, if it is installed.
 fn chromium() -> Option<PathBuf> {
@@ -39,7 +34,7 @@ fn chromium() -> Option<PathBuf> {
 #[tokio::test]
 async fn whoever_listens_to_the_page_hears_of_an_outage_and_its_end() {
     let mut cluster = three().await;
-    let listen = free();
+    let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let mut stream = TcpStream::connect(listen).await.unwrap();
@@ -189,7 +184,7 @@ async fn a_page_that_stays_open_stays_small_and_shows_hostile_names_as_they_are(
 async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     let Some(mut browser) = Browser::start() else { return };
     let mut cluster = three().await;
-    let listen = free();
+    let listen = free_address();
     // The watcher keeps its own server: after a move, it cannot know that no stop was announced.
     let watching = Watching { listen: Some(listen), servers: cluster.url("s1"), ..Watching::default() };
     let mut watch = cluster.watch(watching).await.unwrap();

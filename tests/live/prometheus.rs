@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,17 +13,13 @@ use std::time::{Duration, Instant};
 use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 
-use super::three;
-use crate::cli::http::ask;
 use crate::cluster::LONG;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::core::metrics::Samples;
-
-/// Returns an address that is free at the moment.
-fn free() -> SocketAddr {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap()
-}
+use crate::fixtures::http::ask;
+use crate::fixtures::http::free_address;
+use crate::fixtures::three;
+use crate::samples::Samples;
 
 /// Returns the path of a file in `examples/deploy`.
 fn deployed(file: &str) -> PathBuf {
@@ -76,7 +72,7 @@ struct Prometheus {
 impl Prometheus {
     /// Starts it. It scrapes this address every second, with the shipped rules.
     fn start(binary: &Path, folder: &Path, scraped: SocketAddr) -> Self {
-        let address = free();
+        let address = free_address();
         let rules = deployed("metawatch.rules.yml");
         let config = format!(
             "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\n\
@@ -169,7 +165,7 @@ fn filled(query: &str) -> String {
 async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     let Some(binary) = program("prometheus") else { return };
     let mut cluster = three().await;
-    let listen = free();
+    let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
     let prometheus = Prometheus::start(&binary, &cluster.folder(), listen);
@@ -226,7 +222,7 @@ async fn the_rules_and_what_is_scraped_pass_promtool() {
     check(&["check", "rules", "metawatch.rules.yml"], "");
     check(&["test", "rules", "metawatch.rules.test.yml"], "");
     let mut cluster = three().await;
-    let listen = free();
+    let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
     watch.expect_status(Status::Ok).await;
     check(&["check", "metrics"], &get(listen, "/metrics", "*/*").await.1);
@@ -240,7 +236,7 @@ async fn the_rules_and_what_is_scraped_pass_promtool() {
 #[tokio::test]
 async fn probes_follow_the_watcher_and_not_the_servers() {
     let mut cluster = three().await;
-    let listen = free();
+    let listen = free_address();
     let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
     until(listen, "/readyz", "ready", |status, _| status == 200).await;
     let names = cluster.names();
@@ -274,7 +270,7 @@ async fn of_many_watchers_one_speaks_and_those_that_do_not_look_show_no_groups()
     let urls = cluster.urls();
     let started: Vec<(SocketAddr, Sidecar)> = (0..5)
         .map(|number| {
-            let listen = free();
+            let listen = free_address();
             let more = ["--listen", &listen.to_string()];
             let name = format!("watcher-{number}");
             (listen, Sidecar::start(&cluster, binary, &name, &urls, &more).unwrap())

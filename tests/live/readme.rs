@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::three;
 use crate::cluster::Cluster;
+use crate::fixtures::three;
 
 /// Commands that are not run here, with the reason.
 const ELSEWHERE: &[(&str, &str)] = &[

@@ -16,35 +16,8 @@ use serde_json::{Value, json};
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
-use crate::cluster::{Cluster, LONG, Layout, tested_version};
-
-pub(super) fn shipped(name: &str) -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/deploy").join(name);
-    fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
-}
-
-/// Starts three servers with the accounts of a shipped file. Every password equals the user name. `admin` is
-/// added if the file has no such user, because the tests need it.
-pub(super) async fn with_accounts(name: &str) -> Cluster {
-    with_accounts_of(&shipped(name)).await
-}
-
-/// Does the same with the accounts in this text.
-pub(super) async fn with_accounts_of(text: &str) -> Cluster {
-    with_accounts_on(text, tested_version().as_deref()).await
-}
-
-async fn with_accounts_on(text: &str, version: Option<&str>) -> Cluster {
-    let mut accounts = text.to_owned();
-    for user in ["metawatch", "app", "alerts", "admin", "monitor"] {
-        accounts = accounts.replace(&format!("${}_PASSWORD", user.to_uppercase()), user);
-    }
-    if !accounts.contains("user: admin") {
-        accounts = accounts.replacen("users: [", "users: [ { user: admin, password: admin }", 1);
-    }
-    let layout = Layout { accounts: Some(accounts), ..Layout::cluster(3).version(version) };
-    Cluster::start(layout).await.unwrap()
-}
+use crate::cluster::{Cluster, LONG};
+use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_on};
 
 fn watcher(cluster: &Cluster, user: &str, more: &[&str]) -> Sidecar {
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
@@ -136,7 +109,8 @@ async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped()
     let answer = app.request("metawatch.check", "".into()).await.expect("the service answers here, too");
     assert!(String::from_utf8_lossy(&answer.payload).contains(r#""status":"OK""#), "{answer:?}");
     check_rights(&sidecar);
-    // The stream keeps one message of the alert, which is its end.
+    // The stream keeps one message of the alert, which is its end. The end is published again, under a new id, when
+    // the server's replicas have caught up.
     let subject = format!("metawatch.last.META_001.default.{follower}");
     let request = json!({ "last_by_subj": subject }).to_string();
     let read = async {
@@ -146,7 +120,8 @@ async fn the_least_user_for_alerts_publishes_into_the_streams_that_are_shipped()
                 .ok()
                 .and_then(|answer| serde_json::from_slice(&answer.payload).ok())
                 .unwrap_or_default();
-            if event["id"] == resolved.event.id.as_str() {
+            let latest = watch.seen().iter().rfind(|seen| seen.event.incident == resolved.event.incident);
+            if event["id"] == latest.unwrap().event.id.as_str() {
                 return event;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -8,10 +8,10 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
-use super::three;
-use crate::cli::run;
 use crate::cluster::LONG;
 use crate::cluster::sidecar::Sidecar;
+use crate::fixtures::program::run;
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -55,7 +55,7 @@ async fn a_recording_goes_to_stdout_or_stays_within_its_limit() {
 #[tokio::test]
 async fn a_recording_is_reopened_on_sighup_and_replays_with_the_diagnosis() {
     let mut cluster = three().await;
-    let (leader, follower) = (cluster.leader().await.unwrap().unwrap(), cluster.follower("").await.unwrap());
+    let (leader, follower) = (cluster.leader().await.unwrap(), cluster.follower("").await.unwrap());
     let (file, moved) = (cluster.folder().join("epochs"), cluster.folder().join("moved"));
     let flags = ["--record", file.to_str().unwrap()];
     let watcher = Sidecar::start(&cluster, BINARY.as_ref(), "w", &cluster.url(&leader), &flags).unwrap();

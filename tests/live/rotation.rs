@@ -12,8 +12,9 @@ use metawatch::shell::demo::process::Process;
 use nkeys::KeyPair;
 use tokio::time::{sleep, timeout};
 
-use super::connect::{Certificates, Operator, Server};
+use super::connect::Operator;
 use crate::cluster::LONG;
+use crate::fixtures::server::{Certificates, Server};
 
 /// A running watcher of one server.
 struct Watcher {

@@ -8,8 +8,8 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 
 use super::helper::Helper;
-use super::three;
 use crate::cluster::{Cluster, LONG};
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 

@@ -11,10 +11,10 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use serde_json::Value;
 
-use super::three;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, User, tested_version};
+use crate::fixtures::three;
 
 async fn ask(client: &Client, topic: &str, body: Vec<u8>) -> (Option<String>, Value) {
     let asked = client.request(format!("metawatch.{topic}"), body.into());

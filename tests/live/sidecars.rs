@@ -4,37 +4,20 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::{Reason, State};
+use metawatch::alert::State;
 use metawatch::event::AlertEvent;
 use metawatch::event::heartbeat::Status;
 
-use super::three;
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Seen, Watch, Watching};
+use crate::fixtures::sidecars::{beside_each, check_told_once, speaker};
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
-/// Starts a watcher next to each server, which it connects to first.
-fn beside_each(cluster: &Cluster) -> BTreeMap<String, Sidecar> {
-    let start = |name: String| {
-        let others =
-            cluster.names().into_iter().filter(|other| *other != name).map(|other| cluster.url(&other));
-        let servers: Vec<String> = std::iter::once(cluster.url(&name)).chain(others).collect();
-        let watcher = format!("beside-{name}");
-        let sidecar = Sidecar::start(cluster, Path::new(BINARY), &watcher, &servers.join(","), &[]).unwrap();
-        (watcher, sidecar)
-    };
-    cluster.names().into_iter().map(start).collect()
-}
-
 fn alone(cluster: &Cluster) -> Sidecar {
     Sidecar::start(cluster, Path::new(BINARY), "alone", &cluster.urls(), &[]).unwrap()
-}
-
-/// Returns the active watcher, once all watchers know of each other.
-async fn speaker(watch: &mut Watch, watchers: u64) -> String {
-    watch.expect_heartbeat(&format!("{watchers} watchers"), |beat| beat.watchers == watchers).await.speaker
 }
 
 /// Waits for an event that does not repeat one of these.
@@ -43,48 +26,6 @@ async fn expect_new(watch: &mut Watch, known: &[Seen], state: State) {
     if !watch.seen().iter().any(|seen| new(&seen.event)) {
         watch.expect(&format!("a new {}", state.as_str()), new).await;
     }
-}
-
-/// Checks that each event had one id, and that nothing was published twice with different ids.
-#[track_caller]
-fn check_told_once(seen: &[Seen], expected: &[(&str, State)]) {
-    let mut reported: Vec<(String, State, String)> = Vec::new();
-    for Seen { event, .. } in seen {
-        let name = event.peer.as_ref().and_then(|peer| peer.name.clone()).unwrap_or_default();
-        let firing_or_over = event.check == "META_001" && event.state != State::Suspected;
-        let step = !matches!(event.reason, Reason::Updated | Reason::Diagnosed | Reason::Reminder);
-        if firing_or_over && step && !reported.iter().any(|(_, _, id)| *id == event.id) {
-            reported.push((name, event.state, event.id.clone()));
-        }
-    }
-    let reported: Vec<(&str, State)> =
-        reported.iter().map(|(name, state, _)| (name.as_str(), *state)).collect();
-    assert_eq!(reported, expected, "{seen:#?}");
-}
-
-#[tokio::test]
-async fn when_the_speaker_is_killed_another_one_goes_on_with_its_incidents() {
-    let mut cluster = three().await;
-    let mut watch = cluster.observe(Watching::default()).await.unwrap();
-    let mut sidecars = beside_each(&cluster);
-    let first = speaker(&mut watch, 3).await;
-    let follower = cluster.follower("").await.unwrap();
-    cluster.stop(&follower).await.unwrap();
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    assert_eq!(firing.event.monitor.name, first);
-    sidecars.get_mut(&first).unwrap().kill().unwrap();
-    let second = watch.expect_heartbeat("another speaker", |beat| beat.speaker != first).await;
-    assert_eq!((second.status, second.incidents), (Status::Alerting, 1), "{second:?}");
-    assert_eq!(second.active[0].incident, firing.event.incident);
-    // The killed watcher comes back as a standby.
-    sidecars.get_mut(&first).unwrap().again().unwrap();
-    assert_eq!(speaker(&mut watch, 3).await, second.speaker);
-    cluster.boot(&follower).unwrap();
-    let resolved = watch.expect_peer(&follower, State::Resolved).await;
-    assert_eq!(resolved.event.incident, firing.event.incident);
-    assert_eq!(resolved.event.monitor.name, second.speaker);
-    let seen = watch.stop().await;
-    check_told_once(&seen, &[(&follower, State::Firing), (&follower, State::Resolved)]);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ async fn status(port: u16) -> Option<Value> {
 
 #[tokio::test]
 async fn the_commands_tell_the_cause_of_the_page_and_what_they_suggest_works() {
-    let mut cluster = super::three().await;
+    let mut cluster = crate::fixtures::three().await;
     let mut observer = cluster.observe(Watching::default()).await.unwrap();
     let (folder, port) = (tempfile::tempdir().unwrap(), free_port().unwrap());
     let contexts = [("system", json!({"url": cluster.url("s1"), "user": "admin", "password": "admin"}))];

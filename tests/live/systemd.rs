@@ -88,7 +88,7 @@ fn a_watcher_without_a_server_asks_for_time_on_a_socket_with_a_path_and_on_an_ab
 
 #[tokio::test]
 async fn the_status_of_both_services_says_which_login_to_correct() {
-    let cluster = super::doctor::alone(Layout::cluster(1)).await;
+    let cluster = crate::fixtures::alone(Layout::cluster(1)).await;
     let empty = cluster.folder().join("nats.creds");
     std::fs::write(&empty, "\n").unwrap();
     let wrong = [("METAWATCH_USER", "admin"), ("METAWATCH_PASSWORD", "wrong")];

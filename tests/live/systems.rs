@@ -10,10 +10,11 @@ use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use tokio::process::Command;
 
-use super::{Cluster, Layout, three};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
+use crate::cluster::{Cluster, Layout};
 use crate::cluster::{LONG, User, tested_version};
+use crate::fixtures::three;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 

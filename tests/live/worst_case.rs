@@ -1,5 +1,4 @@
-//! A test whose watcher needs a whole core. Tests start in the order of their names, so this one runs while the
-//! last others end.
+//! A test whose watcher needs a whole core.
 
 use futures_util::StreamExt;
 use metawatch::alert::State;
@@ -7,8 +6,9 @@ use metawatch::event::heartbeat::Status;
 use metawatch::name::PeerId;
 
 use super::hardship::watcher;
-use super::three;
+use crate::cluster::capacity::Slot;
 use crate::cluster::watch::Watching;
+use crate::fixtures::three;
 
 /// Returns the reply of an unknown server that leads its own group and reports its peers as dead.
 fn invented(number: usize, peers: usize) -> String {
@@ -31,6 +31,7 @@ fn invented(number: usize, peers: usize) -> String {
 
 #[tokio::test]
 async fn a_real_fault_is_told_though_a_stranger_invents_more_than_ten_thousand_dead_peers() {
+    let _core = Slot::whole_core().await;
     let mut cluster = three().await;
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     // Later, the stranger would answer this question, too.

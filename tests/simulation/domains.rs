@@ -36,7 +36,7 @@ fn each_stop_is_one_incident_and_no_server_is_counted_twice() {
         ("domain hub", "domain eu", "eu"),
         ("domain hub", "has no domain", "default"),
     ];
-    for seed in super::seeds(12, 36).map(|seed| seed as usize) {
+    for seed in super::seeds(4, 36).map(|seed| seed as usize) {
         let ((old, new, key), size) = (changes[seed % 3], [3, 5][seed % 2]);
         let script = roll(size, old, new, &mut Random::new(seed as u64));
         let played = played(Path::new("a roll"), &script);

@@ -3,7 +3,7 @@
 //!
 //! The deliveries are counted that the servers of a real system would make.
 //!
-//! `cargo run --release --example bench -- elections` runs them with a thousand watchers and any number of
+//! `cargo bench --bench bench -- elections` runs them with a thousand watchers and any number of
 //! seeds.
 
 pub(crate) mod fleet;
@@ -23,7 +23,8 @@ fn healthy_rate(count: u64) -> u64 {
 
 #[test]
 fn of_any_number_of_watchers_one_is_active_two_stand_by_and_messages_grow_with_their_number() {
-    for (seed, count) in [(1, 1), (2, 2), (3, 3), (4, 8), (5, 30), (6, 150), (7, 400)] {
+    let fleets = [(1, 1), (2, 2), (3, 3), (4, 8), (5, 30), (6, 150), (7, 400)];
+    for (seed, count) in crate::support::one_in(4, fleets) {
         // All watchers start at once, as after an upgrade. This costs as much as the same number of reserves
         // joining.
         let mut fleet = Fleet::new(seed, count, 50);
@@ -49,7 +50,7 @@ fn of_any_number_of_watchers_one_is_active_two_stand_by_and_messages_grow_with_t
 
 #[test]
 fn a_standby_takes_over_within_three_intervals_whatever_the_number() {
-    for (seed, count) in [(11, 3), (12, 30), (13, 300)] {
+    for (seed, count) in crate::support::one_in(3, [(11, 3), (12, 30), (13, 300)]) {
         let mut fleet = Fleet::new(seed, count, 500);
         fleet.pass(60_000);
         for round in 0..3 {
@@ -66,9 +67,8 @@ fn a_standby_takes_over_within_three_intervals_whatever_the_number() {
 
 #[test]
 fn when_the_active_watcher_and_all_standbys_are_lost_at_once_a_reserve_takes_over_within_the_stated_bound() {
-    for (seed, count, spread) in
-        [(21, 4, 500), (22, 8, 500), (23, 30, 500), (24, 150, 1_000), (25, 300, 2_500)]
-    {
+    let fleets = [(21, 4, 500), (22, 8, 500), (23, 30, 500), (24, 150, 1_000), (25, 300, 2_500)];
+    for (seed, count, spread) in crate::support::one_in(5, fleets) {
         for round in 0..crate::support::tries(1, 2) {
             let mut fleet = Fleet::new(seed + round, count, 500);
             fleet.pass(40_000);
@@ -84,7 +84,7 @@ fn when_the_active_watcher_and_all_standbys_are_lost_at_once_a_reserve_takes_ove
 
 #[test]
 fn a_partition_has_one_active_watcher_on_each_side_and_one_when_it_heals() {
-    for (seed, count) in [(31, 4), (32, 30), (33, 100)] {
+    for (seed, count) in crate::support::one_in(3, [(31, 4), (32, 30), (33, 100)]) {
         let mut fleet = Fleet::new(seed, count, 500);
         fleet.pass(60_000);
         fleet.part(|at| at % 3 == 0);
@@ -150,7 +150,7 @@ fn claim(instance: &str, term: u64, like: &PeerMessage) -> PeerMessage {
 
 #[test]
 fn strangers_that_say_they_are_active_silence_nobody_for_long() {
-    for pace in [300, 1_000, 6_000] {
+    for pace in crate::support::one_in(3, [300, 1_000, 6_000]) {
         let mut fleet = Fleet::new(51, 8, 500);
         fleet.pass(30_000);
         let active = fleet.active()[0];
@@ -224,7 +224,7 @@ fn a_thousand_strangers_that_say_they_stand_by_keep_nobody_from_taking_over() {
 /// watcher.
 #[test]
 fn whatever_happens_one_is_active_in_the_end() {
-    for seed in super::seeds(4, 12) {
+    for seed in super::seeds(1, 12) {
         let mut random = crate::support::Random::new(seed);
         let mut fleet = Fleet::new(seed, 3 + random.below(28), 2_000);
         fleet.pass(20_000);

@@ -118,7 +118,7 @@ fn each(names: &[&str], clauses: &str) -> String {
 
 /// Goes on after a failure, because the seeds that fail show which sizes and versions it needs.
 fn for_each_seed(versions: &[&str], trial: fn(Story)) {
-    let seeds = super::seeds(4, SEEDS).map(|seed| seed as usize);
+    let seeds = super::seeds(2, SEEDS).map(|seed| seed as usize);
     let fails = |seed: &usize| {
         std::panic::catch_unwind(|| trial(Story::new(*seed, versions[seed % versions.len()]))).is_err()
     };

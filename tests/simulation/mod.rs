@@ -16,10 +16,10 @@ mod virtual_system;
 
 use std::ops::Range;
 
-/// Returns the random seeds of a test: `few` of them, or `in_ci` with `CI=true`. `SEEDS` sets another number, and
+/// Returns the random seeds of a test: `few` of them, or `all` with `ALL_SEEDS=1`. `SEEDS` sets another number, and
 /// `FIRST_SEED` the first one.
-fn seeds(few: u64, in_ci: u64) -> Range<u64> {
-    let usual = if std::env::var_os("CI").is_some_and(|value| value == "true") { in_ci } else { few };
+fn seeds(few: u64, all: u64) -> Range<u64> {
+    let usual = crate::support::tries(few, all);
     let first = number("FIRST_SEED").unwrap_or(0);
     first..first + number("SEEDS").unwrap_or(usual)
 }

@@ -504,7 +504,7 @@ fn run(seed: u64) -> Schedule {
 
 #[test]
 fn in_random_schedules_nothing_that_was_decided_is_lost_without_a_word() {
-    let usual = seeds(50, 1_000);
+    let usual = seeds(8, 1_000);
     let (first, count) = match number("METAWATCH_SCHEDULE") {
         Some(seed) => (seed, 1),
         None => (usual.start, number("METAWATCH_SCHEDULES").unwrap_or(usual.end - usual.start)),

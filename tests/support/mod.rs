@@ -46,9 +46,14 @@ pub(crate) fn updating() -> bool {
     std::env::var_os("UPDATE").is_some()
 }
 
-/// Returns how many random inputs a test tries: `few`, or `in_ci` with `CI=true`.
-pub(crate) fn tries(few: u64, in_ci: u64) -> u64 {
-    if std::env::var_os("CI").is_some_and(|value| value == "true") { in_ci } else { few }
+/// Returns how many random inputs a test tries: `few`, or `all` if `ALL_SEEDS` is set, as by `tests/run`.
+pub(crate) fn tries(few: u64, all: u64) -> u64 {
+    if std::env::var_os("ALL_SEEDS").is_some() { all } else { few }
+}
+
+/// Returns the first input and every `step`th after it, or all of them if `ALL_SEEDS` is set.
+pub(crate) fn one_in<T>(step: u64, inputs: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    inputs.into_iter().step_by(tries(step, 1) as usize)
 }
 
 /// Compares the text with a golden file, or rewrites the file.

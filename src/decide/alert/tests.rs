@@ -112,6 +112,7 @@ fn step(
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
     let (mut table, mut now) = (AlertTable::default(), Stamp::new(0, 0));
     let mut open = BTreeSet::new();
@@ -159,6 +160,7 @@ fn a_real_fault_is_told_at_once_though_invented_groups_fill_the_table() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_table_full_of_warnings_about_the_same_group_gives_one_up_for_a_critical_fault() {
     let warning = |number: usize| Finding {
         severity: Severity::Warning,

@@ -308,7 +308,7 @@ fn servers(count: std::ops::RangeInclusive<usize>) -> impl Strategy<Value = Vec<
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::support::tries(64, 256) as u32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
     #[test]
     fn a_stop_is_safe_exactly_if_every_majority_and_a_copy_of_each_pair_stay(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),

@@ -452,6 +452,7 @@ fn a_long_lane_keeps_its_newest_state_and_what_is_on_its_way() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn thousands_of_incidents_are_bounded_and_what_is_dropped_is_told() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook, ReceiverKind::Alertmanager]);
     for number in 0..3_000 {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Truth, contradictions, contradictions_of_report, truth_at, truths};
 use crate::cli::cases::{self, Case, Observation};
 use crate::core::{recordings, scenarios};
-use crate::support::in_full;
+use crate::support::{in_full, one_in};
 
 /// One input and the events that result from it.
 struct Input {
@@ -35,7 +35,7 @@ fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
 }
 
 fn scenarios() -> Vec<Input> {
-    let inputs = scenarios::all().iter().map(|(file, played)| {
+    let inputs = one_in(4, scenarios::all()).map(|(file, played)| {
         let events = played.events.iter().chain(&played.besides).flat_map(both_forms);
         Input { name: name(file), recording: played.recording.clone(), events: events.collect() }
     });
@@ -43,7 +43,7 @@ fn scenarios() -> Vec<Input> {
 }
 
 fn recordings() -> Vec<Input> {
-    let inputs = recordings::all().iter().map(|recording| {
+    let inputs = one_in(6, recordings::all()).map(|recording| {
         let events = recording.played.iter().flat_map(|epoch| &epoch.events).flat_map(both_forms);
         Input { name: recording.name.clone(), recording: recording.text.clone(), events: events.collect() }
     });
@@ -144,8 +144,8 @@ fn no_recording_leads_to_words_that_contradict_each_other() {
 
 #[test]
 fn no_case_leads_to_words_that_contradict_each_other() {
-    let inputs: Vec<Input> = cases::all().iter().map(Input::of_case).collect();
+    let inputs: Vec<Input> = one_in(4, cases::all()).map(Input::of_case).collect();
     let observation =
         |case: &'static Case| (case.input.len() <= REPORTED_BYTES_MAX).then(|| case.observation());
-    check(inputs.iter().zip(cases::all().iter().map(observation)));
+    check(inputs.iter().zip(one_in(4, cases::all()).map(observation)));
 }

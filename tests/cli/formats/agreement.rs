@@ -140,6 +140,7 @@ fn compare_commands(place: &str, recording: &str) {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn all_outputs_agree_in_every_scenario() {
     let mut with_held_alerts = 0;
     for (file, played) in scenarios::all() {

@@ -95,7 +95,7 @@ fn sampled(lines: &[Line], interval: Duration, offset: usize) -> Vec<Line> {
 #[test]
 fn the_order_and_the_number_of_replies_change_nothing() {
     let mut random = Random::new(SEED);
-    for Recording { name, lines, played, .. } in all() {
+    for Recording { name, lines, played, .. } in crate::support::one_in(6, all()) {
         let mut shuffled = lines.clone();
         shuffle(&mut shuffled, &mut random);
         check_same(name, played, &play_lines(&shuffled, Duration::from_secs(1)), None);
@@ -105,7 +105,7 @@ fn the_order_and_the_number_of_replies_change_nothing() {
 #[test]
 fn noise_on_the_inbox_changes_no_alert() {
     let mut random = Random::new(SEED);
-    for Recording { name, lines, played, .. } in all() {
+    for Recording { name, lines, played, .. } in crate::support::one_in(6, all()) {
         let mut noisy = lines.clone();
         add_noise(&mut noisy, &mut random);
         check_same(name, played, &play_lines(&noisy, Duration::from_secs(1)), Some("META_001"));
@@ -114,7 +114,7 @@ fn noise_on_the_inbox_changes_no_alert() {
 
 #[test]
 fn lost_epochs_and_slow_watchers_accuse_nobody() {
-    for Recording { name: recording, lines, .. } in all() {
+    for Recording { name: recording, lines, .. } in crate::support::one_in(15, all()) {
         let outages = outages(recording, &super::play::day(lines));
         for nth in [2, 3, 7] {
             let kept: Vec<Line> = lines

@@ -9,10 +9,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{ADMIN, BINARY, allowed, ask, connect, eventually, next_event, refused};
 use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, Mode, Node, User, tested_version};
+use crate::fixtures::BINARY;
+use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually, next_event, refused};
 
 /// A cluster, and an application that follows its servers through restarts.
 struct Site {
@@ -127,10 +128,11 @@ async fn expect_named(events: &mut async_nats::Subscriber, check: &str, stream: 
 async fn two_copies_in_memory_keep_their_messages_and_streams_that_do_not_load_are_named() {
     let mut site = Site::start(Layout::cluster(3), "2.10.25").await;
     let pair = site.stream("SCANS", json!({"num_replicas": 2, "storage": "memory"}), 20_000).await;
+    // Soon after the stop, the last replica steps down, and the stream gives no count any more.
+    let stored = site.messages("SCANS").await;
     site.cluster.stop(&pair[1]).await.unwrap();
     let last_copy = site.expect_blocking(&pair[0], "SCANS", "is offline").await;
     assert_eq!(last_copy["loses_messages"], true, "{last_copy:#}");
-    let stored = site.messages("SCANS").await;
     site.cluster.boot(&pair[1]).unwrap();
     allowed(&site.urls, ADMIN, &pair[0]).await;
     site.restart(&pair[0]).await;
@@ -299,10 +301,10 @@ async fn a_distant_follower_of_a_busy_stream_is_in_sync() {
     // The worst case: nothing can be said before the meta leader has answered.
     eventually(async || {
         let leader = site.cluster.leader().await.unwrap();
-        if leader.as_ref().is_some_and(|leader| leader != far) {
+        if leader != *far {
             site.cluster.step_down().await.unwrap();
         }
-        (leader.as_ref() == Some(far), json!(leader))
+        (leader == *far, json!(leader))
     })
     .await;
     site.urls = site.cluster.url(leader);

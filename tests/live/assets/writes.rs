@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{ADMIN, BINARY, ask, connect, eventually, next_event};
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, User};
+use crate::fixtures::BINARY;
+use crate::fixtures::commands::{ADMIN, ask, connect, eventually, next_event};
 use crate::support::skipped;
 
 /// Returns three servers, their application, and the servers of its stream `TRACKS`, the leader first.

@@ -12,7 +12,7 @@ use crate::cluster::proxy::Proxy;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, Layout, Mode};
-use crate::live::forward::{Forwarder, Mock};
+use crate::fixtures::forward::{Forwarder, Mock};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const AS_APP: [&str; 4] = ["--alert-user", "app", "--alert-password", "app"];
@@ -105,7 +105,7 @@ async fn a_watcher_its_alerts_and_a_forwarder_start_without_their_server_if_they
 #[tokio::test]
 async fn the_given_address_is_tried_again_while_other_attempts_hang() {
     let server = Server::with("").await;
-    let balancer = Proxy::start(server.port).await.unwrap();
+    let balancer = Proxy::start(server.port).unwrap();
     let unreachable = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let list = format!("127.0.0.1:{},{}", balancer.port(), unreachable.local_addr().unwrap());
     // No attempt times out within this test.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use metawatch::alert::State;
 
 use super::*;
-use crate::live::recipes::with_accounts;
+use crate::fixtures::accounts::with_accounts;
 
 /// Returns the output of `metawatch history`, or its error.
 async fn history(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
@@ -141,7 +141,7 @@ async fn the_least_user_forwards_whole_events_after_a_late_start_and_after_a_who
     let least = [("NATS_USER", "metawatch"), ("NATS_PASSWORD", "metawatch")];
     let forwarder = Forwarder::start_in(&cluster, &with_state, &least);
     let has_asked = || std::fs::read_to_string(&state).is_ok_and(|text| text.contains("\"known_until\":{\""));
-    crate::live::forward_restart::wait_until(has_asked).await;
+    crate::forward_restart::wait_until(has_asked).await;
     forwarder.kill().await;
 
     let server = cluster.follower("").await.unwrap();

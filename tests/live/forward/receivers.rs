@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::fixtures::forward::is_whole;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 const NAME: &str = "<!channel> @everyone [x](http://x.invalid) ``` \"}\\ \n&";

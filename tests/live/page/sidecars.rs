@@ -10,12 +10,13 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::{Browser, free};
+use super::Browser;
 use crate::cluster::LONG;
 use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
-use crate::core::metrics::Samples;
-use crate::live::recipes::with_accounts;
+use crate::fixtures::accounts::with_accounts;
+use crate::fixtures::http::free_address;
+use crate::samples::Samples;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 const LEAST: [&str; 6] = ["--user", "metawatch", "--password", "metawatch", "--inbox-prefix", "_METAWATCH"];
@@ -88,7 +89,8 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
     let app = Application(cluster.client("app").await.unwrap());
     app.create(&assets(&[(1, 12), (3, 4)]), "file").await.unwrap();
     let lost = cluster.follower("s1").await.unwrap();
-    let (url, addresses) = (cluster.url("s1"), [free(), free(), free(), free()]);
+    let (url, addresses) =
+        (cluster.url("s1"), [free_address(), free_address(), free_address(), free_address()]);
     let _sidecars = [0, 1, 2, 3].map(|number| {
         let listen = addresses[number].to_string();
         let flags = [&LEAST[..], &["--listen", &listen]].concat();

@@ -12,7 +12,7 @@ use super::{commands, goes_on, root, shell};
 use crate::cluster::application::Application;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::live::forward::Mock;
+use crate::fixtures::forward::Mock;
 
 pub(super) const PAGE: &str = "docs/start.md";
 
@@ -54,7 +54,7 @@ async fn page_with(pager: &Mock, words: &str) -> Value {
 
 #[tokio::test]
 async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
-    let mut cluster = crate::live::three().await;
+    let mut cluster = crate::fixtures::three().await;
     let application = Application(cluster.client("app").await.unwrap());
     let stream = json!({ "name": "ORDERS", "num_replicas": 3 });
     application.insist("$JS.API.STREAM.CREATE.ORDERS", &stream).await.unwrap();

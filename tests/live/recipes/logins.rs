@@ -137,10 +137,8 @@ async fn after_a_reload_an_application_keeps_its_stream_and_cannot_speak_for_met
     assert_eq!(heard().await.len(), 5);
     fs::write(&file, head + &after).unwrap();
     server.signal("HUP").unwrap();
-    crate::live::forward_restart::wait_until(|| {
-        fs::read_to_string(&log).unwrap().contains("Reloaded server")
-    })
-    .await;
+    crate::forward_restart::wait_until(|| fs::read_to_string(&log).unwrap().contains("Reloaded server"))
+        .await;
     assert_eq!(heard().await, [""; 0]);
     let info = ask(&url, &login, "$JS.API.STREAM.INFO.ORDERS", "").await.unwrap();
     assert_eq!(info["state"]["messages"], 2);

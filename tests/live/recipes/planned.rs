@@ -11,8 +11,8 @@ use crate::cluster::watch::Watching;
 
 #[tokio::test]
 async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
-    let mut cluster = crate::live::three().await;
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let mut cluster = crate::fixtures::three().await;
+    let leader = cluster.leader().await.unwrap();
     let stopped = cluster.follower("").await.unwrap();
     let crashed = cluster.follower(&stopped).await.unwrap();
     let url = cluster.url(&leader);
@@ -42,8 +42,8 @@ async fn the_grace_outlasts_a_takeover_and_a_restart_and_ends_with_a_crash() {
 
 #[tokio::test]
 async fn an_overdue_stop_names_the_server_that_came_back_without_jetstream() {
-    let mut cluster = crate::live::three().await;
-    let url = cluster.url(&cluster.leader().await.unwrap().unwrap());
+    let mut cluster = crate::fixtures::three().await;
+    let url = cluster.url(&cluster.leader().await.unwrap());
     let stopped = cluster.follower("").await.unwrap();
     let mut watch = cluster.observe(Watching { servers: url.clone(), ..Watching::default() }).await.unwrap();
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));

@@ -15,7 +15,7 @@ use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::live::recipes::{shipped, with_accounts_of};
+use crate::fixtures::accounts::{shipped, with_accounts_of};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 
@@ -45,7 +45,7 @@ pub(super) async fn command(url: &str, words: &str) -> Value {
 }
 
 /// Checks what commands and the service say between two crashes of a loop, of which the servers show nothing.
-pub(in crate::live) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
+pub(crate) async fn check_crash_loop(cluster: &mut Cluster, victim: &str) {
     cluster.wait_until_well().await.unwrap();
     let (url, client) = (cluster.url("s1"), cluster.admin().await.unwrap());
     let is_the_loop = |entry: &&Value| entry["check"] == "META_103";

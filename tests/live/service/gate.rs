@@ -13,7 +13,7 @@ use crate::cluster::application::{Application, assets, names};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, tested_version};
-use crate::live::three;
+use crate::fixtures::three;
 use crate::support::skipped;
 
 async fn allowed(url: &str, words: &str) -> Value {
@@ -39,7 +39,7 @@ async fn never_ok_until(url: &str, words: &str, fits: impl Fn(&Value) -> bool) -
 async fn two_servers_whose_packets_are_dropped_need_the_third() {
     let cluster =
         Cluster::start(Layout::cluster(3).proxied().version(tested_version().as_deref())).await.unwrap();
-    let leader = cluster.leader().await.unwrap().unwrap();
+    let leader = cluster.leader().await.unwrap();
     let (url, ends) =
         (cluster.url(&leader), Vec::from_iter(cluster.names().into_iter().filter(|it| *it != leader)));
     let answer = allowed(&url, &leader).await;

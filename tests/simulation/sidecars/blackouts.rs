@@ -79,7 +79,7 @@ impl Story {
 
 #[test]
 fn watchers_that_outlive_all_servers_report_that_once() {
-    for (seed, watchers) in [(0, 1), (1, 3), (2, 5)] {
+    for (seed, watchers) in crate::support::one_in(3, [(0, 1), (1, 3), (2, 5)]) {
         let mut story = calm(seed, watchers);
         story.hear_nothing(LASTS);
         story.restart_all_servers();
@@ -90,7 +90,8 @@ fn watchers_that_outlive_all_servers_report_that_once() {
 
 #[test]
 fn sidecars_that_die_with_their_servers_report_that_once_whichever_starts_first() {
-    for (seed, watchers, first) in [(3, 1, 0), (4, 3, 2), (5, 5, 0), (5, 5, 3), (5, 5, 4)] {
+    let cases = [(3, 1, 0), (4, 3, 2), (5, 5, 0), (5, 5, 3), (5, 5, 4)];
+    for (seed, watchers, first) in crate::support::one_in(3, cases) {
         let mut story = calm(seed, watchers);
         story.nodes.iter_mut().for_each(|node| node.running = false);
         story.calm(LASTS);

@@ -64,7 +64,7 @@ fn says(story: &Story, who: usize, text: &str) -> bool {
 
 #[test]
 fn one_whose_connection_is_dead_or_whose_epochs_never_end_resigns_and_says_so() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = with_leader(seed, 4 * INTERVAL, |story, at| story.nodes[at].blind = true);
         assert!(says(&story, leader, "sees no servers"), "{:?}", story.lines);
         // The timeout of an epoch, two seconds that it may take longer, and the takeover.
@@ -75,7 +75,7 @@ fn one_whose_connection_is_dead_or_whose_epochs_never_end_resigns_and_says_so() 
 
 #[test]
 fn one_whose_disk_hangs_resigns_once_there_is_something_to_save() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = with_leader(seed, 5 * INTERVAL, |story, at| {
             story.nodes[at].disk_hangs_until = i64::MAX / 2;
             story.set_down("s1", true);
@@ -86,7 +86,7 @@ fn one_whose_disk_hangs_resigns_once_there_is_something_to_save() {
 
 #[test]
 fn one_that_sees_nothing_gives_way_though_nobody_can_save_the_state() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
         story.rough = false;
         story.calm(12_000);
@@ -103,7 +103,7 @@ fn one_that_sees_nothing_gives_way_though_nobody_can_save_the_state() {
 
 #[test]
 fn one_that_may_not_publish_alerts_lets_another_one_do_it() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let (story, leader) = with_leader(seed, 5 * INTERVAL, |story, at| {
             story.nodes[at].refused = true;
             story.set_down("s1", true);
@@ -116,7 +116,7 @@ fn one_that_may_not_publish_alerts_lets_another_one_do_it() {
 
 #[test]
 fn where_none_may_publish_alerts_each_tries_and_one_stays_until_another_one_may() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
         story.rough = false;
         story.calm(12_000);
@@ -145,6 +145,7 @@ fn where_none_may_publish_alerts_each_tries_and_one_stays_until_another_one_may(
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn who_may_publish_alerts_again_does_it_though_its_connection_has_stayed() {
     let mut story = Story::new(1, 3);
     story.rough = false;
@@ -162,7 +163,7 @@ fn who_may_publish_alerts_again_does_it_though_its_connection_has_stayed() {
 
 #[test]
 fn one_that_beats_and_sends_no_heartbeats_is_overtaken_and_that_is_said() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         // Three intervals, but at least six seconds. The replaced watcher stays active until it hears of the
         // other one.
         let (story, leader) = with_leader(seed, 9 * INTERVAL, |story, at| {
@@ -178,7 +179,7 @@ fn one_that_beats_and_sends_no_heartbeats_is_overtaken_and_that_is_said() {
 
 #[test]
 fn one_that_loses_its_connection_for_alerts_hears_no_heartbeats_and_replaces_nobody() {
-    for seed in 0..crate::support::tries(2, 4) {
+    for seed in 0..crate::support::tries(1, 4) {
         let mut story = Story::new(seed, 3);
         story.rough = false;
         story.calm(12_000);

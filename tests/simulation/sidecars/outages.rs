@@ -197,7 +197,7 @@ fn random_trial(seed: u64) -> Trial {
 
 #[test]
 fn pages_impact_history_and_crash_loops_are_true_whatever_happens_to_the_watchers() {
-    let broken = seeds(2, 20).map(random_trial).filter(|trial| !trial.broken().is_empty());
+    let broken = seeds(1, 20).map(random_trial).filter(|trial| !trial.broken().is_empty());
     let reports: Vec<String> = broken.map(|trial| trial.report()).collect();
     assert!(reports.is_empty(), "{}", reports.join("\n\n"));
 }

@@ -61,7 +61,7 @@ fn a_partition_that_heals_but_for_one_route_leaves_one_watcher_active() {
 
 #[test]
 fn an_end_has_one_id_though_the_sidecar_of_a_server_that_catches_up_becomes_active() {
-    for seed in seeds(2, 12) {
+    for seed in seeds(1, 12) {
         let (mut story, _, other) = with_a_fault(seed, 3);
         story.lagging = Some((other, 3_000 + story.random.below(2_000) as i64));
         // It sees the recovery as late as it hears the others.

@@ -22,7 +22,7 @@ fn assert_one_alert(events: &str, check: &str) {
 
 #[test]
 fn repeated_crashes_are_one_loop_and_repeated_stops_are_none() {
-    for seed in seeds(2, 3) {
+    for seed in seeds(1, 3) {
         let lasts = [300, 6_000][seed as usize % 2];
         let again = |what: What| {
             (1..=5).map(|nth| Happening { at: BEGINS + nth * 15_000, lasts, what: what.clone() }).collect()
@@ -37,7 +37,7 @@ fn repeated_crashes_are_one_loop_and_repeated_stops_are_none() {
 
 #[test]
 fn a_missing_route_is_one_alert_from_any_server() {
-    for seed in seeds(3, 6) {
+    for seed in seeds(1, 6) {
         let lost = Happening { at: BEGINS, lasts: 50_000, what: What::LinkLost(0, 1, Block::Closed) };
         assert_one_alert(&events(seed, seed as usize % 3, vec![lost]), "META_104");
     }

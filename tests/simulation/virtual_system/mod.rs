@@ -172,9 +172,8 @@ fn a_freeze_that_ends_while_the_watcher_is_blind_is_not_critical() {
 
 #[test]
 fn a_removal_needs_a_majority_of_those_who_remain() {
-    for (minor, size, dead, is_removed) in
-        [(10, 4, 2, true), (14, 4, 2, true), (15, 4, 3, false), (15, 5, 3, false)]
-    {
+    let cases = [(10, 4, 2, true), (14, 4, 2, true), (15, 4, 3, false), (15, 5, 3, false)];
+    for (minor, size, dead, is_removed) in crate::support::one_in(2, cases) {
         let crashes = (1..=dead).map(|who| Happening { at: 15_000, lasts: 60_000, what: What::Crashes(who) });
         let removal = Happening { at: 20_000, lasts: 50_000, what: What::Removed(1) };
         let calm = Trial {

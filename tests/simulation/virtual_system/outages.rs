@@ -32,7 +32,7 @@ fn moments() -> impl Iterator<Item = Ms> {
 #[test]
 fn a_lost_majority_is_critical_within_five_seconds() {
     let crashes = |all: &[usize]| all.iter().copied().map(What::Crashes).collect::<Vec<_>>();
-    for (size, own, what) in [
+    let cases = [
         (3, 0, crashes(&[1, 2])),
         (3, 1, crashes(&[0, 2])),
         (3, 0, crashes(&[0, 2])),
@@ -40,7 +40,8 @@ fn a_lost_majority_is_critical_within_five_seconds() {
         (5, 1, crashes(&[0, 3, 4])),
         (3, 1, vec![What::Apart(vec![1], Block::Closed)]),
         (5, 0, vec![What::Apart(vec![0, 1], Block::Closed)]),
-    ] {
+    ];
+    for (size, own, what) in crate::support::one_in(3, cases) {
         for at in moments() {
             let events = events(size, own, at, 8_000, what.clone());
             let due = at + INTERVAL + LIMITS.disconnected_majority;

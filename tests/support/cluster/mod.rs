@@ -7,6 +7,8 @@
 #![expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 pub mod application;
+mod background;
+pub mod capacity;
 pub mod config;
 pub mod disk;
 pub mod proxy;
@@ -23,8 +25,8 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use capacity::Slot;
 use config::Ports;
 pub use config::{Layout, Node, User};
 pub use metawatch::shell::demo::binary;
@@ -39,9 +41,6 @@ const PING_JSZ: &str = "$SYS.REQ.SERVER.PING.JSZ";
 
 /// The timeout of a first start, before it is tried again.
 const FIRST_BOOT: Duration = Duration::from_secs(30);
-
-/// Limits how many systems the tests run at once. More would starve each other on two cores.
-static RUNNING: Semaphore = Semaphore::const_new(if cfg!(test) { 12 } else { Semaphore::MAX_PERMITS });
 
 /// Returns the server version for the live tests that do not need a specific one: `$METAWATCH_TEST_VERSION`,
 /// else `None` for the server that is found.
@@ -58,7 +57,7 @@ pub struct Cluster {
     processes: BTreeMap<String, Process>,
     reaper: Reaper,
     folder: TempDir,
-    _running: SemaphorePermit<'static>,
+    _slot: Slot,
 }
 
 impl Cluster {
@@ -83,7 +82,7 @@ impl Cluster {
 
     /// Chooses ports and starts the proxies, but no server yet.
     pub async fn prepare(layout: Layout) -> io::Result<Self> {
-        let running = RUNNING.acquire().await.map_err(io::Error::other)?;
+        let slot = Slot::take().await;
         let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
         let mut ports = Vec::new();
         for node in &layout.nodes {
@@ -93,12 +92,12 @@ impl Cluster {
         if layout.proxied {
             for from in &layout.nodes {
                 for (to, ports) in ports.iter().filter(|(to, _)| *to != from.name) {
-                    proxies.insert((from.name.clone(), to.clone()), Proxy::start(ports.route).await?);
+                    proxies.insert((from.name.clone(), to.clone()), Proxy::start(ports.route)?);
                 }
             }
         }
         let reaper = Reaper::start(folder.path())?;
-        Ok(Self { layout, ports, proxies, processes: BTreeMap::new(), reaper, folder, _running: running })
+        Ok(Self { layout, ports, proxies, processes: BTreeMap::new(), reaper, folder, _slot: slot })
     }
 
     /// Returns the names of all servers, running or not.
@@ -449,19 +448,26 @@ impl Cluster {
         Ok(heard)
     }
 
-    /// Returns the name of the meta leader, as the leader itself reports it.
-    pub async fn leader(&self) -> io::Result<Option<String>> {
-        let replies = self.jsz().await?;
-        let leads = |reply: &&Value| {
-            let name = &reply["server"]["name"];
-            name.is_string() && reply["data"]["meta_cluster"]["leader"] == *name
+    /// Waits until a server says that it is the meta leader, and returns its name. A busy server may answer late,
+    /// and during an election none leads.
+    pub async fn leader(&self) -> io::Result<String> {
+        let name_if_leader = |reply: &Value| {
+            let name = reply["server"]["name"].as_str()?;
+            (reply["data"]["meta_cluster"]["leader"] == name).then(|| name.to_owned())
         };
-        Ok(replies.iter().find(leads).and_then(|reply| reply["server"]["name"].as_str().map(str::to_owned)))
+        let deadline = Instant::now() + LONG;
+        while Instant::now() < deadline {
+            if let Some(leader) = self.jsz().await.unwrap_or_default().iter().find_map(name_if_leader) {
+                return Ok(leader);
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Err(self.too_long("nobody leads"))
     }
 
     /// Returns a running member that is neither the leader nor `besides`.
     pub async fn follower(&self, besides: &str) -> io::Result<String> {
-        let leader = self.leader().await?.ok_or_else(|| io::Error::other("nobody leads"))?;
+        let leader = self.leader().await?;
         let mut names = self.processes.keys().filter(|name| **name != leader && *name != besides);
         names.next().cloned().ok_or_else(|| io::Error::other("there is no follower"))
     }

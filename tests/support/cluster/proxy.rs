@@ -8,7 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+
+use super::background::Background;
 
 /// The behaviour of a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,22 +34,26 @@ pub enum Mode {
 pub struct Proxy {
     port: u16,
     mode: Arc<watch::Sender<Mode>>,
-    listener: JoinHandle<()>,
+    /// On the thread of the test, any slow step of the test would be a network fault.
+    _thread: Background,
 }
 
 impl Proxy {
     /// Starts a proxy to a port of this machine.
-    pub async fn start(to: u16) -> std::io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+    pub fn start(to: u16) -> std::io::Result<Self> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        listener.set_nonblocking(true)?;
         let port = listener.local_addr()?.port();
         let mode = Arc::new(watch::channel(Mode::Pass).0);
         let modes = Arc::clone(&mode);
-        let listener = tokio::spawn(async move {
+        let thread = Background::start()?;
+        thread.spawn(async move {
+            let listener = TcpListener::from_std(listener).expect("a runtime with I/O");
             while let Ok((incoming, _)) = listener.accept().await {
                 tokio::spawn(join(incoming, SocketAddr::from(([127, 0, 0, 1], to)), modes.subscribe()));
             }
         });
-        Ok(Self { port, mode, listener })
+        Ok(Self { port, mode, _thread: thread })
     }
 
     /// Returns the port of the proxy.
@@ -59,12 +64,6 @@ impl Proxy {
     /// Changes the behaviour, for existing connections too.
     pub fn set(&self, mode: Mode) {
         self.mode.send_replace(mode);
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.listener.abort();
     }
 }
 

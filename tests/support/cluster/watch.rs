@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -20,7 +20,10 @@ use metawatch::shell::state_file::StateLocation;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
+use super::background::Background;
 use super::{Cluster, LONG};
+
+static SCHEMA: LazyLock<serde_json::Value> = LazyLock::new(|| AlertEvent::schema().to_value());
 
 /// An event that arrived at the subscriber.
 #[derive(Clone, Debug)]
@@ -42,9 +45,15 @@ pub struct Watch {
     events: mpsc::Receiver<Seen>,
     heartbeats: mpsc::Receiver<Heartbeat>,
     seen: Vec<Seen>,
-    stop: Option<oneshot::Sender<()>>,
-    daemon: JoinHandle<()>,
+    daemon: Option<Daemon>,
     _subscribers: JoinSet<()>,
+}
+
+/// A metawatch inside this process. It has its own thread, so that a slow epoch delays no step of the test.
+struct Daemon {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+    _thread: Background,
 }
 
 /// The options of metawatch that a test can choose.
@@ -123,9 +132,13 @@ impl Cluster {
             page: watching.listen.map(|listen| HttpOptions { listen, hosts: Vec::new() }),
             notify: None,
         };
-        let daemon = tokio::spawn(async move {
+        let thread = Background::start()?;
+        let task = thread.spawn(async move {
             let shutdown = async {
-                stopped.await.ok();
+                // A watch that is dropped ends like a crash, with its thread.
+                if stopped.await.is_err() {
+                    std::future::pending::<()>().await;
+                }
             };
             daemon::run(&config, options, shutdown).await.expect("metawatch runs until it is stopped");
         });
@@ -133,8 +146,7 @@ impl Cluster {
             events,
             heartbeats,
             seen: Vec::new(),
-            stop: Some(stop),
-            daemon,
+            daemon: Some(Daemon { stop, task, _thread: thread }),
             _subscribers: subscribers,
         })
     }
@@ -142,8 +154,7 @@ impl Cluster {
     /// Starts only the subscriber. Others publish.
     pub async fn observe(&self, watching: Watching) -> io::Result<Watch> {
         let (events, subscribers, heartbeats) = self.subscribe(&watching).await?;
-        let daemon = tokio::spawn(async {});
-        Ok(Watch { events, heartbeats, seen: Vec::new(), stop: None, daemon, _subscribers: subscribers })
+        Ok(Watch { events, heartbeats, seen: Vec::new(), daemon: None, _subscribers: subscribers })
     }
 
     /// Starts a subscriber with a connection to every server. While the clients of one server reconnect, they
@@ -215,10 +226,9 @@ fn event(message: &async_nats::Message) -> Seen {
     // What was sent must contain nothing that the types, and so the schema, do not know.
     let mut sent: serde_json::Value =
         serde_json::from_slice(&message.payload).expect("an alert event is JSON");
-    let (typed, schema) = (serde_json::json!(event), AlertEvent::schema());
+    let typed = serde_json::json!(event);
     // The schema also has fields that the public type cannot get.
-    let is_detail =
-        |key: &String| typed.get(key).is_none() && schema.as_value()["properties"].get(key).is_some();
+    let is_detail = |key: &String| typed.get(key).is_none() && SCHEMA["properties"].get(key).is_some();
     sent.as_object_mut().expect("an object").retain(|key, _| !is_detail(key));
     assert_eq!(typed, sent, "the event is not what its schema says");
     let document: serde_json::Value = serde_json::from_slice(&message.payload).unwrap_or_default();
@@ -301,17 +311,11 @@ impl Watch {
 
     /// Stops metawatch in an orderly way and returns everything that was received.
     pub async fn stop(mut self) -> Vec<Seen> {
-        if let Some(stop) = self.stop.take() {
-            stop.send(()).ok();
+        if let Some(daemon) = self.daemon.take() {
+            daemon.stop.send(()).ok();
+            daemon.task.await.expect("metawatch ends in an orderly way");
         }
-        (&mut self.daemon).await.expect("metawatch ends in an orderly way");
         tokio::time::sleep(Duration::from_millis(200)).await;
         self.seen().to_vec()
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.daemon.abort();
     }
 }

@@ -165,6 +165,7 @@ fn an_alertmanager_that_is_gone_for_good_keeps_no_alert_from_the_others() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn invented_incidents_about_the_same_are_limited_too() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
     for number in 0..5_000 {

@@ -24,6 +24,7 @@ fn a_watcher_that_is_heard_again_under_another_system_id_is_missed_no_more() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn invented_systems_that_fall_silent_have_a_limit() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
     for second in 0..1_200 {
@@ -130,6 +131,7 @@ fn when_nobody_watches_that_is_an_alert_and_open_ones_stay_open_for_a_while() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_system_that_got_another_name_is_not_missed_for_ever() {
     let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(MINUTE) };
     let mut stage = Stage::with(&[ReceiverKind::Webhook], rules);

@@ -4,7 +4,7 @@ use metawatch::shell::config::ConnectFlags;
 use metawatch::shell::failure::FailureKind;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair as TlsKey};
 
-use super::connect::{Certificates, Server, fails, works};
+use crate::fixtures::server::{Certificates, Server, fails, works};
 
 #[tokio::test]
 async fn tls_is_used_and_its_failures_name_what_to_give() {

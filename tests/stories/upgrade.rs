@@ -1,7 +1,7 @@
 //! A running watcher offers all that the releases did, and works beside theirs.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use metawatch::alert::State;
 use metawatch::event::Heartbeat;
 use metawatch::event::heartbeat::Status;
 
-use super::three;
-use crate::cli::http::ask;
 use crate::cli::releases::{Surface, released_program};
 use crate::cluster::Cluster;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
+use crate::fixtures::http::ask;
+use crate::fixtures::http::free_address;
+use crate::fixtures::three;
 use crate::support::path;
 
 const NEW: &str = env!("CARGO_BIN_EXE_metawatch");
@@ -52,9 +53,8 @@ async fn surface_of_watchers(
     let login = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
     let client = login.connect(&url).await.unwrap();
     let mut messages = client.subscribe("metawatch.>").await.unwrap();
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let watchers = ["a", "b"].map(|name| {
-        let page = free();
+        let page = free_address();
         // Only with a given name does a system always have an alias.
         let listen = ["--listen", &page.to_string(), "--system", "test"];
         (Sidecar::start(&cluster, program, name, &url, if with_page { &listen } else { &[] }).unwrap(), page)

@@ -1,0 +1,61 @@
+//! The tests with real clusters, except the few of `tests/stories`. They take minutes and download several
+//! versions of nats-server, so cargo builds them only when they are named: `cargo test --test live`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod alerts;
+mod assets;
+mod burst;
+mod checks;
+mod connect;
+mod consumers;
+mod delivery;
+mod diagnosis;
+mod disks;
+mod doctor;
+mod faults;
+mod forward;
+mod forward_restart;
+mod grey;
+mod hardship;
+mod harness;
+mod helper;
+mod image;
+mod listen;
+mod losses;
+mod nsc;
+mod own_server;
+mod page;
+mod prometheus;
+mod readme;
+mod recipes;
+mod recording;
+mod rotation;
+mod screen;
+mod service;
+mod sidecars;
+mod story;
+mod systemd;
+mod systems;
+mod worst_case;
+
+#[expect(unreachable_pub, reason = "the harness is shared with the benchmarks")]
+#[path = "../support/cluster/mod.rs"]
+mod cluster;
+#[allow(dead_code, reason = "the other tests use the rest")]
+#[path = "../support/fixtures/mod.rs"]
+mod fixtures;
+#[allow(dead_code, reason = "the tests of the core use the rest")]
+#[path = "../core/status/looking.rs"]
+mod looking;
+#[allow(dead_code, reason = "the tests of the core use the rest")]
+#[path = "../core/metrics/samples.rs"]
+mod samples;
+#[allow(dead_code, reason = "the simulations use the rest")]
+#[path = "../simulation"]
+mod simulation {
+    pub(crate) mod model;
+}
+#[allow(dead_code, reason = "the other tests use the rest")]
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,127 @@
+//! What a subscriber receives when a server stops, crashes, freezes or is cut off, and when the quorum is lost.
+
+use metawatch::alert::{Reason, State};
+use metawatch::check::{CauseKind, Grounds};
+use metawatch::event::heartbeat::Status;
+
+use crate::cluster::watch::{Seen, Watching};
+use crate::cluster::{Cluster, Layout, Mode, tested_version};
+use crate::fixtures::faults::{check, fired, watched, watched_through};
+use crate::fixtures::three;
+
+#[tokio::test]
+async fn a_stopped_follower_fires_and_its_restart_resolves() {
+    let mut cluster = three().await;
+    let mut watch = cluster.watch(Watching::default()).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let follower = cluster.follower("").await.unwrap();
+    cluster.stop(&follower).await.unwrap();
+    let firing = watch.expect_peer(&follower, State::Firing).await;
+    assert_eq!(firing.event.basis, Some(Grounds::Reported));
+    assert_eq!(firing.event.cause.as_ref().map(|cause| cause.kind), Some(CauseKind::Stopping));
+    assert_eq!(firing.event.group.failures_left, Some(0));
+    assert_eq!(firing.subject, format!("metawatch.alert.META_001.default.{follower}.firing"));
+    assert_eq!(firing.summary, firing.event.summary);
+    watch.expect_status(Status::Alerting).await;
+    cluster.boot(&follower).unwrap();
+    let resolved = watch.expect_peer(&follower, State::Resolved).await;
+    assert_eq!(resolved.event.reason, Reason::Recovered);
+    assert_eq!(resolved.event.incident, firing.event.incident);
+    assert_eq!(resolved.event.seq, firing.event.seq + 1);
+    watch.expect_status(Status::Ok).await;
+    let about_others =
+        |seen: &&Seen| seen.event.peer.as_ref().is_none_or(|peer| peer.name.as_deref() != Some(&follower));
+    let all = watch.stop().await;
+    assert_eq!(all.iter().filter(about_others).count(), 0, "{all:#?}");
+}
+
+#[tokio::test]
+async fn a_killed_follower_is_found_by_its_routes() {
+    let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
+    let follower = cluster.follower("").await.unwrap();
+    cluster.kill(&follower).unwrap();
+    let firing = watch.expect_peer(&follower, State::Firing).await;
+    check(&firing, Grounds::Observed, &[CauseKind::Crashed]);
+    let evidence = firing.event.evidence.unwrap();
+    assert!(
+        evidence.routes.values().all(|route| route == "lost") && evidence.routes.len() == 2,
+        "{evidence:?}"
+    );
+    cluster.boot(&follower).unwrap();
+    watch.expect_peer(&follower, State::Resolved).await;
+    let seen = watch.stop().await;
+    assert!(fired(&seen).iter().all(|seen| seen.event.check == "META_001"), "{seen:#?}");
+}
+
+#[tokio::test]
+async fn a_frozen_follower_is_told_from_a_crashed_one() {
+    let layout = Layout::cluster(3).version(tested_version().as_deref());
+    let mut cluster = Cluster::start(layout).await.unwrap();
+    let follower = cluster.follower("").await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let mut watch = watched_through(&cluster, &leader).await;
+    cluster.freeze(&follower).unwrap();
+    let suspected = watch.expect_peer(&follower, State::Suspected).await;
+    assert_eq!(suspected.event.reason, Reason::Suspected);
+    let firing = watch.expect_peer(&follower, State::Firing).await;
+    check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
+    cluster.thaw(&follower).unwrap();
+    watch.expect_peer(&follower, State::Resolved).await;
+}
+
+#[tokio::test]
+async fn a_follower_that_is_cut_off_fires_and_returns() {
+    let layout = Layout::cluster(3).proxied().version(tested_version().as_deref());
+    let mut cluster = Cluster::start(layout).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let follower = cluster.follower("").await.unwrap();
+    let mut watch = watched_through(&cluster, &leader).await;
+    cluster.routes(&follower, Mode::Hold);
+    let firing = watch.expect_peer(&follower, State::Firing).await;
+    check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
+    cluster.routes(&follower, Mode::Pass);
+    watch.expect_peer(&follower, State::Resolved).await;
+    cluster.wait_until_well().await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    let about: Vec<_> = watch.stop().await;
+    let names = fired(&about).into_iter().filter_map(|seen| seen.event.peer.as_ref()?.name.clone());
+    assert!(names.into_iter().all(|name| name == follower), "only {follower} was away: {about:#?}");
+}
+
+#[tokio::test]
+async fn lost_quorum_fires_for_the_group_and_for_each_lost_peer() {
+    for crash in [true, false] {
+        let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
+        let survivor = cluster.leader().await.unwrap();
+        let lost: Vec<String> = cluster.names().into_iter().filter(|name| *name != survivor).collect();
+        for name in &lost {
+            if crash {
+                cluster.kill(name).unwrap();
+            } else {
+                cluster.stop(name).await.unwrap();
+            }
+        }
+        watch
+            .expect("META_006 firing", |event| event.check == "META_006" && event.state == State::Firing)
+            .await;
+        for name in &lost {
+            let mut seen = watch.seen().to_vec();
+            let fires = |seen: &Seen| {
+                let peer = seen.event.peer.as_ref().and_then(|peer| peer.name.as_ref());
+                peer == Some(name) && seen.event.state == State::Firing
+            };
+            if !seen.iter().any(fires) {
+                seen.push(watch.expect_peer(name, State::Firing).await);
+            }
+            assert!(seen.iter().any(fires), "{name}, crash: {crash}");
+        }
+        assert!(watch.seen().iter().all(|seen| seen.event.state != State::Resolved));
+        for name in &lost {
+            cluster.boot(name).unwrap();
+        }
+        watch
+            .expect("META_006 resolved", |event| event.check == "META_006" && event.state == State::Resolved)
+            .await;
+        watch.expect_status(Status::Ok).await;
+    }
+}

@@ -1,0 +1,67 @@
+//! `metawatch forward` delivers to receivers that fail at first.
+
+use serde_json::Value;
+
+use crate::cluster::Layout;
+use crate::fixtures::alone;
+use crate::fixtures::forward::{Forwarder, Mock, SECRET, TAKEN, event, publish};
+
+#[tokio::test]
+async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_at_first() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let failing = Mock::answering(&["500 Oops", "503 Later", TAKEN]);
+    let elsewhere = Mock::default();
+    let redirect = format!("307 Temporary Redirect\r\nLocation: http://{}/", elsewhere.listen().await);
+    let redirecting = Mock::answering(&[redirect.leak()]);
+    let refusing = Mock::answering(&["422 No", TAKEN]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), format!("{SECRET}-of-a-file\n")).unwrap();
+    let addresses = [failing.listen().await, redirecting.listen().await, refusing.listen().await];
+    let hooks = addresses.map(|address| format!("http://{address}/hook?key={SECRET}"));
+    let from_file = format!("X-File: file://{}", file.path().display());
+    let forwarder = Forwarder::start(
+        &cluster,
+        &[
+            "--webhook",
+            &hooks[0],
+            "--webhook",
+            &hooks[1],
+            "--webhook",
+            &hooks[2],
+            "--webhook-header",
+            "Authorization: Bearer env://TOKEN",
+            "--webhook-header",
+            &from_file,
+        ],
+    );
+    forwarder.says("forwarding to webhook http").await;
+    let events = [event(1, "firing"), event(2, "firing"), event(2, "firing"), event(3, "resolved")];
+    for event in &events {
+        publish(&cluster, event).await;
+    }
+    // If the retries took so long that the beginning was accepted late, the end comes once more under a new id.
+    let without_repeated_end = |mut sent: Vec<(String, Value)>| {
+        sent.pop_if(|(_, last)| last["state"] == "resolved" && last["id"] != events[3]["id"]);
+        sent
+    };
+    let sent = without_repeated_end(failing.sent(5).await);
+    let keys: Vec<u64> = sent.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
+    assert_eq!(keys, [1, 1, 1, 2, 3], "tried until it is taken, and a repetition is not news");
+    for (head, body) in &sent {
+        assert!(head.starts_with(&format!("post /hook?key={SECRET} http/1.1")), "{head}");
+        assert!(head.contains(&format!("authorization: bearer {SECRET}\r\n")), "{head}");
+        assert!(head.contains(&format!("x-file: {SECRET}-of-a-file")), "{head}");
+        let key = body["id"].as_str().unwrap().to_lowercase();
+        assert!(head.contains(&format!("idempotency-key: {key}")), "{head}");
+        assert!(events.contains(body), "the event as it is: {body:#}");
+    }
+    forwarder.says("redirects are not followed").await;
+    forwarder.says("it answers 422").await;
+    forwarder.says("accepts alerts again").await;
+    redirecting.sent(1).await;
+    assert_eq!(elsewhere.sent(0).await.len(), 0);
+    let refused = without_repeated_end(refusing.sent(4).await);
+    let seqs: Vec<u64> = refused.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
+    assert_eq!(seqs, [1, 1, 2, 3], "what is refused is tried once more, and then what follows it");
+    assert!(!forwarder.log().contains(SECRET), "{}", forwarder.log());
+}

@@ -1,0 +1,28 @@
+//! A runtime on a thread of its own.
+
+use std::io;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+/// Runs tasks that must neither wait for the test nor make it wait. They end when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Background {
+    runtime: Handle,
+    _alive: oneshot::Sender<()>,
+}
+
+impl Background {
+    pub(super) fn start() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (alive, dropped) = oneshot::channel::<()>();
+        let background = Self { runtime: runtime.handle().clone(), _alive: alive };
+        std::thread::Builder::new().spawn(move || runtime.block_on(dropped).ok())?;
+        Ok(background)
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.runtime.spawn(task)
+    }
+}
