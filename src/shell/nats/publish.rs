@@ -22,6 +22,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
 use crate::base::name::printable;
+use crate::base::stamp::Stamp;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{Heartbeat, Outgoing};
 use crate::publish::outbox::Dispatched;
@@ -88,6 +89,7 @@ impl Publisher {
             heard_of: 0,
             stood: 0,
             said_deaf: false,
+            heartbeat: None,
             lost: lost.clone(),
         };
         Self { orders, task: tokio::spawn(task.run(ordered)), lost }
@@ -160,6 +162,8 @@ struct PublishTask {
     /// The generation at the last check.
     stood: u64,
     said_deaf: bool,
+    /// The heartbeat that waits for a connection, and when it was ordered.
+    heartbeat: Option<(Box<Heartbeat>, ListDetails, Stamp)>,
     lost: Arc<LossCounts>,
 }
 
@@ -169,6 +173,7 @@ impl PublishTask {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.report_link().await;
+            self.send_waiting_heartbeat().await;
             tokio::select! {
                 // If a refusal and a reply arrive together, the refusal was sent first.
                 biased;
@@ -267,7 +272,11 @@ impl PublishTask {
             Order::Publish { batch, generation, confirm } => self.publish(batch, generation, confirm).await,
             Order::Confirm { generation } => self.confirm(generation).await,
             Order::Store { event, generation } => self.store(*event, generation).await,
-            Order::Heartbeat(heartbeat) => self.send_heartbeat(&heartbeat, details).await,
+            Order::Heartbeat(heartbeat) => {
+                if self.heartbeat.replace((heartbeat, details.clone(), self.clock.now())).is_some() {
+                    self.lose_heartbeat("not connected");
+                }
+            }
         }
     }
 
@@ -338,10 +347,18 @@ impl PublishTask {
         }
     }
 
-    async fn send_heartbeat(&self, heartbeat: &Heartbeat, details: &ListDetails) {
-        let Some(client) = self.connection.client() else {
-            return self.lose_heartbeat("not connected");
-        };
+    /// A move to another server ends the epoch, so the heartbeat of that epoch may come a moment before the new
+    /// connection. It waits as long as it would for a connection that is busy.
+    async fn send_waiting_heartbeat(&mut self) {
+        let Some((heartbeat, details, ordered)) = self.heartbeat.take() else { return };
+        match self.connection.client() {
+            _ if self.clock.now().since(ordered) > HANDING_MAX => self.lose_heartbeat("not connected"),
+            Some(client) => self.send_heartbeat(&client, &heartbeat, &details).await,
+            None => self.heartbeat = Some((heartbeat, details, ordered)),
+        }
+    }
+
+    async fn send_heartbeat(&self, client: &Client, heartbeat: &Heartbeat, details: &ListDetails) {
         let payload = match details.document(heartbeat) {
             Ok(document) => document.get().to_owned(),
             Err(error) => return self.lose_heartbeat(&error.to_string()),
