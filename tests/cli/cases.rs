@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::cli::run;
 use crate::core::scenarios::Played;
-use crate::support::{files, lower_priority, path, say};
+use crate::support::{files, path, say};
 use answers::{Answer, ReportedEvent};
 
 pub(crate) use answers::Observation;
@@ -37,10 +37,9 @@ impl Case {
     }
 }
 
-/// Returns all cases, each played once for all tests. Whoever goes through them gets a low priority.
+/// Returns all cases, each played once for all tests.
 pub(crate) fn all() -> &'static [Case] {
     static ALL: LazyLock<Vec<Case>> = LazyLock::new(play_all);
-    lower_priority();
     &ALL
 }
 

@@ -147,7 +147,6 @@ fn a_real_rolling_restart_is_only_warned_of() {
 
 #[test]
 fn real_crashes_and_freezes_are_reported_as_without_the_flag() {
-    crate::support::lower_priority();
     let is_fault = |name: &str| ["R_crash", "R_freeze", "S_full"].iter().any(|kind| name.contains(kind));
     let recordings = files("recordings", ".ndjson.gz");
     let faults = recordings.iter().filter(|file| is_fault(&file.to_string_lossy()));

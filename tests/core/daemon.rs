@@ -417,7 +417,6 @@ fn what_is_silent_while_the_host_sleeps_says_nothing() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn a_list_of_thousands_of_dead_peers_holds_up_nothing_and_every_one_of_them_is_told() {
-    crate::support::lower_priority();
     let mut alone = Alone::new(3_000);
     alone.fail(2_999);
     // Each epoch publishes a part of the alerts.

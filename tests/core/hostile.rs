@@ -116,7 +116,6 @@ fn real_replies() -> Vec<Value> {
 
 #[test]
 fn mutated_replies_of_real_servers_break_nothing() {
-    crate::support::lower_priority();
     let seed = 7;
     let mut random = Random::new(seed);
     let real = real_replies();
@@ -147,7 +146,6 @@ fn mutated_replies_of_real_servers_break_nothing() {
 
 #[test]
 fn arbitrary_bytes_break_nothing() {
-    crate::support::lower_priority();
     let mut random = Random::new(11);
     let real = real_replies();
     for number in 1..=1_000_u64 {
@@ -245,14 +243,12 @@ fn check_does_not_grow(epochs: u64, flood: impl Fn(&mut Random) -> Vec<String>) 
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn a_flood_of_invented_servers_does_not_stay() {
-    crate::support::lower_priority();
     check_does_not_grow(5, |random| invented(3_000, random));
 }
 
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn a_leader_that_invents_peers_does_not_fill_the_memory() {
-    crate::support::lower_priority();
     check_does_not_grow(20, |random| {
         let follower = |index| {
             let name = format!("f{index}x{:x}", random.next());
@@ -268,7 +264,6 @@ fn a_leader_that_invents_peers_does_not_fill_the_memory() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn a_crash_is_told_in_the_middle_of_a_flood() {
-    crate::support::lower_priority();
     let mut random = Random::new(5);
     let mut pipeline = pipeline(Duration::from_secs(1));
     let mut script = crate::core::scenarios::Script::default();

@@ -187,7 +187,6 @@ fn a_lone_leader_of_an_old_version_does_not_spoil_the_document() {
 
 #[test]
 fn ten_thousand_servers_take_little_more_than_a_megabyte() {
-    crate::support::lower_priority();
     let world = fleet(1_112);
     let mut first = pipeline(INTERVAL);
     epoch(&mut first, &world, 1, at(0));

@@ -118,7 +118,6 @@ fn a_server_that_answers_once_and_never_again_is_awaited_once_at_most() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn invented_names_stretch_no_epoch_however_many_and_however_slow() {
-    crate::support::lower_priority();
     let own = three().jsz();
     for (many, answers, millis) in
         [(20_000, Answers::Standalone, 3), (300, Answers::Member, 3), (300, Answers::Standalone, 400)]

@@ -153,7 +153,6 @@ fn names_with_quotes_backslashes_and_line_breaks_stay_labels() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_them() {
-    crate::support::lower_priority();
     let names: Vec<String> = (0..10_000).map(|number| format!("n{number:05}")).collect();
     let mut groups = Vec::new();
     for (number, of_group) in names.chunks(5).enumerate() {
@@ -184,7 +183,6 @@ fn ten_thousand_servers_have_a_bounded_number_of_series_those_at_fault_among_the
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn peers_have_a_limit_besides_that_of_groups() {
-    crate::support::lower_priority();
     let names: Vec<String> = (0..GROUPS_MAX * 11).map(|number| format!("n{number:05}")).collect();
     let mut groups = Vec::new();
     for (number, of_group) in names.chunks(11).enumerate() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use metawatch::alert::{Reason, State};
 use metawatch::stamp::parse_wall_ns;
 
-use crate::support::{about, files, golden, lower_priority, path};
+use crate::support::{about, files, golden, path};
 pub(crate) use play::{Line, lines, read};
 use play::{Played, play_lines};
 
@@ -26,7 +26,7 @@ pub(crate) struct Recording {
     pub(crate) played: Vec<Played>,
 }
 
-/// Returns all recordings, each played once for all tests. Whoever goes through them gets a low priority.
+/// Returns all recordings, each played once for all tests.
 pub(crate) fn all() -> &'static [Recording] {
     static ALL: LazyLock<Vec<Recording>> = LazyLock::new(|| {
         let play = |file: &Path| {
@@ -36,7 +36,6 @@ pub(crate) fn all() -> &'static [Recording] {
         };
         files("recordings", ".ndjson.gz").iter().map(|file| play(file)).collect()
     });
-    lower_priority();
     &ALL
 }
 

@@ -12,9 +12,9 @@ use metawatch::stamp::Stamp;
 use crate::simulation::model::Answers;
 pub(crate) use crate::simulation::player::{BEGIN_NS, Played, Script, in_words, played};
 use crate::simulation::player::{play, settings};
-use crate::support::{files, golden, lower_priority, pipeline_with};
+use crate::support::{files, golden, pipeline_with};
 
-/// Returns all scenarios, each played once for all tests. Whoever goes through them gets a low priority.
+/// Returns all scenarios, each played once for all tests.
 pub(crate) fn all() -> &'static [(PathBuf, Played)] {
     static ALL: LazyLock<Vec<(PathBuf, Played)>> = LazyLock::new(|| {
         let play = |file: PathBuf| {
@@ -23,7 +23,6 @@ pub(crate) fn all() -> &'static [(PathBuf, Played)] {
         };
         files("scenarios", ".scenario").into_iter().map(play).collect()
     });
-    lower_priority();
     &ALL
 }
 

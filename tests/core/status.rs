@@ -266,7 +266,6 @@ fn nothing_from_the_cluster_becomes_markup_in_the_page() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn ten_thousand_servers_make_no_large_page() {
-    crate::support::lower_priority();
     let mut groups = Vec::new();
     for number in 0..2_000 {
         let names: Vec<String> =
@@ -301,7 +300,6 @@ fn ten_thousand_servers_make_no_large_page() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn what_is_kept_of_the_past_stays_small() {
-    crate::support::lower_priority();
     let mut looking = Looking::new(Limits::PAGE);
     let well = healthy();
     let mut broken = well.clone();

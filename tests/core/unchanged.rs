@@ -334,7 +334,6 @@ fn check_history(seed: u64) -> usize {
 /// `SEEDS=2000` tests more histories.
 #[test]
 fn random_histories_lead_to_the_same_with_and_without_a_memory() {
-    crate::support::lower_priority();
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));
     let mut unchanged = 0;

@@ -14,13 +14,6 @@ pub(crate) fn path(below: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(below)
 }
 
-/// Keeps a test that computes for seconds from starving those that run in real time. Only Linux has a priority
-/// for each thread.
-pub(crate) fn lower_priority() {
-    #[cfg(all(target_os = "linux", feature = "shell"))]
-    rustix::process::setpriority_process(None, 19).ok();
-}
-
 /// Returns the files with this ending below a directory of `tests/data/`, sorted. There must be at least one.
 #[track_caller]
 pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {

@@ -42,7 +42,6 @@ fn check_explained(step: &Step, outgoing: &Outgoing) {
 
 #[test]
 fn the_released_stages_give_the_events_of_the_pipeline() {
-    crate::support::lower_priority();
     let mut causes = BTreeSet::new();
     let crashes = files("recordings", ".ndjson.gz").into_iter();
     let crashes = crashes.filter(|file| file.to_string_lossy().contains("R_crash"));
