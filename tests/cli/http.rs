@@ -154,12 +154,11 @@ async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
         .map(|number| {
             tokio::spawn(async move {
                 let accept = if number % 2 == 0 { "" } else { "Accept: application/openmetrics-text\r\n" };
+                let mut answers = Vec::new();
                 for _ in 0..4 {
-                    let answer = get(address, "GET /metrics", accept).await;
-                    let (head, page) = answer.split_once("\r\n\r\n").unwrap();
-                    assert!(head.contains(&format!("content-length: {}", page.len())), "{head}");
-                    assert_eq!(Samples::read(page).all("metawatch_meta_peer_offline", &[]).len(), 150);
+                    answers.push(get(address, "GET /metrics", accept).await);
                 }
+                answers
             })
         })
         .collect();
@@ -167,8 +166,13 @@ async fn twenty_scrapers_at_once_get_whole_pages_while_epochs_go_on() {
         server.publish(None, Some(numbers.clone()));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    // The scrapers share this thread. Parsing a page would keep the others waiting until the server gives up on them.
     for scraper in scrapers {
-        scraper.await.unwrap();
+        for answer in scraper.await.unwrap() {
+            let (head, page) = answer.split_once("\r\n\r\n").unwrap();
+            assert!(head.contains(&format!("content-length: {}", page.len())), "{head}");
+            assert_eq!(Samples::read(page).all("metawatch_meta_peer_offline", &[]).len(), 150);
+        }
     }
 }
 
