@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Fuzzes the target with this name, or each one for `all`, and prints a line for it.
 pub(crate) fn run(name: &str, length: Duration, seed: u64) -> io::Result<()> {
     let status = Command::new(env!("CARGO"))
-        .args(["test", "--quiet", "--lib", "every_parser_withstands_mutations"])
+        .args(["test", "--quiet", "--lib", "every_parser_withstands_mutations", "--", "--include-ignored"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env("FUZZ_TARGET", name)
         .env("FUZZ_SECONDS", length.as_secs().to_string())

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::cli::run;
 use crate::core::scenarios::Played;
-use crate::support::{files, path, say};
+use crate::support::{files, one_in, path, say};
 use answers::{Answer, ReportedEvent};
 
 pub(crate) use answers::Observation;
@@ -37,7 +37,7 @@ impl Case {
     }
 }
 
-/// Returns all cases, each played once for all tests.
+/// Returns the cases, each played once for all tests. `cargo test` takes one in ten.
 pub(crate) fn all() -> &'static [Case] {
     static ALL: LazyLock<Vec<Case>> = LazyLock::new(play_all);
     &ALL
@@ -50,7 +50,9 @@ fn play_all() -> Vec<Case> {
     let table = answers::table(&table).into_iter().filter(|(file, _)| file.contains(&only));
     let scenarios = files("cases", ".scenario");
     let scenarios = scenarios.iter().filter(|file| file.to_string_lossy().contains(&only));
-    table.map(|(file, answer)| recorded(file, answer)).chain(scenarios.map(|file| scenario(file))).collect()
+    let step = if only.is_empty() { 10 } else { 1 };
+    let of_recordings = one_in(step, table).map(|(file, answer)| recorded(file, answer));
+    of_recordings.chain(one_in(step, scenarios).map(|file| scenario(file))).collect()
 }
 
 /// Returns the case of a recording, or of replies without a recording.

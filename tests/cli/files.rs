@@ -313,6 +313,7 @@ fn a_recording_says_how_far_apart_its_epochs_are_or_shows_it() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_reader_that_goes_away_ends_it_quietly() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("long.ndjson");

@@ -135,6 +135,7 @@ fn one_damaged_field_of_one_reply_is_never_health() {
 /// prove it by themselves: with a complete list of a leader that contains every peer ever listed, and an
 /// answer of each.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_damaged_history_of_an_outage_is_never_health() {
     let inputs = of_cases();
     let seeds = match std::env::var("MUTATION").ok().and_then(|seed| seed.parse().ok()) {
@@ -175,6 +176,7 @@ fn verdicts(said: &CheckReport) -> Vec<String> {
 
 /// The order of rows and replies has no meaning, and neither has a repeated reply.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn what_is_swapped_or_doubled_changes_no_verdict() {
     let mut random = Random::new(23);
     for input in crate::support::one_in(4, of_cases()) {

@@ -96,6 +96,7 @@ fn a_server_that_answers_in_lame_duck_mode_keeps_its_grace_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn the_third_stop_in_a_row_pages_unless_it_is_part_of_an_upgrade_or_a_roll() {
     let restart = |name: &str, then: &str| {
         let stop = STOP.replace("s3", name);

@@ -115,6 +115,7 @@ fn real_replies() -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn mutated_replies_of_real_servers_break_nothing() {
     let seed = 7;
     let mut random = Random::new(seed);

@@ -186,6 +186,7 @@ fn a_lone_leader_of_an_old_version_does_not_spoil_the_document() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn ten_thousand_servers_take_little_more_than_a_megabyte() {
     let world = fleet(1_112);
     let mut first = pipeline(INTERVAL);

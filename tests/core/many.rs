@@ -208,6 +208,7 @@ fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_lea
 
 /// Only the last of a hundred servers still has a route to the silent one: it has not crashed.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn every_route_counts_as_evidence_however_many_tell_of_theirs() {
     let names: Vec<String> = (1..=100).map(|number| format!("s{number:03}")).collect();
     let servers = names.iter().map(|name| server(name, "c1", "", 14)).collect();
@@ -285,6 +286,7 @@ fn fleet_without(groups: usize, dead: &[&str]) -> Step {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
     let lost = ["d7s2", "d7s3", "d7s4", "d7s5", "d7s6"];
     let dead: Vec<&str> = lost.into_iter().chain(["d3s2", "d5s2", "d5s3", "d9s9", "d11s4"]).collect();

@@ -205,6 +205,7 @@ fn keys_sort_pause_and_scroll() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_frame_fits_every_terminal_and_holds_nothing_that_does_something_to_it() {
     let hostile =
         ["\u{1b}[31mred\u{1b}[0m", "n\r\nx", "\u{202e}evil", "服务器服务器", "💥💥💥", "</script><b>", "a b"];

@@ -333,6 +333,7 @@ fn check_history(seed: u64) -> usize {
 
 /// `SEEDS=2000` tests more histories.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn random_histories_lead_to_the_same_with_and_without_a_memory() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let seeds = seeds.unwrap_or(crate::support::tries(2, 8));

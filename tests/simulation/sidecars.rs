@@ -144,6 +144,7 @@ fn in_a_partition_each_side_speaks_and_after_it_every_incident_ends() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn in_partitions_within_the_flap_window_every_incident_of_either_side_ends() {
     seeds(1, 6).for_each(|seed| check_partition(seed, Duration::from_secs(120)));
 }

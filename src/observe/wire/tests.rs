@@ -441,6 +441,7 @@ fn places_below(value: &Value, place: String, places: &mut Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn whatever_becomes_of_the_rest_a_reply_of_any_version_keeps_its_sender() {
     use serde_json::json;
     let odd = [json!(null), json!(-1), json!(1e300), json!("x"), json!([7]), json!({"a": {}}), json!(true)];

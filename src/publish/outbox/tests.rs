@@ -284,6 +284,7 @@ fn a_burst_while_nobody_can_be_told_leaves_the_newest_event_of_each_incident() {
 
 /// Does everything that can happen in random order: no event is lost without being counted.
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn in_any_order_of_things_nothing_leaves_but_by_delivery_or_a_counted_drop() {
     let mut random = 1_u64;
     let mut below = move |limit: u64| {

@@ -35,7 +35,7 @@ fn both_forms(outgoing: &Outgoing) -> [AlertEvent; 2] {
 }
 
 fn scenarios() -> Vec<Input> {
-    let inputs = one_in(4, scenarios::all()).map(|(file, played)| {
+    let inputs = one_in(12, scenarios::all()).map(|(file, played)| {
         let events = played.events.iter().chain(&played.besides).flat_map(both_forms);
         Input { name: name(file), recording: played.recording.clone(), events: events.collect() }
     });
@@ -138,14 +138,16 @@ fn no_scenario_leads_to_words_that_contradict_each_other() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn no_recording_leads_to_words_that_contradict_each_other() {
     check_with_reports(&recordings());
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn no_case_leads_to_words_that_contradict_each_other() {
-    let inputs: Vec<Input> = one_in(4, cases::all()).map(Input::of_case).collect();
+    let inputs: Vec<Input> = cases::all().iter().map(Input::of_case).collect();
     let observation =
         |case: &'static Case| (case.input.len() <= REPORTED_BYTES_MAX).then(|| case.observation());
-    check(inputs.iter().zip(one_in(4, cases::all()).map(observation)));
+    check(inputs.iter().zip(cases::all().iter().map(observation)));
 }

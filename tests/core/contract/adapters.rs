@@ -41,6 +41,7 @@ fn check_explained(step: &Step, outgoing: &Outgoing) {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn the_released_stages_give_the_events_of_the_pipeline() {
     let mut causes = BTreeSet::new();
     let crashes = files("recordings", ".ndjson.gz").into_iter();

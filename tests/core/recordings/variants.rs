@@ -113,6 +113,7 @@ fn noise_on_the_inbox_changes_no_alert() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn lost_epochs_and_slow_watchers_accuse_nobody() {
     for Recording { name: recording, lines, .. } in crate::support::one_in(15, all()) {
         let outages = outages(recording, &super::play::day(lines));

@@ -29,6 +29,7 @@ impl Target {
 /// `bench fuzz` runs this for longer, through the variables.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "a long run is limited by real time")]
+#[ignore = "slow: tests/run runs it"]
 fn every_parser_withstands_mutations_of_real_samples() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let (count, seed) = (number("FUZZ_INPUTS").unwrap_or(200), number("FUZZ_SEED").unwrap_or(1));

@@ -97,11 +97,13 @@ fn every_fault_is_told_once_though_the_active_watcher_and_all_standbys_are_lost_
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn of_up_to_thirty_watchers_on_two_sides_each_side_speaks_and_every_incident_ends() {
     seeds(1, 8).for_each(|seed| check_many(seed, Links::Cut));
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn every_incident_ends_though_messages_between_watchers_are_slow_and_some_are_lost() {
     seeds(1, 8).for_each(|seed| check_many(seed, Links::Bad));
 }

@@ -75,6 +75,7 @@ fn lost_with_a_server(seed: u64, watchers: usize, known_for: i64) -> (i64, usize
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_crash_that_takes_the_active_watcher_and_all_standbys_with_it_is_told_as_fast_as_any() {
     for (seed, watchers) in crate::support::one_in(4, [(1, 4), (2, 5), (4, 8), (5, 30)]) {
         // Shortly after the start, and after a time without changes.

@@ -223,6 +223,7 @@ fn names_can_be_left_out_and_the_inventory_switched_off() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.world.dead.clear();

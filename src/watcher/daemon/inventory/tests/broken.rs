@@ -95,6 +95,7 @@ fn the_warning_outlasts_an_outage_and_ends_with_the_repair() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
     let mut first = Watcher::new(world());
     first.run(2);

@@ -15,6 +15,7 @@ fn back_but_behind() -> (Watcher, Vec<Value>) {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn one_more_end_says_that_the_replicas_have_caught_up() {
     // The second is longer than the flap window.
     for wait in [0, 150] {
@@ -64,6 +65,7 @@ fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.world.dead.clear();

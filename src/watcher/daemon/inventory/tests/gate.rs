@@ -42,6 +42,7 @@ fn ten_minutes_of_refusals_are_one_warning_that_names_the_stream_and_ends_with_a
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
     let mut watcher = Watcher::new(orders());
     let mut events = probe(&mut watcher, 240, 6);
@@ -53,6 +54,7 @@ fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() {
     let mut watcher = Watcher::new(orders());
     let lenient =
@@ -68,6 +70,7 @@ fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() 
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_gate_that_is_switched_off_has_not_recovered_and_hidden_names_stay_hidden() {
     let mut watcher = Watcher::new(orders());
     watcher.pipeline.keeper().options.names = false;

@@ -43,6 +43,7 @@ fn restart_all(watcher: &mut Watcher, meanwhile: Edit) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
     for stream in ["R1", "R3"] {
         let mut watcher = watched();
@@ -62,6 +63,7 @@ fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quiet() {
     let cases: [Edit; 4] = [
         |world| deliver(world, "R1", 1000),

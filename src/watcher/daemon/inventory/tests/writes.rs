@@ -20,6 +20,7 @@ fn pages(events: &[Value]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_replica_that_cannot_write_is_named_within_a_minute_and_is_critical_if_its_stream_is_down() {
     let cases: [(&[_], &str); 6] = [
         (
