@@ -148,51 +148,28 @@ impl GateRunner {
                 GateRequest::Epoch(polls) => self.epoch(polls).await?,
                 GateRequest::Lists(snapshot, targets, detail) => {
                     let empty = std::mem::replace(snapshot, AssetSnapshot::new(clock.now()));
-                    *snapshot = asset_snapshot::take(
-                        self.lists(&mut link).await?,
-                        empty,
-                        targets,
-                        detail,
-                        reply_timeout,
-                    )
-                    .await;
+                    let link = self.lists(&mut link).await?;
+                    *snapshot = asset_snapshot::take(link, empty, targets, detail, reply_timeout).await;
                 }
                 GateRequest::Voters(snapshot, targets) => {
-                    asset_snapshot::count_voters(
-                        self.lists(&mut link).await?,
-                        snapshot,
-                        targets,
-                        reply_timeout,
-                    )
-                    .await;
+                    let link = self.lists(&mut link).await?;
+                    asset_snapshot::count_voters(link, snapshot, targets, reply_timeout).await;
                 }
                 GateRequest::Health(snapshot, targets) => {
-                    check_health(
-                        &self.lists(&mut link).await?.failover_handle(),
-                        snapshot,
-                        targets,
-                        reply_timeout,
-                    )
-                    .await;
+                    let handle = self.lists(&mut link).await?.failover_handle();
+                    check_health(&handle, snapshot, targets, reply_timeout).await;
                 }
                 GateRequest::SystemGroups(snapshot, target) => {
-                    asset_snapshot::add_system_groups(
-                        self.lists(&mut link).await?,
-                        snapshot,
-                        &target,
-                        reply_timeout,
-                    )
-                    .await;
+                    let link = self.lists(&mut link).await?;
+                    asset_snapshot::add_system_groups(link, snapshot, &target, reply_timeout).await;
                 }
                 GateRequest::Sample(snapshot, targets, scope) => {
-                    snapshot.add_sample(
-                        asset_snapshot::sample(self.lists(&mut link).await?, &scope, targets, reply_timeout)
-                            .await,
-                    );
+                    let link = self.lists(&mut link).await?;
+                    snapshot.add_sample(asset_snapshot::sample(link, &scope, targets, reply_timeout).await);
                 }
                 GateRequest::Explain(snapshot, streams) => {
-                    asset_snapshot::explain(self.lists(&mut link).await?, snapshot, streams, reply_timeout)
-                        .await;
+                    let link = self.lists(&mut link).await?;
+                    asset_snapshot::explain(link, snapshot, streams, reply_timeout).await;
                 }
                 GateRequest::Watcher(answer) => *answer = watcher(self.failover_handle().await?).await,
                 GateRequest::Heartbeats(payloads) => {
