@@ -429,7 +429,7 @@ impl Pipeline {
         let held = AlertRules { resolve_after: u32::MAX, ..*life };
         let life = if self.holds_recoveries { &held } else { life };
         let replicas = |identity: &Identity| replicas_of(self.keeper.reports(), identity);
-        let caught_up = self.alert_table.caught_up(findings, replicas, now);
+        let caught_up = self.alert_table.caught_up(view, findings, replicas);
         let mut transitions =
             self.alert_table
                 .apply(findings, &self.check_results, now, life, shown, |identity| about(view, identity));

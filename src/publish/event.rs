@@ -316,9 +316,11 @@ impl Outgoing {
     /// Returns a copy of a critical event for the subject `<prefix>.critical.<check>.<group>.<peer>.<state>`,
     /// or `None` if the event is not critical. The copy has its own message id, so that a stream that takes
     /// both does not drop it as a duplicate.
+    ///
+    /// The news that a peer has caught up gets no copy. Its page has ended before, so it could only end a later one.
     #[must_use]
     pub fn critical_copy(&self) -> Option<Self> {
-        if self.event.severity != Severity::Critical {
+        if self.event.severity != Severity::Critical || self.details().recovered_at.is_some() {
             return None;
         }
         // Skip the state, peer, group and check. `alert` and the prefix remain.

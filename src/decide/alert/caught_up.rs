@@ -7,6 +7,7 @@ use super::{Alert, AlertTable, Identity, Reason, Transition};
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::check::{self, Finding, Verdict};
+use crate::observe::view::ClusterView;
 
 /// How long an alert waits for the replicas. Long before that, META_106 or META_107 has said what holds them up.
 const AWAITED_MAX: Duration = Duration::from_secs(86_400);
@@ -49,17 +50,20 @@ impl AlertTable {
     /// which then forgets the alerts that wait no longer.
     pub(crate) fn caught_up(
         &mut self,
+        view: &ClusterView,
         findings: &[Finding],
         replicas: impl Fn(&Identity) -> ReplicaProgress,
-        now: Stamp,
     ) -> Vec<Transition> {
-        let mut transitions = Vec::new();
+        let (mut transitions, now) = (Vec::new(), view.epoch.closed);
         for alert in self.alerts.values_mut().filter(|alert| alert.awaits_replicas) {
             let identity = &alert.identity;
             let finding = check::position(findings, &identity.group, |it| Identity::of(it) == *identity);
             let verdict = finding.map_or(Verdict::Unknown, |index| findings[index].verdict);
+            // A leader that is cut off calls itself well, while the majority may have reopened this incident.
+            let has_quorum =
+                view.group(&identity.group).is_some_and(|group| group.led && !group.quorum_gone());
             alert.awaits_replicas = match (verdict, replicas(identity)) {
-                (Verdict::Clear, ReplicaProgress::InSync | ReplicaProgress::Lost) => {
+                (Verdict::Clear, ReplicaProgress::InSync | ReplicaProgress::Lost) if has_quorum => {
                     // `last_event_at` stays, because the flap window counts from the recovery.
                     alert.sequence = alert.sequence.saturating_add(1);
                     transitions.push(Transition { alert: alert.clone(), reason: Reason::Recovered, finding });

@@ -94,3 +94,43 @@ fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
     let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
     assert!(last["summary"].as_str().unwrap().contains(", but has lost messages"), "{last:#}");
 }
+
+#[test]
+fn the_news_of_a_catch_up_is_not_copied_to_the_critical_subjects() {
+    let (mut watcher, mut events) = back_but_behind();
+    watcher.world.changes.clear();
+    events.extend(watcher.run(60));
+    let is_copied = |event: &Value| {
+        let (public, details) =
+            (serde_json::from_value(event.clone()), serde_json::from_value(event.clone()));
+        let subject = "m.alert.META_001.default.s3.resolved".to_owned();
+        Outgoing::new(subject, public.unwrap(), details.unwrap()).critical_copy().is_some()
+    };
+    let ends = events.iter().filter(|event| event["state"] == "resolved");
+    assert_eq!(ends.map(is_copied).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
+fn a_leader_that_is_cut_off_has_caught_up_only_when_its_quorum_is_back() {
+    let mut watcher = Watcher::new(world());
+    watcher.run(3);
+    watcher.world.dead.insert(1);
+    watcher.run(5);
+    watcher.world.dead.clear();
+    watcher.world.change(1, "R3", "/state/last_seq", 200);
+    let events = watcher.run(5);
+    assert!(events.iter().any(|it| it["catch_up"]["state"] == "catching_up"), "{events:#?}");
+    // The cut comes between the inventory that shows the replica in sync and the next epoch.
+    watcher.world.changes.clear();
+    let refreshes = watcher.refreshes;
+    while watcher.refreshes == refreshes {
+        watcher.run(1);
+    }
+    let news = |events: Vec<Value>| events.iter().filter(|it| it["recovered_at"].is_string()).count();
+    watcher.world.mute.extend(2..=5);
+    assert_eq!(news(watcher.run(1)), 0);
+    assert!(watcher.report().catch_up.is_empty(), "only the quorum is missing");
+    assert_eq!(news(watcher.run(8)), 0);
+    watcher.world.mute.clear();
+    assert_eq!(news(watcher.run(30)), 1);
+}
