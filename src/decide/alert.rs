@@ -319,8 +319,8 @@ impl AlertTable {
             alert.shown = now;
             alert.size = about(&identity).size.or(alert.size);
             let before = (!has_room).then(|| alert.clone());
-            let reason =
-                alert.take(&check_results.of(finding), now, rules).or_else(|| alert.remind(now, rules));
+            let check_result = check_results.of(finding);
+            let reason = alert.take(&check_result, now, rules).or_else(|| alert.remind(now, rules));
             let Some(reason) = reason else { continue };
             if let Some(before) = before {
                 // The next epoch publishes it.
@@ -328,6 +328,11 @@ impl AlertTable {
                 continue;
             }
             transitions.push(alert.transition(reason, Some(index), now));
+            if bad && !alert.is_open() {
+                // Only its critical part has ended. No heartbeat may lack the warning that is left.
+                let reason = alert.take(&check_result, now, rules);
+                transitions.extend(reason.map(|reason| alert.transition(reason, Some(index), now)));
+            }
             self.groups.served(&identity.group, now);
         }
         self.forget(now, shown, &mut transitions);

@@ -121,6 +121,9 @@ pub(crate) struct ReplicaHost {
     /// Whether one of those assets was broken. While the peer is offline, no list shows whether it still is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_broken: bool,
+    /// Whether it could not write one of its replicas then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) could_not_write: bool,
 }
 
 /// The names of assets, by what they belong to.

@@ -82,12 +82,15 @@ impl Alert {
             self.end_is_told = false;
         }
         self.drop_outdated_answers(finding);
-        self.clear_epochs =
-            if finding.verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
-        match finding.verdict {
+        // Subscribers end a page only at a `resolved`, so a critical alert never turns into a warning. It ends, and
+        // the fault that is left reopens it.
+        let is_eased = finding.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
+        let verdict = if is_eased { Verdict::Clear } else { finding.verdict };
+        self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
+        match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
-            Verdict::Clear | Verdict::Gone => self.resolve(finding.verdict),
+            Verdict::Clear | Verdict::Gone => self.resolve(verdict),
             Verdict::Suspect => self.suspect(finding, now),
             Verdict::Fault => self.fire(finding, now),
         }

@@ -24,6 +24,8 @@ pub(crate) struct CheckResult {
     pub(crate) due_to: Vec<PeerId>,
     /// Set if the peer announced its stop, and there is a grace for that.
     pub(crate) stop: Option<PlannedStop>,
+    /// Whether there is evidence that nothing critical is left, although a lesser fault may be.
+    pub(crate) rules_out_critical: bool,
 }
 
 /// The state of a planned stop. All but the first are critical.
@@ -68,7 +70,15 @@ impl CheckResult {
 impl From<Finding> for CheckResult {
     fn from(finding: Finding) -> Self {
         let probable_cause = finding.cause().map(ProbableCause::Plain);
-        Self { finding, rule: None, probable_cause, occurrence: None, due_to: Vec::new(), stop: None }
+        Self {
+            finding,
+            rule: None,
+            probable_cause,
+            occurrence: None,
+            due_to: Vec::new(),
+            stop: None,
+            rules_out_critical: false,
+        }
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn fault(
 }
 
 /// Compares a number with its limits. An open alert about it ends only when the number is well below the
-/// limit. `explain` returns the text of a fault and its reasons.
+/// limit, and the same holds for its critical part. `explain` returns the text of a fault and its reasons.
 pub(super) fn compare(
     mut finding: CheckResult,
     measure: Measure,
@@ -31,10 +31,11 @@ pub(super) fn compare(
 ) -> CheckResult {
     let Measure { value, limit, critical, .. } = measure;
     finding.measure = Some(measure);
-    let near = value < limit && value.saturating_mul(100) >= limit.saturating_mul(RELEASE_PERCENT);
-    if value < limit && !(near && context.is_open(&finding)) {
+    let is_well_below = |limit: u64| value.saturating_mul(100) < limit.saturating_mul(RELEASE_PERCENT);
+    if value < limit && (is_well_below(limit) || !context.is_open(&finding)) {
         return finding.with(Verdict::Clear);
     }
+    finding.rules_out_critical = critical.is_some_and(is_well_below);
     finding.severity = match critical {
         Some(critical) if value >= critical => Severity::Critical,
         Some(_) => Severity::Warning,

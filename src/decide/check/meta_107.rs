@@ -46,12 +46,14 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         inventory.unhealthy_for(it) >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
     };
     let lasting: Vec<&Placement> = case.broken().filter(lasts).collect();
-    if lasting.is_empty() {
+    let found = if lasting.is_empty() {
         let verdict = if case.is_mended() { Verdict::Clear } else { Verdict::Unknown };
-        return findings.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
-    }
-    let since = lasting.iter().filter_map(|it| it.since_ns).min().map(|ns| Stamp::at_wall(ns, context.now));
-    findings.push(case.describe(&lasting).since(since));
+        without_data(check, group, None, context).map(|open| open.with(verdict))
+    } else {
+        let since = lasting.iter().filter_map(|it| it.since_ns).min();
+        Some(case.describe(&lasting).since(since.map(|ns| Stamp::at_wall(ns, context.now))))
+    };
+    findings.extend(found.map(|found| CheckResult { rules_out_critical: case.rules_out_outage(), ..found }));
 }
 
 /// Returns the fault that the inventory of a command shows, which cannot wait to see how long it lasts. `findings`
@@ -119,6 +121,24 @@ impl<'a> GroupInventory<'a> {
             && hosts.values().all(|host| !host.had_broken)
     }
 
+    /// Whether a failed write has made streams unavailable.
+    fn is_outage(&self, placement: &Placement) -> bool {
+        placement.totals().0 > 0
+            && self.availability(placement) == Availability::Unavailable
+            && self.cannot_write(placement).next().is_some()
+    }
+
+    /// Whether no stream is unavailable through a failed write. A peer that could not write must show that it can.
+    fn rules_out_outage(&self) -> bool {
+        let Inventory { hosts, placements, .. } = self.inventory;
+        let is_accounted_for = |peer: PeerId| {
+            self.online.contains(&peer) || hosts.get(&peer).is_some_and(|host| !host.could_not_write)
+        };
+        self.group.led
+            && self.group.peers.iter().filter(|peer| peer.member).all(|peer| is_accounted_for(peer.id))
+            && !placements.iter().any(|it| self.is_outage(it))
+    }
+
     fn cannot_write(&self, placement: &Placement) -> impl Iterator<Item = PeerId> {
         let flaws = placement.condition.flaws.iter();
         flaws
@@ -171,12 +191,7 @@ impl<'a> GroupInventory<'a> {
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
         let mut finding =
             fault(CheckResult::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
-        let is_outage = |it: &&Placement| {
-            it.totals().0 > 0
-                && self.availability(it) == Availability::Unavailable
-                && self.cannot_write(it).next().is_some()
-        };
-        if broken.iter().any(is_outage) {
+        if broken.iter().any(|it| self.is_outage(it)) {
             finding.severity = Severity::Critical;
         }
         // Consumers that come and go are no news.

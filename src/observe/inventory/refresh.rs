@@ -346,9 +346,21 @@ impl<'a> InventoryBuilder<'a> {
             let totals = reporter.totals;
             let had_broken =
                 self.placements.keys().any(|(members, it, _)| it.is_broken() && members.contains(peer));
+            let could_not_write = self
+                .placements
+                .keys()
+                .any(|(_, it, _)| it.flaws.get(peer).is_some_and(|state| state.cannot_write()));
             hosts.insert(
                 *peer,
-                ReplicaHost { listed_ns: taken_ns, run, totals, outdated: false, backlog, had_broken },
+                ReplicaHost {
+                    listed_ns: taken_ns,
+                    run,
+                    totals,
+                    outdated: false,
+                    backlog,
+                    had_broken,
+                    could_not_write,
+                },
             );
         }
         let placements = self.placements.into_iter();

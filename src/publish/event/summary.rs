@@ -162,6 +162,10 @@ pub(super) fn of_condition(
     let duration = human_duration(now.since(alert.since));
     EventText::plain(match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
+        (State::Resolved, _) if finding.is_some_and(|it| it.rules_out_critical && !it.verdict.is_well()) => {
+            let left = finding.and_then(|finding| finding.problem.words.clone());
+            format!("no longer critical: {}", left.unwrap_or_else(|| format!("{} in {subject}", check.title)))
+        }
         (State::Resolved, _) => {
             let words = finding.and_then(|finding| finding.problem.words.clone());
             words.unwrap_or_else(|| format!("{} again, after {duration}", well(check, subject)))

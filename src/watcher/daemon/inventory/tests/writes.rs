@@ -176,3 +176,47 @@ fn a_watcher_that_fails_to_connect_for_a_moment_is_quiet() {
         assert_eq!(watcher.run(25), [] as [Value; 0]);
     }
 }
+
+/// Returns a watcher that has warned of a hole in R3, and then paged for a write error of R1 on s3.
+fn with_a_hole_and_a_write_error() -> Watcher {
+    let mut watcher = calm();
+    watcher.world.store(2, "R3", [1, 1000, 700]);
+    watcher.world.restarts.push(2);
+    assert!(pages(&watcher.run(60))[0].starts_with("META_107 firing warning"));
+    watcher.errors = vec![(3, "R1", NO_SPACE)];
+    assert!(pages(&watcher.run(40))[0].starts_with("META_107 firing critical"));
+    watcher
+}
+
+#[test]
+fn the_page_for_a_write_error_ends_although_a_hole_stays_and_the_next_one_pages_again() {
+    let mut watcher = with_a_hole_and_a_write_error();
+    for _ in 0..2 {
+        watcher.errors.clear();
+        watcher.world.restarts.push(3);
+        let wanted = [
+            "META_107 resolved critical c: no longer critical: NATS Streams Without Leader or Replica in meta group default.",
+            "META_107 firing warning c: APP/R3 degraded with all peers online.",
+        ];
+        assert_eq!(pages(&watcher.run(60)), wanted);
+        watcher.errors = vec![(3, "R1", NO_SPACE)];
+        let again = pages(&watcher.run(40));
+        assert!(matches!(&again[..], [one] if one.starts_with("META_107 firing critical")), "{again:?}");
+    }
+}
+
+#[test]
+fn the_page_for_a_write_error_needs_the_word_of_its_own_server_and_of_no_other() {
+    let ends =
+        |events: Vec<Value>| pages(&events).iter().filter(|it| it.starts_with("META_107 resolved")).count();
+    let mut watcher = with_a_hole_and_a_write_error();
+    watcher.world.dead.insert(3);
+    assert_eq!(ends(watcher.run(60)), 0);
+
+    let mut watcher = with_a_hole_and_a_write_error();
+    watcher.world.dead.insert(2);
+    assert_eq!(ends(watcher.run(60)), 0);
+    watcher.errors.clear();
+    watcher.world.restarts.push(3);
+    assert_eq!(ends(watcher.run(10)), 1);
+}
