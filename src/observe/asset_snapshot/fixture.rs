@@ -22,6 +22,8 @@ pub(crate) struct FakeCluster {
     pub(crate) mute: BTreeSet<u8>,
     /// A server that answers us, but that the meta leader has not heard for a minute.
     pub(crate) unheard: Option<u8>,
+    /// Whether the meta group has no leader.
+    pub(crate) leaderless: bool,
     /// The members of each `STREAM` or `STREAM/consumer`. A consumer named `watch…` is ephemeral.
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
     /// What a server reports of a stream instead of the usual value at a JSON pointer.
@@ -54,6 +56,7 @@ impl FakeCluster {
             dead,
             mute,
             unheard: None,
+            leaderless: false,
             assets,
             changes,
             version,
@@ -103,6 +106,9 @@ impl FakeCluster {
 
     /// Leaders of assets call dead replicas current, as real ones do for a while.
     fn cluster(&self, server: u8, members: &[u8], meta: bool) -> Value {
+        if meta && self.leaderless {
+            return json!({"name": "c", "cluster_size": members.len()});
+        }
         let leader = *members.iter().find(|member| !self.dead.contains(member)).unwrap();
         let row = |other: &u8| {
             let offline = meta && self.dead.contains(other);

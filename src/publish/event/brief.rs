@@ -23,6 +23,8 @@ pub(crate) struct SummaryParts<'a> {
     /// The name of the server that the headline is about.
     pub(crate) server: Option<&'a str>,
     pub(crate) impact: Option<&'a AssetImpact>,
+    /// Whether what is down may work on the other side of a partition.
+    pub(crate) is_local: bool,
     /// How many peers are online.
     pub(crate) peers: Option<&'a str>,
 }
@@ -34,9 +36,10 @@ impl SummaryParts<'_> {
         let whole = (1..=STREAMS_NAMED_MAX).rev().map(|streams| (streams, usize::MAX, true));
         let forms = whole.chain([(1, NAME_SHORT, true), (1, NAME_SHORT, false), (0, NAME_SHORT, false)]);
         let mut parts = (String::new(), String::new());
+        let label = if self.is_local { "Down from here" } else { "Down" };
         for (streams, name_max, peers) in forms {
             let down =
-                self.impact.and_then(|it| Some(format!("Down: {}", unavailable(it, streams, name_max)?)));
+                self.impact.and_then(|it| Some(format!("{label}: {}", unavailable(it, streams, name_max)?)));
             let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| peers));
             parts = (self.head(name_max), rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")));
             if length(&parts.0) + length(&parts.1) <= SUMMARY_MAX {
@@ -59,11 +62,6 @@ impl SummaryParts<'_> {
             format!("{}: {headline}", elided(self.system, name_max))
         }
     }
-}
-
-/// Returns the sentence about what only the answering servers may lack.
-pub(super) fn down_on_this_side(impact: &AssetImpact) -> Option<String> {
-    Some(format!("Down on this side: {}.", unavailable(impact, STREAMS_NAMED_MAX, NAME_SHORT)?))
 }
 
 /// Returns `LOGS and 2 more`. Consumers are counted only if no stream is down.
@@ -133,7 +131,8 @@ mod tests {
 
     fn line(system: &str, server: &str, what: &str, impact: &AssetImpact) -> String {
         let (headline, peers) = (&format!("{server} {what}"), Some("2 of 3 peers online"));
-        SummaryParts { system, headline, server: Some(server), impact: Some(impact), peers }.line()
+        SummaryParts { system, headline, server: Some(server), impact: Some(impact), is_local: false, peers }
+            .line()
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::brief::{SummaryParts, down_on_this_side};
+use super::brief::SummaryParts;
 use super::summary::EventText;
 use super::truncate::fit;
 use super::{
@@ -74,7 +74,7 @@ pub(crate) fn build(
     };
     let mut details = Details::of_assets(transition, peer, assets);
     if may_work_elsewhere(group) {
-        details.local_impact = details.impact.take();
+        details.local_impact.clone_from(&details.impact);
     }
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
@@ -119,8 +119,7 @@ pub(crate) fn build(
     Some(Outgoing::new(subject, event, details))
 }
 
-/// Returns the summary that a firing alert would be paged with now. A page leaves out what may be down on this side of
-/// a partition only. Whoever looks at this side is told, in one more sentence.
+/// Returns the summary that a firing alert would be paged with now.
 pub(crate) fn page_summary(
     alert: &Alert,
     finding: &CheckResult,
@@ -134,13 +133,10 @@ pub(crate) fn page_summary(
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
     let words = words_of(&transition, Some(finding), check, group, impact, now);
-    let (assets, is_local) = (assets.filter(|_| carries_impact(check.code)), may_work_elsewhere(group));
-    let mut details = Details { impact: assets.filter(|_| !is_local).cloned(), ..Details::default() };
-    let summary = summarize(&transition, words, &system_label(system_name, group, peer), peer, &mut details);
-    Some(match assets.filter(|_| is_local).and_then(down_on_this_side) {
-        Some(local) => format!("{summary} {local}"),
-        None => summary,
-    })
+    let assets = assets.filter(|_| carries_impact(check.code)).cloned();
+    let local_impact = assets.clone().filter(|_| may_work_elsewhere(group));
+    let mut details = Details { impact: assets, local_impact, ..Details::default() };
+    Some(summarize(&transition, words, &system_label(system_name, group, peer), peer, &mut details))
 }
 
 fn words_of(
@@ -178,7 +174,9 @@ fn summarize(
     description += &summary::diagnosis(&alert.diagnosis);
     // A suspicion does not claim an outage.
     let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
-    description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {words}")));
+    let is_local = details.local_impact.is_some();
+    let side = if is_local { "from here, " } else { "" };
+    description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {side}{words}")));
     if let Some(catch_up) = details.catch_up.as_ref().filter(|catch_up| catch_up.state != "caught_up") {
         description += &format!("; {}", catch_up.words());
         headline += match () {
@@ -190,7 +188,8 @@ fn summarize(
     }
     details.description = Some(description);
     let (headline, server) = (&printable(&headline), peer.map(PeerView::label));
-    SummaryParts { system, headline, server: server.as_deref(), impact, peers: peers.as_deref() }.line()
+    SummaryParts { system, headline, server: server.as_deref(), impact, is_local, peers: peers.as_deref() }
+        .line()
 }
 
 /// Returns what people call the system: its given name or else its cluster, and the group if that has a name.

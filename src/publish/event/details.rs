@@ -28,8 +28,8 @@ pub(crate) struct Details {
     /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) impact: Option<AssetImpact>,
-    /// Takes the place of `impact` while the silent servers may have a quorum of their own: what clients of the
-    /// answering servers cannot use. It may work elsewhere.
+    /// Repeats `impact` while the silent servers may have a quorum of their own. The impact is then true only for the
+    /// clients of the answering servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local_impact: Option<AssetImpact>,
     /// The incident of the lost quorum (META_006) that this alert is part of. Page for that one alone. If the peer stays
@@ -54,8 +54,10 @@ impl Details {
     /// under which `left_out` counts it.
     pub(super) fn cut(&mut self) -> Option<&'static str> {
         let description = self.description.take().map(|_| "description");
-        description
-            .or_else(|| self.impact.as_mut().or(self.local_impact.as_mut())?.worst.pop().map(|_| "worst"))
+        description.or_else(|| {
+            let lists = [&mut self.impact, &mut self.local_impact].into_iter().flatten();
+            (lists.filter_map(|impact| impact.worst.pop()).count() > 0).then_some("worst")
+        })
     }
 }
 

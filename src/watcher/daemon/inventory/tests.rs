@@ -162,6 +162,21 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
 }
 
 #[test]
+fn a_lost_quorum_names_what_is_down_from_here() {
+    let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3])]));
+    watcher.run(3);
+    (watcher.world.mute, watcher.world.leaderless) = ([2, 3].into(), true);
+    let events = watcher.run(15);
+    let page = events.iter().find(|it| it["check"] == "META_006" && it["state"] == "firing").unwrap();
+    let summary = "c: quorum lost, JetStream API down. s2, s3 unreachable from s1. Down from here: R3.";
+    assert_eq!(page["summary"], summary);
+    assert_eq!(page["impact"]["worst"][0]["stream"], "R3");
+    assert_eq!(page["local_impact"], page["impact"]);
+    assert_says(page, "; from here, 1 stream unavailable");
+    assert!(Watcher::after_a_crash().1.iter().all(|event| event["local_impact"].is_null()));
+}
+
+#[test]
 fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.run(40);
