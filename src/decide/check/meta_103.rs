@@ -43,36 +43,44 @@ fn explain(
     found: CrashLoop,
 ) -> CheckResult {
     let recent = restarts.recent();
-    // A single crash beside a server that crashes again and again is not the loop.
-    let peers: BTreeSet<_> = recent.iter().map(|crash| crash.peer).collect();
-    let repeats = |peer: &_| recent.iter().filter(|crash| crash.peer == *peer).count() > 1;
-    let (looping, others): (Vec<PeerId>, Vec<PeerId>) =
-        peers.iter().partition(|peer| repeats(peer) || peers.len() == recent.len());
-    let labels = |peers: &[PeerId]| peers.iter().map(|peer| group.label_of(*peer)).collect::<BTreeSet<_>>();
-    let names = labels(&looping);
-    let with = (!others.is_empty()).then(|| format!(", counting {}", join_some(labels(&others))));
-    let is = if names.len() == 1 { "is" } else { "are" };
-    let within = human_duration(recent.back().map_or(found.since, |last| last.at).since(found.since));
-    let (names, count) = (join_some(names), found.restarts);
-    let words = format!(
-        "{names} {is} in a crash loop: {count} unannounced restarts in {within}{}",
-        with.unwrap_or_default()
-    );
-    let leaders = recent.iter().filter(|crash| crash.cost_leader).count();
+    let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
+    // A watcher may have taken over a loop without the crashes that began it.
+    let looping = Some(restarts.looping()).filter(|peers| !peers.is_empty()).unwrap_or_else(|| all.clone());
+    let counts = |peers: &BTreeSet<PeerId>| {
+        let count = |peer: &PeerId| match restarts.crashes_of(*peer) {
+            1 => format!("{} once", group.label_of(*peer)),
+            times => format!("{} {times} times", group.label_of(*peer)),
+        };
+        join_some(peers.iter().map(count).collect::<BTreeSet<_>>())
+    };
+    let of_loop = || recent.iter().filter(|crash| looping.contains(&crash.peer));
+    let last = of_loop().next_back().map_or(found.since, |crash| crash.at);
+    let (within, count) = (human_duration(last.since(found.since)), found.restarts);
+    let names = join_some(looping.iter().map(|peer| group.label_of(*peer)).collect::<BTreeSet<_>>());
+    let words = match looping.len() {
+        0 => format!("a server is in a crash loop: {count} unannounced restarts"),
+        1 => format!("{names} is in a crash loop: {count} unannounced restarts in {within}"),
+        _ => format!("{names} are in a crash loop: {} in {within}", counts(&looping)),
+    };
+    // What a crash cost long ago is no reason to page for a loop that now costs nothing.
+    let latest = || of_loop().filter(|crash| last.since(crash.at) <= LOOP_WINDOW);
+    let leaders = latest().filter(|crash| crash.cost_leader).count();
     let mut costs = Vec::new();
     if leaders > 0 {
-        let of = recent.len();
+        let of = latest().count();
         costs.push(format!(
             "{leaders} of the last {of} hit the leader, which stops the JetStream API for seconds"
         ));
     }
-    if recent.iter().any(|crash| crash.cost_margin) {
+    if latest().any(|crash| crash.cost_margin) {
         costs.push("the group could not have lost another member meanwhile".to_owned());
     }
     finding.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
-    costs.insert(0, format!("a server id changed {count} times without a SHUTDOWN or lame duck event"));
+    finding.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
+    let changes = if all.len() > 1 { counts(&all) } else { format!("{count} times") };
+    costs.insert(0, format!("a server id changed without a SHUTDOWN or lame duck event: {changes}"));
     finding.rule = Some(CHECK.event);
     finding.occurrence = Some(count);
-    finding.due_to = looping;
+    finding.due_to = looping.into_iter().collect();
     fault(finding, ProbableCause::CrashLoop, words, costs).since(Some(found.since))
 }

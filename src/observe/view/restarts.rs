@@ -2,19 +2,19 @@
 
 mod stops;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::ages::{HistoryTimes, TrackerFields};
 use super::load::NewRun;
 use super::{Answer, GroupView, PeerView};
 use crate::base::name::{Name, PeerId};
-use crate::base::rules::Rules;
+use crate::base::rules::{Rules, SILENCE_MIN};
 use crate::base::stamp::{Stamp, millis};
 use crate::observe::epoch::EpochData;
 use stops::Stops;
 
-/// This many restarts within [`LOOP_WINDOW`] are a loop.
+/// This many crashes of one server, or of leaders, within [`LOOP_WINDOW`] are a loop.
 const LOOP_MIN: usize = 3;
 /// A loop ends after this long without a restart.
 pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
@@ -30,10 +30,23 @@ pub(crate) struct Restarts {
     last_loop: Option<CrashLoop>,
     /// The last runs that an earlier watcher heard, and whether they led, until their servers answer.
     earlier: BTreeMap<PeerId, (Name, bool)>,
+    /// The runs that fell silent without an announcement. They have crashed if another run answers, even if the watcher
+    /// has restarted by then.
+    silent: BTreeMap<PeerId, SilentRun>,
+}
+
+#[derive(Clone, Debug)]
+struct SilentRun {
+    run: Name,
+    led: bool,
+    /// When it was last missed. After [`LOOP_WINDOW`], its crash may have been counted and forgotten.
+    missed: Stamp,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Crash {
+    /// For how long the server was not heard; zero if that is not known.
+    away: Duration,
     /// When the next run was first heard.
     pub(crate) at: Stamp,
     pub(crate) peer: PeerId,
@@ -70,6 +83,31 @@ impl Restarts {
         self.last_loop.is_some()
     }
 
+    /// Returns the servers that make a loop: those that crashed three times, and all leaders that crashed if three
+    /// did.
+    pub(crate) fn looping(&self) -> BTreeSet<PeerId> {
+        let of_leaders = || self.recent.iter().filter(|crash| crash.cost_leader);
+        // Outages that overlap count once, because one power cut can take a leader and its successor.
+        let (mut outages, mut back) = (0, None);
+        for crash in of_leaders() {
+            if back.is_none_or(|back| crash.at.since(back) >= crash.away) {
+                (outages, back) = (outages + 1, Some(crash.at));
+            }
+        }
+        let repeated = self.recent.iter().filter(|crash| self.crashes_of(crash.peer) >= LOOP_MIN);
+        repeated.chain(of_leaders().filter(|_| outages >= LOOP_MIN)).map(|crash| crash.peer).collect()
+    }
+
+    pub(crate) fn crashes_of(&self, peer: PeerId) -> usize {
+        self.recent.iter().filter(|crash| crash.peer == peer).count()
+    }
+
+    /// Whether a peer keeps the running loop going. Any does if we know the loop, but not the crashes that began it.
+    fn is_part_of_loop(&self, peer: PeerId) -> bool {
+        let looping = self.looping();
+        looping.is_empty() || looping.contains(&peer)
+    }
+
     /// Whether a peer loops by itself, and has not yet run for twice the time between its restarts.
     pub(crate) fn is_unstable(&self, peer: PeerId, now: Stamp) -> bool {
         let mut own = self.recent.iter().rev().filter(|crash| crash.peer == peer);
@@ -102,6 +140,7 @@ impl Restarts {
     ) {
         let (is_ours, now) = (gathered.connected_to == Some(peer.id), gathered.closed);
         if peer.answer == Answer::None {
+            self.track_silence(peer, leader == Some(peer.id), now);
             if peer.symptoms.flag_announced {
                 // Without a reply the flag is an old one, and the recalled run may have begun since.
                 let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
@@ -112,12 +151,15 @@ impl Restarts {
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
             let waits =
                 self.recent.iter().any(|crash| crash.peer == peer.id && now.since(crash.at) <= LOOP_WINDOW);
-            if let Some(found) = self.running_loop(now).filter(|_| waits) {
+            if let Some(found) = self.running_loop(now).filter(|_| waits && self.is_part_of_loop(peer.id)) {
                 self.last_loop = Some(CrashLoop { until: now, ..found });
             }
         }
         let earlier = (peer.answer == Answer::Member).then(|| self.earlier.remove(&peer.id)).flatten();
-        let (run, cost_leader) = match (new.filter(|new| new.at == now), earlier) {
+        let silent = (peer.answer == Answer::Member).then(|| self.silent.remove(&peer.id)).flatten();
+        let silent = silent.filter(|it| it.run != peer.server_id && now.since(it.missed) <= LOOP_WINDOW);
+        let new = new.filter(|new| new.at == now);
+        let (run, cost_leader) = match (new, earlier) {
             (Some(new), _) if new.is_upgrade => {
                 self.announced.on_upgrade(&new.after);
                 return self.explanation(&new.after);
@@ -125,6 +167,7 @@ impl Restarts {
             // Nobody has missed it in a long silence, so the watcher was away, and has heard no announcement either.
             (Some(new), _)
                 if !is_ours
+                    && silent.is_none()
                     && now.since(new.last_heard) > rules.gap_max()
                     && peer.back_since < Some(new.last_heard) =>
             {
@@ -142,11 +185,38 @@ impl Restarts {
             (None, Some((run, led))) if run != peer.server_id && (is_ours || peer.back_since.is_some()) => {
                 (run, led)
             }
-            (None, _) => return,
+            (None, _) => match silent {
+                Some(SilentRun { run, led, .. }) => (run, led),
+                None => return,
+            },
         };
         if !peer.symptoms.flag_announced {
             let cost_margin = group.quorum >= Some(group.answering.saturating_sub(1));
-            self.on_crash(Crash { at: now, peer: peer.id, run, cost_leader, cost_margin });
+            let away = new.map_or(Duration::ZERO, |new| now.since(new.last_heard));
+            self.on_crash(Crash { away, at: now, peer: peer.id, run, cost_leader, cost_margin });
+        }
+    }
+
+    /// Remembers the run of a peer that does not answer, unless it lives or was stopped.
+    fn track_silence(&mut self, peer: &PeerView, leads: bool, now: Stamp) {
+        let symptoms = &peer.symptoms;
+        if peer.has_other_sign_of_life() || symptoms.announced.is_some() || symptoms.flag_announced {
+            self.silent.remove(&peer.id);
+        } else if symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN) {
+            // A watcher that has restarted in this silence has never heard the run.
+            let known = self.silent.get(&peer.id).filter(|_| peer.server_id.is_empty());
+            let run = known.map_or(&peer.server_id, |known| &known.run).clone();
+            self.add_silent(peer.id, SilentRun { run, led: leads, missed: now });
+        }
+    }
+
+    fn add_silent(&mut self, peer: PeerId, mut silent: SilentRun) {
+        self.silent.retain(|_, known| silent.missed.since(known.missed) <= LOOP_WINDOW);
+        let known = self.silent.get(&peer);
+        silent.led |= known.is_some_and(|known| known.run == silent.run && known.led);
+        let is_wanted = known.map_or(self.silent.len() < KEPT_MAX, |known| known.missed <= silent.missed);
+        if is_wanted && !silent.run.is_empty() {
+            self.silent.insert(peer, silent);
         }
     }
 
@@ -159,25 +229,23 @@ impl Restarts {
         if self.stopped.contains(&crash.run) || self.recent.iter().any(|known| known.run == crash.run) {
             return;
         }
+        let peer = crash.peer;
         keep(&mut self.recent, crash);
         self.recent.make_contiguous().sort_by_key(|crash| crash.at);
         let Some(at) = self.recent.back().map(|last| last.at) else { return };
         if let Some(found) = self.running_loop(at) {
-            self.last_loop = Some(CrashLoop {
-                restarts: found.restarts.saturating_add(1),
-                until: found.until.max(at),
-                ..found
-            });
+            if self.is_part_of_loop(peer) {
+                let (restarts, until) = (found.restarts.saturating_add(1), found.until.max(at));
+                self.last_loop = Some(CrashLoop { restarts, until, ..found });
+            }
             return;
         }
         self.recent.retain(|earlier| at.since(earlier.at) <= LOOP_WINDOW);
-        // One restart of each server is a power cut, or a rolling restart whose announcements we missed.
-        let all = || self.recent.iter();
-        let repeats = all().any(|one| all().filter(|other| other.peer == one.peer).count() > 1);
-        let hunts_leaders = all().filter(|one| one.cost_leader).count() >= LOOP_MIN;
-        if self.recent.len() >= LOOP_MIN && (repeats || hunts_leaders) {
-            let restarts = self.recent.len() as u64;
-            self.last_loop = Some(CrashLoop { since: self.recent[0].at, restarts, until: at });
+        let looping = self.looping();
+        let times: Vec<Stamp> =
+            self.recent.iter().filter(|crash| looping.contains(&crash.peer)).map(|crash| crash.at).collect();
+        if let [since, .., until] = times[..] {
+            self.last_loop = Some(CrashLoop { since, restarts: times.len() as u64, until });
         }
     }
 
@@ -188,6 +256,10 @@ impl Restarts {
             .iter()
             .map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone()));
         saved.put("restarts", recent.collect::<Vec<_>>());
+        // Released watchers read `restarts`, so its entries cannot grow.
+        saved.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
+        let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
+        saved.put("silent_runs", silent.collect::<Vec<_>>());
         saved.put("stopped_runs", self.stopped.clone());
         saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
         self.announced.save(&mut saved, now);
@@ -195,13 +267,16 @@ impl Restarts {
     }
 
     pub(super) fn restore(saved: &TrackerFields, at: HistoryTimes) -> Self {
+        let mut away = saved.get::<Vec<u64>>("away_ms").into_iter();
         let crash = |(age, peer, cost_leader, cost_margin, run)| Crash {
+            away: Duration::from_millis(away.next().unwrap_or(0)),
             at: at.ago(age),
             peer,
             run,
             cost_leader,
             cost_margin,
         };
+        let silent = |(peer, run, led, age)| (peer, SilentRun { run, led, missed: at.ago(age) });
         let last =
             |(since, restarts, until)| CrashLoop { since: at.ago(since), restarts, until: at.ago(until) };
         Self {
@@ -210,11 +285,21 @@ impl Restarts {
             announced: Stops::restore(saved, at),
             last_loop: saved.get::<Option<_>>("loop").map(last),
             earlier: BTreeMap::new(),
+            silent: saved.get::<Vec<_>>("silent_runs").into_iter().take(KEPT_MAX).map(silent).collect(),
         }
     }
 
     pub(super) fn stops(saved: &TrackerFields) -> VecDeque<Name> {
         saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
+    }
+
+    /// Returns the runs that are silent, without the times that change by themselves.
+    pub(super) fn silent_runs(saved: &TrackerFields) -> Vec<Name> {
+        saved
+            .get::<Vec<(PeerId, Name, bool, u64)>>("silent_runs")
+            .into_iter()
+            .map(|(_, run, ..)| run)
+            .collect()
     }
 
     /// Takes back the crashes of runs whose stop another watcher has heard.
@@ -240,6 +325,7 @@ impl Restarts {
         other.stopped.iter().for_each(|run| self.explanation(run));
         self.announced.add(other.announced);
         self.retract(&other.stopped);
+        other.silent.into_iter().for_each(|(peer, silent)| self.add_silent(peer, silent));
         for crash in other.recent {
             // What we had to forget is counted already.
             let is_forgotten = self.recent.len() == KEPT_MAX && crash.at <= self.recent[0].at;

@@ -137,6 +137,14 @@ impl Trial {
         self.pass(12_000);
     }
 
+    /// Returns the first outage that is the third crash of its server.
+    pub(super) fn third_crash(&self) -> Option<&Outage> {
+        let crashes = || self.outages.iter().filter(|outage| !outage.is_announced);
+        crashes().find(|last| {
+            crashes().filter(|it| it.server == last.server && it.time.start <= last.time.start).count() == 3
+        })
+    }
+
     /// Returns the broken promises.
     fn broken(&self) -> Vec<String> {
         let history = promises::history(&self.story, &self.blackouts);
@@ -170,11 +178,16 @@ impl Trial {
 
 /// Most outages hit the same server, so that a stop that counts as a crash soon makes a loop.
 fn random_trial(seed: u64) -> Trial {
+    random_trial_of(seed, "s1")
+}
+
+/// The other outages hit s2.
+fn random_trial_of(seed: u64, usual: &str) -> Trial {
     let mut trial = Trial::new(seed, 1 + seed as usize % 5);
     trial.is_rough = true;
     for _ in 0..4 {
         let random = &mut trial.story.random;
-        let server = if random.one_in(6) { "s2" } else { "s1" };
+        let server = if random.one_in(6) { "s2" } else { usual };
         let (is_announced, lasts) = match random.below(5) {
             0 => (true, GRACE + 16_000),
             1 | 2 => (true, 8_000 + random.below(6_000) as i64),
@@ -187,7 +200,7 @@ fn random_trial(seed: u64) -> Trial {
         }
         trial.pass(12_000);
         // In a crash loop, the alert about the peer stays open between its outages.
-        if trial.outages.iter().filter(|outage| !outage.is_announced).count() == 3 {
+        if trial.third_crash().is_some() {
             break;
         }
     }

@@ -108,11 +108,10 @@ pub(super) fn impact(trial: &Trial) -> Verdict {
     Ok(())
 }
 
-/// There is a crash loop if and only if there were three crashes. Trials are shorter than its window, and have
-/// only two servers that fail.
+/// There is a crash loop if and only if one server crashed three times. Trials are shorter than its window, and
+/// their leader never fails.
 pub(super) fn crash_loop(trial: &Trial) -> Verdict {
-    let third =
-        trial.outages.iter().filter(|outage| !outage.is_announced).nth(2).map(|outage| outage.time.end);
+    let third = trial.third_crash().map(|outage| outage.time.end);
     let told = trial.story.arrived.iter().find(|(.., outgoing)| outgoing.event.check == "META_103");
     let told = told.map(|(at, ..)| *at);
     let is_right = told.zip(third).map_or(told == third, |(told, third)| told >= third);

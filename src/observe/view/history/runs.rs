@@ -72,6 +72,7 @@ impl SavedRuns {
             one.leader == other.leader
                 && one.total_outage.facts() == other.total_outage.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
+                && Restarts::silent_runs(&one.restarts) == Restarts::silent_runs(&other.restarts)
                 && one
                     .members
                     .values()

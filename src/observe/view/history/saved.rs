@@ -218,6 +218,11 @@ impl SavedGroup {
         if !known.is_none_or(is_news) {
             return;
         }
+        // The other watcher may have missed a crash that this one has counted.
+        let mut restarts = Restarts::restore(&self.restarts, at);
+        if let Some(known) = known {
+            restarts.add(known.restarts.clone(), at.now);
+        }
         let heard = self.unheard_ms.map_or(at.confirmed, |age| at.ago(age));
         let mut group = GroupHistory {
             domain: self.domain,
@@ -237,7 +242,7 @@ impl SavedGroup {
                 let streak = Streak { since: at.ago(age), until: at.confirmed, epochs: 1 };
                 UnagreedRemoval { streak, reported, lacks }
             }),
-            restarts: Restarts::restore(&self.restarts, at),
+            restarts,
             first_heard: Some(heard),
             last_heard: Some(heard),
             ..GroupHistory::default()

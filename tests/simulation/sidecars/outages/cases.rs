@@ -219,3 +219,31 @@ fn a_stop_that_a_watcher_learns_of_late_does_not_complete_a_crash_loop() {
 fn an_inherited_last_answer_is_no_restart_of_a_stopped_server() {
     super::random_trial(11).keeps_all_promises();
 }
+
+/// All watchers die just as the last server returns. With one server for all outages, that crash completes a loop.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_blackout_at_the_return_of_a_server_loses_no_crash() {
+    super::random_trial(34).keeps_all_promises();
+    let mut trial = super::random_trial_of(34, "s2");
+    assert!(trial.third_crash().is_some());
+    trial.keeps_all_promises();
+}
+
+#[test]
+fn a_watcher_that_restarts_as_another_server_returns_counts_that_crash() {
+    for is_stopped in [false, true] {
+        let mut trial = Trial::new(10, 1);
+        for _ in 0..3 {
+            trial.down("s2", false);
+            trial.pass(5_000);
+            if is_stopped {
+                trial.story.wake(0, metawatch::daemon::Wake::Shutdown);
+                trial.pass(1_600);
+            }
+            trial.blackout(Trial::up);
+            trial.pass(4_000);
+        }
+        trial.keeps_all_promises();
+    }
+}
