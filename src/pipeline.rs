@@ -13,7 +13,9 @@ use crate::decide::alert::{
     Transition,
 };
 use crate::decide::cadence::Cadence;
-use crate::decide::check::{self, CauseKind, Check, CheckResults, Finding, KnownAlerts, Verdict};
+use crate::decide::check::{
+    self, CauseKind, Check, CheckResult, CheckResults, Finding, KnownAlerts, Verdict,
+};
 use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_questions::HealthQuestions;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
@@ -387,7 +389,8 @@ impl Pipeline {
                 }
                 for check_result in judged {
                     if check_result.verdict.is_bad() || context.is_open(&check_result) {
-                        check_results.insert(check_result.clone());
+                        let is_flapping = self.alert_table.is_flapping(&check_result, group, &self.history);
+                        check_results.insert(CheckResult { is_flapping, ..check_result.clone() });
                     }
                     findings.push(check_result.finding);
                 }

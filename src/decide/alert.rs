@@ -6,6 +6,7 @@
 //! contains no value that changes.
 
 mod caught_up;
+mod flapping;
 mod life;
 mod limits;
 mod planned;
@@ -159,6 +160,10 @@ pub struct Alert {
     /// The causes about which questions have been asked.
     followed_up: BTreeSet<CauseKind>,
     clear_epochs: u32,
+    /// The first clear epoch since there was evidence of the fault.
+    well_since: Option<Stamp>,
+    /// Whether the incident had paged before it was reopened.
+    has_paged_before: bool,
     /// Whether the last event is an end that a watcher published while another held the alert open.
     end_is_told: bool,
     /// When an epoch last showed the subject of the alert.

@@ -126,7 +126,8 @@ fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>
     let checks =
         CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
     let checks = checks.collect::<Vec<_>>().join(",");
-    more.extend(["--checks", &checks]);
+    // So would repeated pauses within the flap window.
+    more.extend(["--checks", &checks, "--flap-window", "0s"]);
     let names = scene.cluster.names();
     let urls: Vec<_> =
         names.iter().cycle().skip(number).take(names.len()).map(|name| scene.cluster.url(name)).collect();

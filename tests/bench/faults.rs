@@ -288,11 +288,12 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
     // All tools observe through one server, which never fails, unless that is the fault.
     let mut stays = cluster.names().into_iter().next().unwrap_or_default();
     let servers = if fault == Fault::FreezeOwn { cluster.urls() } else { cluster.url(&stays) };
-    // The rounds would be a crash loop, which holds the alerts open.
+    // The rounds would be a crash loop or flapping, which hold the alerts open.
     let checks =
         CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
     let rules = Rules { checks: Some(checks.collect()), ..Rules::default() };
-    let watching = Watching { servers, rules, interval: INTERVAL, ..Watching::default() };
+    let watching =
+        Watching { servers, rules, interval: INTERVAL, flap_window: Duration::ZERO, ..Watching::default() };
     let watching = if fault == Fault::KillSeenByJszAlone {
         Watching { user: "jsz", inbox_prefix: Some("_METAWATCH"), ..watching }
     } else {

@@ -54,6 +54,8 @@ impl Alert {
             diagnosis: Vec::new(),
             followed_up: BTreeSet::new(),
             clear_epochs: 0,
+            well_since: None,
+            has_paged_before: false,
             end_is_told: false,
             shown: now,
             last_event_at: now,
@@ -87,9 +89,13 @@ impl Alert {
         let is_eased = finding.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
         let verdict = if is_eased { Verdict::Clear } else { finding.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
+        // A lost reply does not start this time again, or a lossy network would keep the alert open for good.
+        self.well_since =
+            self.well_since.or((verdict == Verdict::Clear).then_some(now)).filter(|_| !verdict.is_bad());
         match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
+            Verdict::Clear if finding.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => self.resolve(verdict),
             Verdict::Suspect => self.suspect(finding, now),
             Verdict::Fault => self.fire(finding, now),
@@ -209,6 +215,7 @@ impl Alert {
     /// A resolved alert that returns reopens the same incident.
     fn reopen(&mut self, finding: &Finding, now: Stamp) {
         if self.sequence > 0 {
+            self.has_paged_before |= self.has_own_page();
             self.flaps = self.flaps.saturating_add(1);
             self.since = finding.problem.since.unwrap_or(now);
             self.fired = false;

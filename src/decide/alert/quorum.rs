@@ -77,6 +77,8 @@ impl AlertTable {
     ) {
         let lost =
             self.active().filter(|it| it.identity.check == code::META_006 && it.state == State::Firing);
+        // An alert that only waits for a flapping link to settle explains no peer's absence.
+        let lost = lost.filter(|it| !(it.has_paged_before && it.verdict == Verdict::Clear));
         let lost: BTreeMap<Name, String> =
             lost.map(|it| (it.identity.group.clone(), it.incident.clone())).collect();
         let mut outlasting = Vec::new();

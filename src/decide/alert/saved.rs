@@ -66,6 +66,8 @@ pub struct SavedAlert {
     quorum_incident: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_replicas: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_paged_before: bool,
 }
 
 /// Why a saved alert is rejected.
@@ -119,6 +121,7 @@ impl SavedAlert {
             lost_bytes: None,
             quorum_incident: alert.quorum_incident().map(str::to_owned),
             awaits_replicas: alert.awaits_replicas,
+            has_paged_before: alert.has_paged_before,
         }
     }
 
@@ -193,6 +196,8 @@ impl SavedAlert {
             diagnosis: self.diagnosis,
             followed_up: self.asked.into_iter().collect(),
             clear_epochs: 0,
+            well_since: None,
+            has_paged_before: self.has_paged_before,
             end_is_told: self.end_is_told && self.seq > 1,
             shown: now,
             last_event_at: at(self.told_ns),
@@ -269,6 +274,10 @@ impl Alert {
             let (fired, worst) = (self.fired || other.fired, self.worst.max(other.worst));
             (self.fired, self.worst) = (fired, worst);
             (other.fired, other.worst) = (fired, worst);
+            let has_paged_before = self.has_paged_before || other.has_paged_before;
+            (self.has_paged_before, other.has_paged_before) = (has_paged_before, has_paged_before);
+            // The other side of a cut may have lacked its quorum while this side had one.
+            (self.well_since, other.well_since) = (None, None);
         }
         if self.incident == other.incident {
             // Both watchers published events of the same incident, and no event id may ever be used twice.

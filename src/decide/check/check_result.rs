@@ -26,6 +26,8 @@ pub(crate) struct CheckResult {
     pub(crate) stop: Option<PlannedStop>,
     /// Whether there is evidence that nothing critical is left, although a lesser fault may be.
     pub(crate) rules_out_critical: bool,
+    /// Whether its alert has paged again soon after its end, and so needs more than a few clear epochs.
+    pub(crate) is_flapping: bool,
 }
 
 /// The state of a planned stop. All but the first are critical.
@@ -78,6 +80,7 @@ impl From<Finding> for CheckResult {
             due_to: Vec::new(),
             stop: None,
             rules_out_critical: false,
+            is_flapping: false,
         }
     }
 }

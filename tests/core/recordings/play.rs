@@ -80,11 +80,13 @@ fn line(epoch: &RecordedEpoch<'_>) -> Line {
 
 /// Plays epochs with a nominal distance of `interval`.
 pub(crate) fn play_lines(lines: &[Line], interval: Duration) -> Vec<Played> {
-    // Each fault of a recording is timed on its own. Crash loops, which hold alerts open, are among the cases.
+    // Each fault of a recording is timed on its own. Crash loops and flapping, which hold alerts open, are tested
+    // elsewhere.
     let checks =
         CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
     let rules = Rules { interval, checks: Some(checks.collect()), ..Rules::default() };
-    let mut pipeline = pipeline_with(rules, AlertRules::default());
+    let mut pipeline =
+        pipeline_with(rules, AlertRules { flap_window: Duration::ZERO, ..AlertRules::default() });
     let played = lines.iter().zip(1..).map(|(line, number)| {
         let step = line.play(&mut pipeline, number);
         let members = step.view.servers.iter().filter(|server| server.part == Part::Member);

@@ -87,7 +87,11 @@ impl Story {
 
 /// Returns a calm system whose links stall, with forwarders on these hosts.
 fn calm(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
-    let mut story = Story::with_flap_window(seed, watchers, Duration::from_secs(120));
+    calm_with_flap_window(seed, watchers, forwarders, Duration::from_secs(120))
+}
+
+fn calm_with_flap_window(seed: u64, watchers: usize, forwarders: &[usize], flap_window: Duration) -> Story {
+    let mut story = Story::with_flap_window(seed, watchers, flap_window);
     (story.partitions, story.links_stall, story.rough) = (true, true, false);
     for (host, node) in story.nodes.iter_mut().enumerate() {
         node.server = Some(format!("s{}", host % SERVERS));
@@ -100,7 +104,8 @@ fn calm(seed: u64, watchers: usize, forwarders: &[usize]) -> Story {
 #[test]
 fn a_host_that_is_cut_off_gives_one_page_from_each_side_that_reaches_the_pager_and_none_after_the_heal() {
     for seed in seeds(1, 6) {
-        let mut story = calm(seed, 3, &[0, 1]);
+        // These cuts are too far apart to be a link that flaps.
+        let mut story = calm_with_flap_window(seed, 3, &[0, 1], Duration::from_secs(20));
         for _ in 0..3 {
             let (host, reaches_pagers) = (1 + story.random.below(2), story.random.one_in(2));
             story.forwarders[1].reaches_pagers = reaches_pagers || host != 1;
@@ -131,6 +136,26 @@ fn a_host_that_is_cut_off_gives_one_page_from_each_side_that_reaches_the_pager_a
             assert!(story.pagers.pages.is_empty(), "a page after the heal: {}", story.report());
             assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
         }
+    }
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_link_that_flaps_pages_twice_from_each_side() {
+    for seed in seeds(1, 2) {
+        let mut story = calm(seed, 3, &[0, 1]);
+        for _ in 0..5 {
+            story.cut_off(1);
+            story.calm(14_000);
+            assert!(!story.pagers.open.is_empty(), "{}", story.report());
+            story.heal();
+            story.calm(10_000);
+        }
+        story.calm(35_000);
+        assert_eq!(promises::pages_end(&story), Ok(()), "seed {seed}");
+        let (report, pages) = (story.report(), story.take_pages());
+        let count = |words| pages.iter().filter(|page| page.contains(words)).count();
+        assert_eq!((count("s1 is offline"), count("quorum lost"), pages.len()), (2, 2, 4), "{report}");
     }
 }
 
