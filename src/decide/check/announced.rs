@@ -37,7 +37,7 @@ pub(super) fn keep_announced(findings: &mut [CheckResult], group: &GroupView, co
     }
 }
 
-/// Whether the cause only describes a server that has been started again and is not quite back.
+/// Whether the cause only describes a server that has been started again or has thawed, and is not quite back.
 fn is_starting(group: &GroupView, peer: &PeerView, kind: CauseKind, context: &Context<'_>) -> bool {
     use CauseKind::*;
     let is_vague = matches!(
@@ -50,7 +50,8 @@ fn is_starting(group: &GroupView, peer: &PeerView, kind: CauseKind, context: &Co
             | MonitoringStuck
             | FlagContradicted
     );
-    is_vague && has_returned(group, peer, STARTING_MAX, context)
+    is_vague
+        && (has_returned(group, peer, STARTING_MAX, context) || context.history.has_just_revived(group, peer))
 }
 
 fn knows_less(peer: &PeerView, kind: CauseKind, now: Stamp) -> bool {

@@ -89,6 +89,12 @@ impl History {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.went_stale())
     }
 
+    /// Whether this is the first epoch in which a silent peer shows life on such routes.
+    pub(crate) fn has_just_revived(&self, group: &GroupView, peer: &PeerView) -> bool {
+        let revived = self.trackers_of(group, peer).and_then(|of| of.routes.revived());
+        peer.symptoms.silence.is_some_and(|silence| revived == Some(silence.until))
+    }
+
     /// Whether the routes to a silent peer were open for so long that they may have timed out.
     pub(crate) fn routes_outlived_pings(&self, group: &GroupView, peer: &PeerView) -> bool {
         self.trackers_of(group, peer).is_some_and(|of| of.routes.outlived_pings())

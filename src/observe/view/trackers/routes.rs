@@ -40,6 +40,8 @@ pub(crate) struct RouteTracker {
     /// Whether connections stayed open to a peer that gave no sign of life. The other servers close those
     /// themselves, when a write or their pings time out (measured: after 85 to 92 s with the default pings).
     went_stale: bool,
+    /// The first epoch in which the stale connections showed life again.
+    revived: Option<Stamp>,
     /// Whether they stayed open until pings could time out. In a one-way partition, the peer still sends on them.
     outlived_pings: bool,
     flooded: bool,
@@ -132,6 +134,10 @@ impl RouteTracker {
         let lately = |at: Stamp| streak.until.since(at) < STANDSTILL_MIN;
         // A silence that begins again after a gap is no sign of life.
         let has_life = lives || alive.is_some_and(lately);
+        if self.went_stale && has_life {
+            // Only the first time may be a thaw. A peer that is partly cut off sends now and then.
+            self.revived.get_or_insert(streak.until);
+        }
         self.went_stale = !has_life && (self.went_stale || !lately(streak.since));
     }
 
@@ -166,6 +172,10 @@ impl RouteTracker {
     /// Whether the closing of its connections shows nothing about its process.
     pub(crate) fn went_stale(&self) -> bool {
         self.went_stale
+    }
+
+    pub(crate) fn revived(&self) -> Option<Stamp> {
+        self.revived
     }
 
     pub(crate) fn outlived_pings(&self) -> bool {
