@@ -137,6 +137,34 @@ async fn a_server_without_routes_is_left_by_the_watcher_its_alerts_and_a_subscri
 }
 
 #[tokio::test]
+async fn a_server_without_routes_is_left_although_a_load_balancer_mostly_leads_back_to_it() {
+    let cluster = Cluster::start(Layout { advertised: false, ..advertised() }.proxied()).await.unwrap();
+    let own = cluster.follower("").await.unwrap();
+    let other = cluster.follower(&own).await.unwrap();
+    let [bad, good] = [&own, &other].map(|name| cluster.url(name).replace("nats://", ""));
+    let balancer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("nats://{}", balancer.local_addr().unwrap());
+    let (cut, is_cut) = tokio::sync::watch::channel(false);
+    tokio::spawn(async move {
+        // The connection that follows a good one is always bad.
+        for turn in 0_u32.. {
+            let (mut client, _) = balancer.accept().await.unwrap();
+            let address = if *is_cut.borrow() && turn % 3 == 0 { &good } else { &bad };
+            let mut server = tokio::net::TcpStream::connect(address).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await.ok() });
+        }
+    });
+    let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &[]).unwrap();
+    let beyond = Watching { servers: cluster.url(&other), ..Watching::default() };
+    let mut watch = cluster.observe(beyond).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    cut.send_replace(true);
+    cluster.routes(&own, Mode::Reset);
+    watch.expect_peer(&own, State::Firing).await;
+    assert!(!watcher.log().contains("META_006"), "{}", watcher.log());
+}
+
+#[tokio::test]
 async fn a_server_without_routes_is_left_by_a_screen() {
     let cluster = Cluster::start(advertised().proxied()).await.unwrap();
     let (own, mut place) = (cluster.follower("").await.unwrap(), Server::new());

@@ -27,6 +27,8 @@ const DISCOVERY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const LAME_DUCK_STAY: Duration = Duration::from_secs(3);
 /// How often a configured address is tried to see whether it leads to several servers.
 const BALANCER_TRIES: usize = 6;
+/// How often a link dials again if a load balancer hands it back to the server that it has left.
+const REDIALS_MAX: usize = 16;
 /// How long servers that start together with us may take to meet.
 const SERVERS_MEET: Duration = Duration::from_secs(3);
 /// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
@@ -191,7 +193,43 @@ impl FailoverHandle {
     {
         let Some(generation) = self.generation() else { return false };
         let Some(server) = self.find(is_better).await else { return false };
-        self.generation() == Some(generation) && self.leave(DisconnectReason::CutOff, Some(server)).await
+        let left = self.client.server_info().server_id;
+        if self.generation() != Some(generation)
+            || !self.leave(DisconnectReason::CutOff, Some(server.clone())).await
+        {
+            return false;
+        }
+        self.redial_while_at(&left, &server, generation).await;
+        true
+    }
+
+    /// The client cannot take over the connection of a probe, so it dials the same address. If that is a load balancer,
+    /// it may get the server that it has just `left`.
+    async fn redial_while_at(&self, left: &str, server: &ServerAddr, mut generation: u64) {
+        for redial in 0..REDIALS_MAX {
+            let next = timeout(self.dialer().config.timeout, self.connection_after(generation)).await;
+            let Ok(Some(next)) = next else { return };
+            if self.client.server_info().server_id != left {
+                return;
+            }
+            // A balancer that takes turns gives the same server to every dial if the dials are equally far apart.
+            if redial % 2 == 1 {
+                self.dialer().clone().probe(server.clone()).await.ok();
+            }
+            generation = next;
+            self.leave(DisconnectReason::CutOff, Some(server.clone())).await;
+        }
+    }
+
+    /// Waits for a later connection than this one, and returns its generation.
+    async fn connection_after(&self, generation: u64) -> Option<u64> {
+        let mut changes = self.state.lame_duck.subscribe();
+        while self.generation().is_none_or(|current| current == generation) {
+            changes.changed().await.ok()?;
+        }
+        // The client reports a connection before it updates what it knows of the server.
+        self.client.flush().await.ok()?;
+        self.generation()
     }
 
     /// Returns a warning if the server is part of a cluster, and the link could reach no other one.
