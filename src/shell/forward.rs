@@ -173,7 +173,7 @@ pub(crate) async fn test(
     let mut answers = Vec::new();
     while let Some(post) = forward.next(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
-        let outcome = receiver.post(&post, forward.send_mode(post.receiver), now).await;
+        let outcome = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
         let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
             Answer::None("its template writes nothing for a test".to_owned())
         } else {
@@ -243,8 +243,8 @@ impl Driver {
         let now = self.clock.now();
         while let Some(post) = self.forward.next(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
-            let send_mode = self.forward.send_mode(post.receiver);
-            self.posts.spawn(async move { (post.receiver, receiver.post(&post, send_mode, now).await) });
+            let is_over = self.forward.is_already_over(post.receiver);
+            self.posts.spawn(async move { (post.receiver, receiver.post(&post, is_over, now).await) });
         }
         self.saver.save(&self.forward, &self.clock);
         let wakes = [self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];

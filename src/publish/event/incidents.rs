@@ -234,6 +234,11 @@ impl Incidents {
         self.known.get(incident).map(|known| known.incident.state)
     }
 
+    /// Returns what is known of an incident, if it belongs to this system.
+    pub(crate) fn of_system(&self, incident: &str, system: &Option<String>) -> Option<&ActiveIncident> {
+        self.known.get(incident).filter(|known| known.system == *system).map(|known| &known.incident)
+    }
+
     /// Returns the incidents of which a heartbeat shows that an event has not arrived, each with its seq. That
     /// of an end is not known, and given as 0.
     pub(crate) fn gaps(&self, heartbeat: &Heartbeat) -> BTreeSet<(String, u64)> {

@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use tokio::time::{Instant, timeout};
 
 use crate::base::name::printable;
+use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::log;
@@ -132,7 +133,8 @@ impl Subscriptions {
             FeedMessage::Heartbeat(message) => match read::<Heartbeat>(&message.payload) {
                 Ok(heartbeat) => {
                     is_behind = forward.is_behind(&heartbeat, now);
-                    forward.heartbeat(&heartbeat, now).iter().for_each(log);
+                    let details = ListDetails::of_payload(&message.payload);
+                    forward.heartbeat_with_details(&heartbeat, &details, now).iter().for_each(log);
                 }
                 Err(detail) => unreadable(&message, detail),
             },

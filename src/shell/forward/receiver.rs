@@ -18,15 +18,13 @@ use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Env, Secret, pointed_to};
 use crate::shell::nats::connect::{authorities, public_authorities};
 use crate::shell::text_file;
+use crate::tools::forward::Post;
 use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Post, SendMode};
 
 /// How long a receiver may take to answer. After that, the post counts as not delivered.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How long it may take to connect. The addresses of a host share this time.
 const CONNECT_MAX: Duration = Duration::from_secs(9);
-/// The same for [`SendMode::ShortTimeout`].
-const CONNECT_SOON: Duration = Duration::from_secs(3);
 /// How many bytes of a refusal are read ...
 const REFUSAL_READ_MAX: usize = 8 << 10;
 /// ... and shown.
@@ -42,7 +40,6 @@ pub(super) struct HttpReceiver {
     pub(super) format: BodyFormat,
     url: Url,
     client: Client,
-    impatient_client: Client,
     headers: Vec<Header>,
     env: Env,
 }
@@ -142,12 +139,9 @@ impl HttpReceiver {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
-        let client = |within| {
-            client(&url, tls, within)
-                .map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))
-        };
-        let (client, impatient_client) = (client(CONNECT_MAX)?, client(CONNECT_SOON)?);
-        Ok(Self { name, format, url, client, impatient_client, headers, env: env.clone() })
+        let client =
+            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
+        Ok(Self { name, format, url, client, headers, env: env.clone() })
     }
 
     /// Returns what tells it from other receivers on its host, without giving its address away.
@@ -159,15 +153,12 @@ impl HttpReceiver {
     }
 
     /// Sends one post.
-    pub(super) async fn post(&self, post: &Post, send_mode: SendMode, now: Stamp) -> PostResult {
+    pub(super) async fn post(&self, post: &Post, is_already_over: bool, now: Stamp) -> PostResult {
         let unanswered = |answer| PostResult { answer, clock_ns: None, response: None };
-        if send_mode == SendMode::Probe {
-            return unanswered(self.probe().await);
-        }
-        let Some(body) = self.format.body(&post.body, send_mode == SendMode::AlreadyOver) else {
+        let Some(body) = self.format.body(&post.body, is_already_over) else {
             return unanswered(Answer::Status { code: 204, retry_after: None });
         };
-        let response = match self.send(post.key.as_deref(), send_mode, body).await {
+        let response = match self.send(post.key.as_deref(), is_already_over, body).await {
             Ok(response) => response,
             Err(why) => return unanswered(Answer::None(why)),
         };
@@ -186,15 +177,7 @@ impl HttpReceiver {
         PostResult { answer, clock_ns, response: Some(response) }
     }
 
-    /// Asks for the root of the host, because any request to the address itself may set something off.
-    async fn probe(&self) -> Answer {
-        match self.client.head(self.url.origin().ascii_serialization()).send().await {
-            Ok(response) => Answer::Status { code: response.status().as_u16(), retry_after: None },
-            Err(error) => Answer::None(in_words(error)),
-        }
-    }
-
-    async fn send(&self, key: Option<&str>, send_mode: SendMode, body: String) -> Result<Response, String> {
+    async fn send(&self, key: Option<&str>, is_already_over: bool, body: String) -> Result<Response, String> {
         let mut headers = HeaderMap::new();
         for header in &self.headers {
             headers.append(&header.name, header.read(&self.env).map_err(|failure| failure.to_string())?);
@@ -204,11 +187,10 @@ impl HttpReceiver {
             headers.entry("idempotency-key").or_insert(key);
         }
         // The body of a plain webhook stays as it was published.
-        if send_mode == SendMode::AlreadyOver {
+        if is_already_over {
             headers.insert("metawatch-already-over", HeaderValue::from_static("true"));
         }
-        let client = if send_mode == SendMode::ShortTimeout { &self.impatient_client } else { &self.client };
-        let request = client.post(self.url.clone()).headers(headers);
+        let request = self.client.post(self.url.clone()).headers(headers);
         request.body(body).send().await.map_err(in_words)
     }
 
@@ -248,14 +230,14 @@ fn redacted(text: &str, secrets: &[String]) -> String {
     text.split_inclusive(is_gap).map(hide).collect()
 }
 
-fn client(url: &Url, tls: &ClientConfig, connect_within: Duration) -> reqwest::Result<Client> {
+fn client(url: &Url, tls: &ClientConfig) -> reqwest::Result<Client> {
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.clone())
         .user_agent(concat!("metawatch/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())
         // A page must not wait for a connection that a firewall has forgotten.
         .pool_max_idle_per_host(0)
-        .connect_timeout(connect_within)
+        .connect_timeout(CONNECT_MAX)
         .timeout(ANSWER_MAX);
     let is_local = url.host().is_some_and(|host| match host {
         Host::Domain(name) => name == "localhost",
@@ -342,7 +324,7 @@ mod tests {
             &env,
         );
         let post = Post { receiver: 0, key: None, body: "{}".into() };
-        receiver.expect("a receiver").post(&post, SendMode::Usual, Stamp::new(0, 0)).await.answer
+        receiver.expect("a receiver").post(&post, false, Stamp::new(0, 0)).await.answer
     }
 
     #[test]

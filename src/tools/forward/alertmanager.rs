@@ -1,4 +1,4 @@
-//! What an Alertmanager gets: every open alert once a minute, and every end for a while.
+//! What an Alertmanager gets: every open alert again and again, and every end for a while.
 //!
 //! An Alertmanager considers an alert over when its `endsAt` has passed. So an open alert is posted again and
 //! again, with an end some minutes ahead, and with its real end once it is over. An Alertmanager identifies
@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{AlertmanagerAlert, urgency};
+use super::{AlertmanagerAlert, is_critical, urgency};
 use crate::base::stamp::Stamp;
 
-/// How often an open alert is posted.
+/// How often an open warning is posted.
 pub const AGAIN: Duration = Duration::from_secs(60);
+/// How often a critical alert is posted. An Alertmanager that has restarted knows no alerts until then.
+const PAGE_AGAIN: Duration = Duration::from_secs(10);
 /// How far ahead the end of an open alert is: as long as an Alertmanager itself waits (`resolve_timeout`).
 pub const AHEAD: Duration = Duration::from_secs(300);
 /// How long an end is repeated, because an Alertmanager that has just started may have missed it.
@@ -80,9 +82,11 @@ impl PostedStates {
             return Some(now);
         };
         debug_assert_eq!(*state, alert.state);
-        let Some(ended) = alert.ended else { return Some(at.plus(AGAIN)) };
+        let Some(ended) = alert.ended else {
+            return Some(at.plus(if is_critical(&alert.labels) { PAGE_AGAIN } else { AGAIN }));
+        };
         let told = at.since(ended);
-        (told < ENDS_TOLD).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
+        (told < ENDS_TOLD && !alert.is_foreign).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
     }
 
     /// Returns the next post, if any alert is due, and counts it as being sent.
@@ -94,7 +98,9 @@ impl PostedStates {
         let due = || alerts.values().filter(|alert| self.is_due(alert, now));
         let together = due().filter(|alert| !self.alone.contains(&alert.labels));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
-        posted.sort_by_key(|alert| Reverse(urgency(&alert.labels)));
+        posted.sort_by_key(|alert| {
+            Reverse((alert.ended.is_none() && is_critical(&alert.labels), urgency(&alert.labels)))
+        });
         posted.truncate(POST_MAX);
         if posted.is_empty() {
             posted.extend(due().next());

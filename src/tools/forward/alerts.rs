@@ -5,27 +5,32 @@ use std::collections::BTreeSet;
 use super::alertmanager::{Annotations, Labels};
 use super::notice::{Notice, QUORUM_INCIDENT};
 use super::receiver::{Receiver, ReceiverBacklog};
-use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_critical, is_folded, urgency};
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, urgency};
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
 impl Forward {
+    /// Returns the labels of a notice, with those that must stay as they were when its incident began.
+    pub(super) fn labels_for(&self, notice: &Notice) -> Labels {
+        let mut labels = notice.labels.clone();
+        let Some(known) = self.followed.get(&notice.incident) else { return labels };
+        // The name of a peer may become known only later, and a system may get another id. With another
+        // name, an Alertmanager would see another alert.
+        let is_fixed = |name: &str| ["peer", "group", "system"].contains(&name);
+        let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
+        labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
+        // With this label, a page that is open would end.
+        if known.is_page() {
+            labels.remove(QUORUM_INCIDENT);
+        }
+        labels
+    }
+
     /// Adds an alert, or updates it.
     pub(super) fn upsert_alert(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
-        let mut labels = notice.labels;
-        if let Some(known) = self.followed.get(&notice.incident) {
-            // The name of a peer may become known only later, and a system may get another id. With another
-            // name, an Alertmanager would see another alert.
-            let is_fixed = |name: &str| ["peer", "group", "system"].contains(&name);
-            let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
-            labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
-            // With this label, a page that is open would end.
-            if is_critical(&known.labels) && !is_folded(&known.labels) {
-                labels.remove(QUORUM_INCIDENT);
-            }
-            if known.labels != labels {
-                self.leave(&notice.incident, now);
-            }
+        let labels = notice.labels;
+        if self.followed.get(&notice.incident).is_some_and(|known| known.labels != labels) {
+            self.leave(&notice.incident, now);
         }
         let crowded = self.followed.len() >= ALERTS_MAX && !self.followed.contains_key(&notice.incident);
         let mut lines = Vec::new();
@@ -51,7 +56,9 @@ impl Forward {
             state: self.changes,
             ended: None,
             incidents: BTreeSet::new(),
+            is_foreign: false,
         });
+        alert.is_foreign = false;
         if alert.ended.take().is_some() {
             alert.since = notice.since;
             alert.state = self.changes;
@@ -61,8 +68,30 @@ impl Forward {
             alert.state = self.changes;
         }
         alert.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, OpenIncident { labels, system: notice.system, folded_at: now });
+        self.followed.insert(notice.incident, OpenIncident::new(labels, notice.system));
         lines
+    }
+
+    /// Posts the end of an alert that another forwarder may have opened, unless we have it open.
+    pub(super) fn end_foreign_alert(&mut self, end: Notice, now: Stamp) {
+        self.changes += 1;
+        let is_full = self.alerts.len() >= ALERTS_MAX;
+        match self.alerts.get_mut(&end.labels) {
+            Some(alert) if alert.ended.is_some() => alert.state = self.changes,
+            None if !is_full => {
+                let alert = AlertmanagerAlert {
+                    labels: end.labels.clone(),
+                    annotations: end.annotations,
+                    since: end.since,
+                    state: self.changes,
+                    ended: Some(now),
+                    incidents: BTreeSet::new(),
+                    is_foreign: true,
+                };
+                self.alerts.insert(end.labels, alert);
+            }
+            Some(_) | None => {}
+        }
     }
 
     /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.

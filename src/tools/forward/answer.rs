@@ -4,8 +4,11 @@ use std::time::Duration;
 
 /// The pause after the first failure ...
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// ... and the longest one, whatever the receiver answers or asks for: a page may be waiting.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// ... the longest one, unless the receiver asks us to wait. With an attempt that hangs for 10 s, a page still arrives
+/// within 15 s of the receiver's return ...
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(4);
+/// ... and the longest one that a receiver can ask for.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a refused warning waits. A receiver is unlikely to accept it soon.
 const PARKED: Duration = Duration::from_secs(300);
 
@@ -48,6 +51,17 @@ impl Answer {
             }
             Self::Status { code: 100..=399 | 401 | 403..=405 | 407, .. } => Meaning::Misdirected,
             Self::Status { .. } => Meaning::Refused,
+        }
+    }
+
+    /// Returns how long to wait after this many failures in a row, the last of which is this answer.
+    pub(super) fn retry_after(&self, failures: u32) -> Duration {
+        let backoff = pause(failures, self.meaning());
+        match (self, self.meaning()) {
+            (_, Meaning::Later(Some(asked))) => backoff.min(RETRY_MAX).max(asked),
+            // PagerDuty asks for a pause with this status alone.
+            (Self::Status { code: 429, .. }, _) => backoff,
+            (Self::Status { .. } | Self::None(_), _) => backoff.min(RETRY_MAX),
         }
     }
 

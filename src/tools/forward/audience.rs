@@ -1,15 +1,13 @@
-//! Who is behind a receiver, and which events they get.
+//! Who is behind a receiver, and which notices they get.
 //!
 //! A side without a quorum has an alert about every server that it cannot reach. Those name the incident of the lost
 //! quorum, and people get only that one.
 
-use std::collections::BTreeSet;
-
-use serde::{Deserialize, Serialize};
-
-use super::notice::Notice;
-use super::webhook::LANES_MAX;
-use super::{Forward, ReceiverKind, is_critical, is_folded};
+use super::notice::{Notice, quorum_key};
+use super::receiver::{Receiver, ReceiverBacklog};
+use super::webhook::Delivery;
+use super::{is_critical, is_quorum};
+use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 
 /// Who reads what a receiver gets.
@@ -23,71 +21,92 @@ pub(crate) enum ReceiverAudience {
     Pager,
 }
 
-/// The open incidents that an audience was told of.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct NotifiedIncidents(BTreeSet<String>);
-
-impl NotifiedIncidents {
-    /// Returns whether the audience gets a notice. It always gets the end of what it saw begin.
-    fn admits(&mut self, notice: &Notice, is_wanted: bool) -> bool {
-        if notice.state == State::Resolved {
-            return self.0.remove(&notice.incident) || is_wanted;
-        }
-        if is_wanted && self.0.insert(notice.incident.clone()) && self.0.len() > LANES_MAX {
-            self.0.pop_first();
-        }
-        is_wanted
-    }
-}
-
-/// Who gets a notice.
+/// What a notice means, as far as that decides who gets it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Recipients {
-    programs: bool,
-    chats: bool,
-    pagers: bool,
-    /// With `--only-critical`, this decides for all webhooks and chats.
-    only_critical: Option<bool>,
+pub(super) struct Relevance {
+    /// False if `--only-firing` leaves it out.
+    pub(super) is_wanted: bool,
+    pub(super) is_part_of_lost_quorum: bool,
+    /// Whether it opens, changes or ends a page.
+    pub(super) is_about_a_page: bool,
 }
 
-impl Recipients {
-    pub(super) fn include(self, audience: ReceiverAudience, kind: ReceiverKind) -> bool {
-        match (audience, kind) {
-            (ReceiverAudience::Pager, _) => self.pagers,
-            (ReceiverAudience::Chat, _) => self.only_critical.unwrap_or(self.chats),
-            (ReceiverAudience::Program, ReceiverKind::Webhook) => self.only_critical.unwrap_or(self.programs),
-            // An Alertmanager routes by the severity itself.
-            (ReceiverAudience::Program, ReceiverKind::Alertmanager) => self.programs,
-        }
-    }
-}
-
-impl Forward {
-    /// Lets webhooks and chats get only what a pager gets. Call this before [`Self::restore`].
-    pub(crate) fn set_only_critical(&mut self) {
-        self.only_critical = Some(NotifiedIncidents::default());
-    }
-
-    /// Continues `--only-critical` after a restart. If the last run was without it, the receivers have seen every
-    /// open alert begin, so they get those ends, too.
-    pub(super) fn restore_only_critical(&mut self, saved: Option<NotifiedIncidents>) {
-        if let Some(told) = &mut self.only_critical {
-            *told = saved.unwrap_or_else(|| NotifiedIncidents(self.followed.keys().cloned().collect()));
+impl Receiver {
+    /// Lets a notice wait for this receiver, if it wants it. It always gets the end of what it saw begin.
+    pub(super) fn offer(&mut self, notice: &Notice, relevance: Relevance, now: Stamp) {
+        let is_end = notice.state == State::Resolved;
+        let open = self.open_summary(&self.lane_of(notice));
+        let is_wanted = match self.audience {
+            _ if self.wants_only_pages() => {
+                relevance.is_about_a_page && (is_end || open != Some(notice.summary()))
+            }
+            ReceiverAudience::Chat => relevance.is_wanted && !relevance.is_part_of_lost_quorum,
+            ReceiverAudience::Program | ReceiverAudience::Pager => relevance.is_wanted,
+        };
+        if is_wanted || (is_end && open.is_some()) {
+            self.enqueue(notice, now);
         }
     }
 
-    /// Returns who gets a notice. `is_wanted` is false if `--only-firing` leaves it out.
-    pub(super) fn recipients(&mut self, notice: &Notice, is_wanted: bool) -> Recipients {
-        // An end that only heartbeats show does not name the lost quorum.
-        let ends_folded = notice.state == State::Resolved
-            && self.followed.get(&notice.incident).is_some_and(|followed| is_folded(&followed.labels));
-        let is_own = !is_folded(&notice.labels) && !ends_folded;
-        let pages = is_own && is_critical(&notice.labels);
-        Recipients {
-            programs: is_wanted,
-            chats: self.shown.admits(notice, is_own && is_wanted),
-            pagers: self.paged.admits(notice, pages),
-            only_critical: self.only_critical.as_mut().map(|told| told.admits(notice, pages)),
+    pub(super) fn wants_only_pages(&self) -> bool {
+        self.only_critical || self.audience == ReceiverAudience::Pager
+    }
+
+    /// Whether it has neither got the beginning of this incident, nor waits for it.
+    pub(super) fn lacks(&self, page: &Notice) -> bool {
+        self.backlog.queue().is_some() && self.open_summary(&self.lane_of(page)).is_none()
+    }
+
+    /// Returns the incidents that are open at the receiver, and whose end does not wait.
+    pub(super) fn open_incidents(&self) -> Vec<String> {
+        self.accepted.incidents().filter(|lane| self.open_summary(lane).is_some()).cloned().collect()
+    }
+
+    /// Returns what the receiver shows of an incident once all posts have arrived; `None` if it is not open then.
+    fn open_summary(&self, lane: &str) -> Option<&str> {
+        let waiting = self.backlog.queue()?.last(lane).map(|last| (last.is_end, &last.summary));
+        let (is_end, summary) =
+            waiting.or_else(|| self.accepted.get(lane).map(|it| (it.is_end, &it.summary)))?;
+        (!is_end).then_some(summary)
+    }
+
+    /// Returns under which name the receiver knows the incident of a notice. At PagerDuty, all lost quorums of a
+    /// group have one name, so that any forwarder can end the page. Release 0.4.0 opened it under the incident.
+    fn lane_of(&self, notice: &Notice) -> String {
+        let is_shared = self.audience == ReceiverAudience::Pager
+            && is_quorum(&notice.labels)
+            && notice.state != State::Resolved
+            && self.open_summary(&notice.incident).is_none();
+        if is_shared { quorum_key(&notice.labels) } else { notice.incident.clone() }
+    }
+
+    /// Lets the end of a page wait for this receiver, if it is PagerDuty.
+    pub(super) fn end_at_pager(&mut self, end: &Notice, now: Stamp) {
+        if self.audience == ReceiverAudience::Pager {
+            self.enqueue(end, now);
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, notice: &Notice, now: Stamp) {
+        let lane = self.lane_of(notice);
+        let ReceiverBacklog::Events(queue) = &mut self.backlog else { return };
+        let delivery = Delivery {
+            id: notice.id.clone(),
+            is_end: notice.state == State::Resolved,
+            is_warning: !is_critical(&notice.labels),
+            body: notice.body_under(&lane),
+            summary: notice.summary().to_owned(),
+            seq: notice.seq,
+            written_ns: notice.written_ns,
+            has_own_key: notice.has_own_key,
+            has_gap: false,
+            lane,
+        };
+        // PagerDuty shows only the last state, and an outdated end would close the page of another forwarder.
+        if self.audience == ReceiverAudience::Pager {
+            queue.replace(delivery, now);
+        } else {
+            queue.push(delivery, now);
         }
     }
 }

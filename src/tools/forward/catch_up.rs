@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::alertmanager::Labels;
-use super::held::{Arrival, YOUNG};
+use super::held::{Arrival, LATE_WAIT};
 use super::message::over_in_words;
+use super::notice::Notice;
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
@@ -24,8 +25,6 @@ const OVERLAP: Duration = Duration::from_secs(60);
 /// How long an incident that is over when we learn of it fires at an Alertmanager, which tells nobody of an
 /// alert that arrives ended. Its default `group_wait` is 30 s.
 const BELATED_FOR: Duration = Duration::from_secs(60);
-/// How long posts wait for the history after a restart. Two heartbeats tell the same, if there is none.
-const HOLD_MAX: Duration = Duration::from_secs(5);
 
 /// How far the history of the watchers is known.
 #[derive(Clone, Debug, Default)]
@@ -78,9 +77,23 @@ impl Forward {
         for record in excerpt.incidents.iter().filter(|record| !record.end_unknown) {
             if record.lasted_until(since) || self.followed.contains_key(&record.incident) {
                 lines.extend(self.replay(record, now));
+            } else if known.is_none() {
+                self.note_earlier_page(record, now);
             }
         }
+        lines.extend(self.release_ends(None, now));
         lines
+    }
+
+    /// A page that ended before our first start may be open through a forwarder whose state is lost.
+    fn note_earlier_page(&mut self, record: &IncidentRecord, now: Stamp) {
+        let Some(raw) = record.events.values().next_back() else { return };
+        let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
+        let end =
+            event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
+        if let Some(end) = end {
+            self.orphans.note_end(Notice::of_event(&end, raw.get(), now));
+        }
     }
 
     fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
@@ -95,7 +108,7 @@ impl Forward {
                 .filter(|labels| event.state == State::Resolved && before.as_ref() != Some(labels));
             // The history can have an event before it is published. Only heartbeats show whether it is that new.
             let is_new = self.last_beats.contains_key(&event.system)
-                && now.since(self.started) > YOUNG
+                && now.since(self.started) > LATE_WAIT
                 && self.arrival_of(&event, now) == Arrival::InTime;
             let arrival = if is_new { Arrival::InTime } else { Arrival::AfterGap };
             lines.extend(self.receive(&event, raw.get(), arrival, now));
@@ -123,13 +136,5 @@ impl Forward {
         self.changes += 1;
         (alert.state, alert.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
         self.alerts.insert(alert.labels.clone(), alert);
-    }
-
-    /// Holds all posts until the watchers have told whether the restored alerts are still open. Call this after
-    /// [`Self::restore`].
-    pub(crate) fn await_history(&mut self, now: Stamp) {
-        if !self.unheard.is_empty() {
-            self.catch_up.holds_until = Some(now.plus(HOLD_MAX));
-        }
     }
 }

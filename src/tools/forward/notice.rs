@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::alertmanager::{Annotations, Labels};
-use super::connection::LinkState;
+use super::link::LinkState;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
 use crate::decide::alert::State;
-use crate::decide::check::{self, CauseKind, Severity};
+use crate::decide::check::{self, Severity};
 use crate::publish::event::brief::{HEADLINE_MAX, SummaryParts, clipped};
-use crate::publish::event::heartbeat::ActiveIncident;
+use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
 use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
 
@@ -23,29 +23,6 @@ const NAME_MAX: usize = 1 << 10;
 const TEXT_MAX: usize = 8 << 10;
 /// The label of an alert that is part of a lost quorum. Its value is the incident of that.
 pub(super) const QUORUM_INCIDENT: &str = "quorum_incident";
-/// The causes that a cut network has, too.
-const LIKE_A_CUT: [CauseKind; 7] = {
-    use CauseKind::*;
-    [
-        FrozenOrPartitioned,
-        PartlyCutOff,
-        HiddenFromUs,
-        CrashedOrUnreachable,
-        TooFewMembers,
-        ElectionUnderWay,
-        GroupUnheard,
-    ]
-};
-
-/// Where a notice comes from.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum NoticeSource {
-    /// An event with this seq.
-    Event(u64),
-    Heartbeats,
-    /// It is about missing heartbeats, or a test.
-    Forward,
-}
 
 /// Something to report.
 #[derive(Clone, Debug)]
@@ -61,13 +38,14 @@ pub(super) struct Notice {
     pub(super) annotations: Annotations,
     /// The body for a webhook.
     pub(super) body: Arc<str>,
-    pub(super) origin: NoticeSource,
-    /// Whether another forwarder may have posted it long ago.
-    pub(super) is_late: bool,
+    /// The seq of its event; 0 if it has none.
+    pub(super) seq: u64,
+    /// From when another forwarder may have posted it, in nanoseconds since 1970.
+    pub(super) written_ns: i64,
     /// Whether no other post has its id.
     pub(super) has_own_key: bool,
-    /// Whether a cut network would explain it.
-    pub(super) may_be_a_cut: bool,
+    /// Whether it is the second end of an incident, which says that the replicas have caught up.
+    pub(super) is_catch_up: bool,
 }
 
 /// A time without heartbeats.
@@ -127,12 +105,13 @@ impl Notice {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
         let mut labels = labels(&event.check, event.severity, &event.group.name, peer, system.as_deref());
-        labels.extend(quorum_label(Details::of_payload(raw.as_bytes()).quorum_incident.as_deref()));
+        let details = Details::of_payload(raw.as_bytes());
+        labels.extend(quorum_label(details.quorum_incident.as_deref()));
         Self {
-            origin: NoticeSource::Event(event.seq),
-            is_late: false,
+            seq: event.seq,
+            written_ns: now.wall_ns(),
             has_own_key: false,
-            may_be_a_cut: event.cause.as_ref().is_some_and(|cause| LIKE_A_CUT.contains(&cause.kind)),
+            is_catch_up: details.recovered_at.is_some(),
             id: event.id.clone(),
             incident: event.incident.clone(),
             state: event.state,
@@ -146,7 +125,12 @@ impl Notice {
 
     /// Creates the notice for an incident known only from heartbeats: it is older than this process, or its
     /// event was missed.
-    pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat, now: Stamp) -> Self {
+    pub(super) fn of_incident(
+        incident: &ActiveIncident,
+        heartbeat: &Heartbeat,
+        details: &ListDetails,
+        now: Stamp,
+    ) -> Self {
         let system = heartbeat.system.clone();
         // An open one stands in for its last event, which another forwarder may have posted.
         let end = if incident.state == State::Resolved { ".resolved" } else { "" };
@@ -163,7 +147,9 @@ impl Notice {
             ..SummaryParts::default()
         }
         .line();
-        let quorum_incident = lost_quorum(incident, heartbeat);
+        let listed = details.0.get(&incident.incident).filter(|_| incident.state != State::Resolved);
+        let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
+        let quorum_incident = lost_quorum(incident, heartbeat, details);
         let document = IncidentDocument {
             kind: INCIDENT_TYPE,
             id: &id,
@@ -178,10 +164,10 @@ impl Notice {
         let mut labels = labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref());
         labels.extend(quorum_label(quorum_incident));
         Self {
-            origin: NoticeSource::Heartbeats,
-            is_late: true,
+            seq: incident.seq,
+            written_ns: now.wall_ns(),
             has_own_key: false,
-            may_be_a_cut: [code::META_001, code::META_006].contains(&incident.check.as_str()),
+            is_catch_up: false,
             incident: incident.incident.clone(),
             state: incident.state,
             since: moment(&incident.since, now),
@@ -199,9 +185,48 @@ impl Notice {
     }
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.
-    pub(super) fn revise(&mut self, now: Stamp) {
-        (self.id, self.body) = with_own_id(&self.id, &self.body, now);
-        self.has_own_key = true;
+    pub(super) fn revised(self, now: Stamp) -> Self {
+        let (id, body) = with_own_id(&self.id, &self.body, now);
+        Self { id, body, has_own_key: true, ..self }
+    }
+
+    /// Returns the same notice about an incident of another name.
+    pub(super) fn under(&self, incident: String) -> Self {
+        Self { body: self.body_under(&incident), incident, ..self.clone() }
+    }
+
+    pub(super) fn body_under(&self, incident: &str) -> Arc<str> {
+        if incident == self.incident {
+            self.body.clone()
+        } else {
+            with_field(&self.body, "incident", incident)
+        }
+    }
+
+    /// Creates the end of any lost quorum of a group, for PagerDuty and Alertmanagers.
+    pub(super) fn of_quorum_end(system: Option<String>, group: &str, now: Stamp) -> Self {
+        let labels = labels(code::META_006, Severity::Critical, group, None, system.as_deref());
+        let incident = quorum_key(&labels);
+        let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
+        let summary = format!("the meta group {group} has a quorum");
+        let body = json!({
+            "id": id, "incident": incident, "check": code::META_006, "state": State::Resolved, "summary": summary,
+        });
+        let body = body.to_string();
+        Self {
+            seq: 0,
+            written_ns: now.wall_ns(),
+            has_own_key: true,
+            is_catch_up: false,
+            state: State::Resolved,
+            since: now,
+            annotations: annotations(&body, code::META_006, &incident),
+            body: body.into(),
+            labels,
+            id,
+            incident,
+            system,
+        }
     }
 
     /// Creates the notice that somebody is watching again.
@@ -234,10 +259,10 @@ impl Notice {
         };
         let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
-            origin: NoticeSource::Forward,
-            is_late: false,
+            seq: 0,
+            written_ns: now.wall_ns(),
             has_own_key: false,
-            may_be_a_cut: false,
+            is_catch_up: false,
             state: State::Firing,
             since: now,
             labels: labels(code::META_001, Severity::Critical, "test", Some("test"), None),
@@ -278,10 +303,10 @@ impl Notice {
         let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self {
-            origin: NoticeSource::Forward,
-            is_late: false,
+            seq: 0,
+            written_ns: now.wall_ns(),
             has_own_key: false,
-            may_be_a_cut: true,
+            is_catch_up: false,
             body: body.into(),
             state,
             since,
@@ -297,22 +322,38 @@ impl Notice {
 /// Returns an id that no other post has, and the body with that id.
 pub(super) fn with_own_id(id: &str, body: &Arc<str>, now: Stamp) -> (String, Arc<str>) {
     let id = format!("{id}.{}", now.wall_ns() / 1_000_000);
-    let Ok(Value::Object(mut fields)) = serde_json::from_str(body) else { return (id, body.clone()) };
-    fields.insert("id".to_owned(), id.clone().into());
-    (id, Value::Object(fields).to_string().into())
+    let body = with_field(body, "id", &id);
+    (id, body)
 }
 
-/// Returns the incident of the lost quorum that an offline peer in a heartbeat is part of.
-pub(super) fn lost_quorum<'a>(incident: &ActiveIncident, heartbeat: &'a Heartbeat) -> Option<&'a str> {
+fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
+    let Ok(Value::Object(mut fields)) = serde_json::from_str(body) else { return body.clone() };
+    fields.insert(name.to_owned(), value.into());
+    Value::Object(fields).to_string().into()
+}
+
+/// Returns the name that every forwarder gives to a lost quorum in the group of an alert.
+pub(super) fn quorum_key(labels: &Labels) -> String {
+    let label = |name: &str| labels.get(name).map_or("", String::as_str);
+    format!("quorum.{}.{}", label("system"), label("group"))
+}
+
+/// Returns the incident of the lost quorum that an alert in a heartbeat is part of.
+pub(super) fn lost_quorum<'a>(
+    incident: &ActiveIncident,
+    heartbeat: &'a Heartbeat,
+    details: &'a ListDetails,
+) -> Option<&'a str> {
+    if let Some(entry) = details.0.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
+    {
+        return entry.quorum_incident.as_deref();
+    }
+    // Watchers before 0.4.0 do not say it, so every offline peer counts.
     let is_it = |other: &&ActiveIncident| {
         other.check == code::META_006 && other.group == incident.group && other.state == State::Firing
     };
-    heartbeat
-        .active
-        .iter()
-        .find(is_it)
-        .filter(|_| incident.check == code::META_001)
-        .map(|it| it.incident.as_str())
+    let quorum = heartbeat.active.iter().find(is_it).filter(|_| incident.check == code::META_001);
+    quorum.map(|quorum| quorum.incident.as_str())
 }
 
 fn quorum_label(incident: Option<&str>) -> Labels {

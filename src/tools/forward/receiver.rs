@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::accepted::AcceptedPosts;
 use super::alertmanager::{Labels, PostedStates};
-use super::answer::{Answer, Meaning, pause};
+use super::answer::{Answer, Meaning};
 use super::audience::ReceiverAudience;
-use super::keys::Doubts;
-use super::reach::{PROBE_EVERY, Reachability, SendMode};
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind};
 use crate::base::name::printable;
@@ -23,6 +22,15 @@ pub(super) enum ReceiverBacklog {
     Events(WebhookQueue),
 }
 
+impl ReceiverBacklog {
+    pub(super) fn queue(&self) -> Option<&WebhookQueue> {
+        match self {
+            Self::States(_) => None,
+            Self::Events(queue) => Some(queue),
+        }
+    }
+}
+
 /// A receiver.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver {
@@ -30,12 +38,12 @@ pub(super) struct Receiver {
     /// A digest of its whole address; empty if unknown.
     pub(super) fingerprint: String,
     pub(super) audience: ReceiverAudience,
-    /// Whether its posts are sent in their [`SendMode`]. Programs that use the library know none.
-    pub(super) knows_send_modes: bool,
-    /// That of the current post.
-    pub(super) send_mode: SendMode,
-    pub(super) reach: Reachability,
-    doubts: Doubts,
+    /// Whether it gets only what a pager gets.
+    pub(super) only_critical: bool,
+    /// Whether the incident of the current post has ended since.
+    pub(super) is_already_over: bool,
+    /// Empty for an Alertmanager, whose backlog knows that.
+    pub(super) accepted: AcceptedPosts,
     pub(super) backlog: ReceiverBacklog,
     pub(super) on_the_way: bool,
     pub(super) failures: u32,
@@ -56,22 +64,14 @@ impl Receiver {
                 ReceiverKind::Webhook => ReceiverBacklog::Events(WebhookQueue::default()),
             },
             audience: ReceiverAudience::Program,
-            knows_send_modes: false,
-            send_mode: SendMode::Usual,
-            reach: Reachability::default(),
-            doubts: Doubts::default(),
+            only_critical: false,
+            is_already_over: false,
+            accepted: AcceptedPosts::default(),
             on_the_way: false,
             failures: 0,
             again_at: None,
             logged: None,
             logged_dropped: 0,
-        }
-    }
-
-    pub(super) fn kind(&self) -> ReceiverKind {
-        match self.backlog {
-            ReceiverBacklog::States(_) => ReceiverKind::Alertmanager,
-            ReceiverBacklog::Events(_) => ReceiverKind::Webhook,
         }
     }
 
@@ -83,31 +83,20 @@ impl Receiver {
         }
     }
 
-    /// Returns the times before which nothing is posted.
-    pub(super) fn pauses(&self) -> impl Iterator<Item = Stamp> {
-        self.again_at.into_iter().chain(self.reach.waits_until())
-    }
-
     /// Returns the key and the body of the next post, if one is due, and counts it as being sent.
     pub(super) fn next(
         &mut self,
         alerts: &BTreeMap<Labels, AlertmanagerAlert>,
         now: Stamp,
     ) -> Option<(Option<String>, Arc<str>)> {
-        if self.on_the_way || self.pauses().any(|until| !now.has_reached(until)) {
+        if self.on_the_way || self.again_at.is_some_and(|until| !now.has_reached(until)) {
             return None;
         }
-        self.send_mode = if self.knows_send_modes { self.reach.send_mode() } else { SendMode::Usual };
-        let is_due = self.send_mode == SendMode::Probe
-            && self.next_at(alerts, now).is_some_and(|at| now.has_reached(at));
         let post = match &mut self.backlog {
-            _ if self.send_mode == SendMode::Probe => is_due.then(|| (None, "".into())),
             ReceiverBacklog::States(posted) => posted.next(alerts, now).map(|body| (None, body.into())),
             ReceiverBacklog::Events(queue) => {
                 let post = queue.next(now).map(|delivery| (Some(delivery.id), delivery.body));
-                if queue.is_over() {
-                    self.send_mode = SendMode::AlreadyOver;
-                }
+                self.is_already_over = queue.is_over();
                 post
             }
         };
@@ -118,14 +107,16 @@ impl Receiver {
     /// Handles the answer to the current post.
     pub(super) fn done(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
-        self.reach.record(self.send_mode, answer, now);
-        if self.send_mode == SendMode::Probe {
-            self.again_at = matches!(answer, Answer::None(_)).then(|| now.plus(PROBE_EVERY));
-            return Vec::new();
-        }
-        // Only a program looks at the keys.
-        let counts = self.audience == ReceiverAudience::Program && self.send_mode != SendMode::AlreadyOver;
-        let is_repeated = |delivery: &Delivery| counts && self.doubts.needs_repetition(delivery, now);
+        let is_repeated = |delivery: &Delivery| {
+            if self.is_already_over {
+                return false;
+            }
+            // Only a program looks at the keys.
+            let is_repeated =
+                self.audience == ReceiverAudience::Program && self.accepted.needs_own_key(delivery);
+            self.accepted.record(delivery, now);
+            is_repeated
+        };
         let mut lines = Vec::new();
         match (&mut self.backlog, meaning) {
             (ReceiverBacklog::States(posted), Meaning::Taken) => posted.done(true, now),
@@ -146,7 +137,7 @@ impl Receiver {
             Meaning::Taken | Meaning::Refused => (0, None),
             Meaning::Later(_) | Meaning::Misdirected => {
                 let failures = self.failures.saturating_add(1);
-                (failures, Some(now.plus(pause(failures, meaning))))
+                (failures, Some(now.plus(answer.retry_after(failures))))
             }
         };
         lines.extend(self.tell(answer, meaning));
@@ -157,11 +148,8 @@ impl Receiver {
         let of = |name: &str| labels.get(name).map_or("", String::as_str);
         let about = format!("{} {}", of("alertname"), of("peer"));
         let (why, hint) = answer.in_words();
-        let text = format!(
-            "{} refuses the alert {} (posted again every minute): {why}",
-            self.name,
-            about.trim_end()
-        );
+        let text =
+            format!("{} refuses the alert {} (posted again later): {why}", self.name, about.trim_end());
         Line::error(text).hint(hint)
     }
 

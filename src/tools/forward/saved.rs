@@ -1,15 +1,16 @@
-//! What is kept over a restart of `forward`: undelivered events, and open alerts.
+//! What is kept over a restart of `forward`: undelivered events, open alerts, and what is open at each webhook.
 //!
 //! What an Alertmanager has received is not saved; it gets everything again. A webhook is identified by its
 //! fingerprint. Failing that, its name counts, which contains no path. So it is recognized even with a new
 //! secret in its address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::accepted::AcceptedPosts;
 use super::alertmanager::{Annotations, Labels};
-use super::audience::NotifiedIncidents;
+use super::audience::ReceiverAudience;
 use super::receiver::ReceiverBacklog;
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_quiet};
@@ -41,12 +42,18 @@ pub struct SavedForward {
     names: Vec<(Option<String>, String)>,
     #[serde(default)]
     known_until: BTreeMap<String, i64>,
+    /// What these webhooks have accepted, in the same order; `None` in the files of earlier releases.
     #[serde(default)]
-    paged: NotifiedIncidents,
-    #[serde(default)]
-    shown: NotifiedIncidents,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    only_critical: Option<NotifiedIncidents>,
+    accepted: Option<Vec<AcceptedPosts>>,
+    /// In those files: the open incidents that pagers have got ...
+    #[serde(default, skip_serializing)]
+    paged: BTreeSet<String>,
+    /// ... that chats have got ...
+    #[serde(default, skip_serializing)]
+    shown: BTreeSet<String>,
+    /// ... and that webhooks and chats have got, if `--only-critical` was given.
+    #[serde(default, skip_serializing)]
+    only_critical: Option<BTreeSet<String>>,
 }
 
 /// An alert in its current state.
@@ -87,7 +94,12 @@ impl Forward {
         // After a restart, all posts wait for the history instead.
         if let Some(until) = self.held_until() {
             let mut released = self.clone();
-            released.release(|_, _| true, until);
+            released.release_overdue(until);
+            return released.save();
+        }
+        if let Some((incident, end)) = self.ending.first_key_value() {
+            let mut released = self.clone();
+            released.release_end(incident, Stamp::at_wall(end.written_ns, self.started));
             return released.save();
         }
         let system =
@@ -103,13 +115,9 @@ impl Forward {
                 .map(|incident| (incident.clone(), system(incident)))
                 .collect(),
         });
-        let waiting = self.receivers.iter().filter_map(|receiver| match &receiver.backlog {
-            ReceiverBacklog::States(_) => None,
-            ReceiverBacklog::Events(queue) => {
-                Some((receiver.fingerprint.clone(), (receiver.name.clone(), queue.saved())))
-            }
-        });
-        let (fingerprints, waiting) = waiting.unzip();
+        let webhooks = || self.receivers.iter().filter_map(|it| Some((it, it.backlog.queue()?)));
+        let waiting = webhooks().map(|(receiver, queue)| (receiver.name.clone(), queue.saved())).collect();
+        let fingerprints = webhooks().map(|(receiver, _)| receiver.fingerprint.clone()).collect();
         SavedForward {
             incidents: self.incidents.save(),
             standing: standing.collect(),
@@ -117,9 +125,10 @@ impl Forward {
             fingerprints,
             receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
             known_until: self.catch_up.known_until.clone(),
-            paged: self.paged.clone(),
-            shown: self.shown.clone(),
-            only_critical: self.only_critical.clone(),
+            accepted: Some(webhooks().map(|(receiver, _)| receiver.accepted.clone()).collect()),
+            paged: BTreeSet::new(),
+            shown: BTreeSet::new(),
+            only_critical: None,
             expected: self.incidents.expected(),
             last_beats: self.last_beats.clone().into_iter().collect(),
             names: self.names.clone().into_iter().collect(),
@@ -134,9 +143,7 @@ impl Forward {
             self.changes += 1;
             let labels = standing.labels.clone();
             for (incident, system) in &standing.incidents {
-                let followed =
-                    OpenIncident { labels: labels.clone(), system: system.clone(), folded_at: now };
-                self.followed.insert(incident.clone(), followed);
+                self.followed.insert(incident.clone(), OpenIncident::new(labels.clone(), system.clone()));
             }
             let standing = AlertmanagerAlert {
                 labels: standing.labels,
@@ -145,6 +152,7 @@ impl Forward {
                 state: self.changes,
                 ended: standing.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
                 incidents: standing.incidents.into_iter().map(|(incident, _)| incident).collect(),
+                is_foreign: false,
             };
             self.alerts.insert(labels, standing);
         }
@@ -156,8 +164,10 @@ impl Forward {
         let systems = open.map(|followed| &followed.system);
         self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
         self.catch_up.known_until = saved.known_until;
-        (self.paged, self.shown) = (saved.paged, saved.shown);
-        self.restore_only_critical(saved.only_critical);
+        match &saved.accepted {
+            Some(accepted) => self.restore_accepted(accepted, &saved.waiting, &saved.fingerprints),
+            None => self.migrate_accepted(&saved.paged, &saved.shown, saved.only_critical.as_ref()),
+        }
         self.last_beats = saved.last_beats.into_iter().collect();
         self.names = saved.names.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.
@@ -167,6 +177,36 @@ impl Forward {
             self.incidents.expect(id, system);
         }
         self.restore_waiting(saved.waiting, &saved.fingerprints, now)
+    }
+
+    /// A webhook that is new gets the open pages with the next heartbeat.
+    fn restore_accepted(
+        &mut self,
+        accepted: &[AcceptedPosts],
+        waiting: &[(String, Vec<Delivery>)],
+        fingerprints: &[String],
+    ) {
+        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.backlog.queue().is_some()) {
+            let by_address = fingerprints.iter().position(|it| !it.is_empty() && *it == receiver.fingerprint);
+            let place = by_address.or_else(|| waiting.iter().position(|(name, _)| *name == receiver.name));
+            receiver.accepted = place.and_then(|place| accepted.get(place)).cloned().unwrap_or_default();
+        }
+    }
+
+    fn migrate_accepted(
+        &mut self,
+        paged: &BTreeSet<String>,
+        shown: &BTreeSet<String>,
+        only_critical: Option<&BTreeSet<String>>,
+    ) {
+        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.backlog.queue().is_some()) {
+            receiver.accepted = match (receiver.audience, only_critical) {
+                (ReceiverAudience::Pager, _) => AcceptedPosts::of_open(paged.iter()),
+                (_, Some(critical)) => AcceptedPosts::of_open(critical.iter()),
+                (ReceiverAudience::Chat, None) => AcceptedPosts::of_open(shown.iter()),
+                (ReceiverAudience::Program, None) => AcceptedPosts::of_open(self.followed.keys()),
+            };
+        }
     }
 
     fn restore_waiting(

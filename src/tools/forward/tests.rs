@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::answer::Answer;
 use super::message::Message;
 use super::webhook::LANE_MAX;
-use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SendMode};
+use super::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
@@ -19,6 +19,7 @@ use crate::watcher::daemon::Line;
 mod cuts;
 mod gaps;
 mod only_critical;
+mod promises;
 mod refusals;
 mod restart;
 mod silence;
@@ -110,9 +111,7 @@ impl Stage {
         self.tell(lines);
         for _ in 0..10_000 {
             let Some(post) = self.forward.next(at(self.now)) else { return };
-            self.over.extend(
-                post.key.clone().filter(|_| self.forward.send_mode(post.receiver) == SendMode::AlreadyOver),
-            );
+            self.over.extend(post.key.clone().filter(|_| self.forward.is_already_over(post.receiver)));
             let lines = self.forward.done(post.receiver, &answer(&post), at(self.now));
             self.tell(lines);
             self.posts.push((self.now, post));
@@ -161,14 +160,13 @@ impl Stage {
 }
 
 #[test]
-fn an_open_alert_is_told_every_minute_with_an_end_ahead_and_its_end_for_a_while() {
+fn a_page_is_told_every_ten_seconds_with_an_end_ahead_and_its_end_for_a_while() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
     stage.event("a", 1, State::Firing);
     let open = event("a", 1, State::Firing);
     stage.run(130, &[&open], |_| OK);
     let critical = "META_001/critical".to_owned();
-    let expected: Vec<_> =
-        [1, 61, 121].into_iter().map(|at| (at, critical.clone(), wall(at + 300))).collect();
+    let expected: Vec<_> = (1..=121).step_by(10).map(|at| (at, critical.clone(), wall(at + 300))).collect();
     assert_eq!(stage.alerts(), expected);
     let body: Value = serde_json::from_str(&stage.posts[0].1.body).unwrap();
     assert_eq!(body[0]["startsAt"], open.since);
@@ -300,7 +298,7 @@ fn whoever_wants_only_firing_alerts_gets_the_end_though_an_earlier_end_was_misse
     stage.now = 9;
     stage.event("a", 4, State::Resolved);
     stage.post(|_| OK);
-    assert_eq!(stage.keys(), ["a.1", "a.4", "a.4.1795380231000"]);
+    assert_eq!(stage.keys(), ["a.1", "a.4"]);
     assert_eq!(stage.alerts().last().unwrap().2, wall(9));
 }
 
@@ -358,7 +356,7 @@ fn a_receiver_that_is_down_for_an_hour_gets_everything_in_order_and_is_told_of_o
     late.sort();
     assert_eq!(late, ["a.1", "b.1", "b.2", "b.3"]);
     let tries = stage.posts.iter().filter(|(at, post)| post.receiver == 0 && *at < 3_600).count();
-    assert!((60..80).contains(&tries), "{tries} tries in an hour");
+    assert!((890..910).contains(&tries), "{tries} tries in an hour");
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
     assert_eq!(
         reported("receiver 0 does not accept alerts; they wait: it cannot be reached"),
@@ -409,7 +407,7 @@ fn a_redirect_and_a_refused_login_are_told_and_nothing_is_posted_elsewhere() {
             stage.event("b", 1, State::Firing);
             let open = [event("a", 1, State::Firing), event("b", 1, State::Firing)];
             stage.run(1_800, &[&open[0], &open[1]], |_| status(code));
-            assert!((30..40).contains(&stage.posts.len()), "{code} {kind:?}: {}", stage.posts.len());
+            assert!((440..460).contains(&stage.posts.len()), "{code} {kind:?}: {}", stage.posts.len());
             assert!(stage.lines[0].contains(words), "{:?}", stage.lines);
             let fault = stage.lines.iter().filter(|line| line.contains("does not accept alerts")).count();
             assert_eq!(fault, 1, "{:?}", stage.lines);
@@ -495,7 +493,7 @@ fn after_a_restart_what_is_open_is_learned_from_two_heartbeats() {
 }
 
 proptest::proptest! {
-    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(24))]
+    #![proptest_config(proptest::prelude::ProptestConfig::with_cases(crate::support::tries(4, 24) as u32))]
     #[test]
     fn whatever_receivers_answer_events_of_an_incident_arrive_in_order_and_the_last_one_does(
         steps in proptest::collection::vec((0_u8..4, 0_usize..6, 0_u64..90), 1..200),

@@ -2,8 +2,8 @@
 //!
 //! Each incident has a lane of its own. A refused event waits there. If a newer event of the same incident is
 //! waiting behind it, it is tried once more, and then the newer one replaces it. A lane that grows too long
-//! keeps only its newest event and its newest page. Lanes with a critical event are posted first and dropped
-//! last. All events that are not delivered are counted. An event whose end is waiting behind it is posted as
+//! keeps only its newest event and its newest page. Open pages are posted first, then other critical events,
+//! and both are dropped last. All events that are not delivered are counted. An event whose end is waiting behind it is posted as
 //! already over.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::answer::{PAUSE_MAX, parked};
+use super::answer::{RETRY_MAX, parked};
 use super::notice::with_own_id;
 use crate::base::stamp::Stamp;
 
@@ -39,15 +39,21 @@ pub(super) struct Delivery {
     pub(super) is_warning: bool,
     /// The body, shared by all receivers.
     pub(super) body: Arc<str>,
+    /// The seq of its event; 0 if it has none.
+    #[serde(default)]
+    pub(super) seq: u64,
+    /// Its text for people.
+    #[serde(default)]
+    pub(super) summary: String,
+    /// From when another forwarder may have posted it, in nanoseconds since 1970.
+    #[serde(default)]
+    pub(super) written_ns: i64,
     /// Whether no other post has its id.
     #[serde(default)]
     pub(super) has_own_key: bool,
-    /// Whether an earlier event of its incident was missed or came twice.
+    /// Whether release 0.4.0 has saved it as an end that needs a second key.
     #[serde(default)]
     pub(super) has_gap: bool,
-    /// Until when its post is in time; `None` if it is late already.
-    #[serde(skip)]
-    pub(super) in_time_until: Option<Stamp>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,6 +70,10 @@ struct Lane {
 impl Lane {
     fn is_critical(&self) -> bool {
         self.waiting.iter().any(|delivery| !delivery.is_warning)
+    }
+
+    fn leaves_a_page_open(&self) -> bool {
+        self.waiting.back().is_some_and(|last| !last.is_warning && !last.is_end)
     }
 }
 
@@ -112,6 +122,21 @@ impl WebhookQueue {
             self.make_room();
         }
         while self.bytes > BYTES_MAX && self.shrink() {}
+    }
+
+    /// Adds an event in place of those of its incident that are not being sent.
+    pub(super) fn replace(&mut self, delivery: Delivery, now: Stamp) {
+        let sent = usize::from(self.is_on_the_way(&delivery.lane));
+        if let Some(lane) = self.lanes.get_mut(&delivery.lane) {
+            self.bytes -= lane.waiting.drain(sent..).map(|delivery| delivery.body.len()).sum::<usize>();
+            lane.refused = 0;
+        }
+        self.push(delivery, now);
+    }
+
+    /// Returns the newest waiting event of an incident.
+    pub(super) fn last(&self, lane: &str) -> Option<&Delivery> {
+        self.lanes.get(lane)?.waiting.back()
     }
 
     fn is_on_the_way(&self, lane: &str) -> bool {
@@ -163,7 +188,8 @@ impl WebhookQueue {
     pub(super) fn next(&mut self, now: Stamp) -> Option<Delivery> {
         let ready = |lane: &&Lane| lane.parked_until.is_none_or(|until| now.has_reached(until));
         let lanes = self.lanes.iter().filter(|(_, lane)| ready(lane));
-        let (name, lane) = lanes.min_by_key(|(_, lane)| (!lane.is_critical(), lane.order))?;
+        let (name, lane) =
+            lanes.min_by_key(|(_, lane)| (!lane.leaves_a_page_open(), !lane.is_critical(), lane.order))?;
         let delivery = lane.waiting.front()?.clone();
         self.on_the_way = Some(name.clone());
         Some(delivery)
@@ -218,7 +244,7 @@ impl WebhookQueue {
             self.pop(&name);
             self.overtaken += 1;
         } else {
-            let longest = if lane.is_critical() { PAUSE_MAX } else { parked() };
+            let longest = if lane.is_critical() { RETRY_MAX } else { parked() };
             lane.parked_until = Some(now.plus(if newer { AGAIN } else { longest }));
         }
         Some(RefusalEffect { id, again, replaced: again && newer })

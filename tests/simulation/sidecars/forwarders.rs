@@ -9,9 +9,7 @@ use serde_json::Value;
 use super::node::stamp;
 use super::story::Story;
 use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{
-    Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward, SendMode,
-};
+use crate::tools::forward::{Forward, ForwardRules, Post, ReceiverAudience, ReceiverKind, SavedForward};
 
 /// A webhook that drops repeated keys, and PagerDuty.
 pub(super) const PAGERS: [ReceiverAudience; 2] = [ReceiverAudience::Program, ReceiverAudience::Pager];
@@ -49,14 +47,13 @@ pub(super) struct Pagers {
 }
 
 impl Pagers {
-    fn receive(&mut self, post: Post, send_mode: SendMode, at: i64) {
+    fn receive(&mut self, post: Post, is_over: bool, at: i64) {
         let is_webhook = PAGERS[post.receiver] == ReceiverAudience::Program;
-        if send_mode == SendMode::Probe || (is_webhook && !self.keys.insert(post.key.unwrap())) {
+        if is_webhook && !self.keys.insert(post.key.unwrap()) {
             return;
         }
         let body: Value = serde_json::from_str(&post.body).unwrap();
         let key = (post.receiver, body["incident"].as_str().unwrap_or("quiet").to_owned());
-        let is_over = send_mode == SendMode::AlreadyOver;
         // PagerDuty pages for all that it gets. The webhook knows what is part of a lost quorum.
         let is_folded = is_webhook && !body["quorum_incident"].is_null();
         if body["state"] == "resolved" || (is_over && !is_webhook) {
@@ -110,7 +107,7 @@ impl Story {
             while let Some(post) = forward.next(now) {
                 let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
                 if *reaches_pagers {
-                    self.pagers.receive(post, forward.send_mode(receiver), self.now);
+                    self.pagers.receive(post, forward.is_already_over(receiver), self.now);
                     answer = Answer::Status { code: 200, retry_after: None };
                 }
                 forward.done(receiver, &answer, now);
@@ -126,7 +123,7 @@ impl Story {
             }
             Message::Heartbeat(heartbeat) => {
                 let (is_behind, node) = (forward.is_behind(&heartbeat, now), &self.nodes[from]);
-                forward.heartbeat(&heartbeat, now);
+                forward.heartbeat_with_details(&heartbeat, node.daemon.list_details(), now);
                 if is_behind && node.moves() {
                     let history =
                         node.daemon.history(&forward.query(now), usize::MAX, stamp(self.now, node.skew));

@@ -5,7 +5,9 @@ use super::*;
 const AUDIENCES: [ReceiverAudience; 3] =
     [ReceiverAudience::Program, ReceiverAudience::Chat, ReceiverAudience::Pager];
 
-fn with_audiences() -> Stage {
+pub(super) const PAGER: usize = 2;
+
+pub(super) fn with_audiences() -> Stage {
     let mut stage =
         Stage::new(&[[ReceiverKind::Webhook; 3].as_slice(), &[ReceiverKind::Alertmanager]].concat());
     AUDIENCES
@@ -62,6 +64,7 @@ fn people_get_no_alert_that_is_part_of_a_lost_quorum_until_it_outlasts_that() {
         "{alerts:#?}"
     );
     stage.event("stays", 2, State::Firing);
+    stage.post(|_| OK);
     stage.event("stays", 3, State::Resolved);
     stage.post(|_| OK);
     assert_eq!(stage.keys_at(0).len(), 8);
@@ -82,10 +85,10 @@ fn heartbeats_fold_an_alert_and_page_for_it_if_it_outlasts_the_lost_quorum() {
 }
 
 #[test]
-fn a_late_event_pages_only_if_it_is_confirmed_or_nothing_more_is_heard_of_it() {
+fn a_late_event_pages_after_ten_seconds_unless_its_end_follows() {
     let open = event("a", 1, State::Firing);
     for (end, is_listed, pages_at) in
-        [(Some(24), true, None), (None, true, Some(28)), (None, false, Some(50))]
+        [(Some(24), true, None), (None, true, Some(30)), (None, false, Some(30))]
     {
         let mut stage = with_audiences();
         stage.run(20, &[], |_| OK);
@@ -93,7 +96,7 @@ fn a_late_event_pages_only_if_it_is_confirmed_or_nothing_more_is_heard_of_it() {
         if is_listed {
             stage.run(end.unwrap_or(40), &[&open], |_| OK);
         }
-        stage.now = stage.now.max(end.unwrap_or(50));
+        stage.now = stage.now.max(end.unwrap_or(30));
         end.into_iter().for_each(|end| stage.raw(&unheard("a", 2, State::Resolved, end)));
         stage.post(|_| OK);
         let posted = stage.posts.iter().find(|(_, post)| post.key.as_deref() == Some("a.1")).unwrap();
@@ -109,7 +112,7 @@ fn an_old_incident_that_heartbeats_list_only_for_a_moment_after_a_cut_wakes_nobo
     stage.run(50, &[], |_| OK);
     assert_eq!(
         (stage.keys_at(2).len(), stage.over.as_slice()),
-        (2, ["a.2"; 3].map(str::to_owned).as_slice())
+        (1, ["a.2"; 2].map(str::to_owned).as_slice())
     );
 }
 
@@ -161,67 +164,4 @@ fn a_held_event_survives_a_restart() {
     stage.restart(&[ReceiverKind::Webhook], 1);
     stage.run(30, &[&event("a", 1, State::Firing)], |_| OK);
     assert_eq!(stage.keys(), ["a.1"]);
-}
-
-#[test]
-fn a_page_about_a_cut_waits_when_its_receiver_is_back_but_not_beside_a_crash() {
-    let open = event("a", 1, State::Firing);
-    for (crashes, pages_at) in [(false, 42), (true, 24)] {
-        let mut stage = with_audiences();
-        stage.raw(&unheard("a", 1, State::Firing, 0));
-        stage.post(|_| down());
-        stage.posts.clear();
-        stage.run(20, &[&open], |_| down());
-        stage.run(23, &[&open], |_| OK);
-        if crashes {
-            let mut crash = unheard("b", 1, State::Firing, 23);
-            crash["cause"]["kind"] = "crashed".into();
-            stage.raw(&crash);
-        }
-        stage.run(60, &[&open], |_| OK);
-        let paged = stage.posts.iter().find(|(_, post)| post.receiver == 2 && post.key.is_some());
-        assert_eq!(paged.unwrap().0, pages_at);
-    }
-}
-
-#[test]
-fn a_warning_that_gets_through_at_the_heal_lets_no_page_about_the_cut_follow_at_once() {
-    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
-    stage.forward.set_audience(0, ReceiverAudience::Program);
-    stage.raw(&unheard("a", 1, State::Suspected, 0));
-    stage.post(|_| down());
-    stage.now = 5;
-    let hanging = stage.forward.next(at(5)).unwrap();
-    stage.raw(&unheard("b", 1, State::Firing, 5));
-    stage.now = 9;
-    stage.forward.done(hanging.receiver, &OK, at(9));
-    stage.posts.clear();
-    stage.run(40, &[&event("a", 1, State::Suspected), &event("b", 1, State::Firing)], |_| OK);
-    let paged = stage.posts.iter().find(|(_, post)| post.key.as_deref() == Some("b.1"));
-    assert_eq!(paged.unwrap().0, 18);
-}
-
-#[test]
-fn an_end_is_repeated_under_a_new_key_unless_its_incident_was_posted_whole_and_in_time() {
-    for (seqs, answer, repeats) in
-        [([1, 2], OK, 0), ([2, 3], OK, 1), ([1, 3], OK, 1), ([1, 2], status(503), 1)]
-    {
-        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
-        stage.event("a", seqs[0], State::Firing);
-        stage.post(|_| answer.clone());
-        stage.now = 3;
-        stage.post(|_| OK);
-        stage.posts.clear();
-        stage.event("a", seqs[1], State::Resolved);
-        stage.post(|_| OK);
-        let (keys, id) = (stage.keys(), format!("a.{}", seqs[1]));
-        assert_eq!(keys, [id.clone(), format!("{id}.{}", at(3).wall_ns() / 1_000_000)][..=repeats]);
-        assert!(
-            stage
-                .posts
-                .iter()
-                .zip(keys)
-                .all(|((_, post), key)| post.body.contains(&format!(r#""id":"{key}""#)))
-        );
-    }
 }

@@ -8,7 +8,7 @@ const BOTH: [ReceiverKind; 2] = [ReceiverKind::Webhook, ReceiverKind::Alertmanag
 
 impl Stage {
     /// Asks a watcher that knows these incidents, each with the second of its end.
-    fn ask(&mut self, incidents: &[(&str, Option<u64>)]) {
+    pub(super) fn ask(&mut self, incidents: &[(&str, Option<u64>)]) {
         let mut log = IncidentLog::default();
         for (incident, ended) in incidents {
             let end = ended
@@ -88,19 +88,19 @@ fn a_page_that_was_saved_or_that_waited_for_its_receiver_wakes_nobody_once_it_is
         }
         stage.now += 1;
         stage.ask(&[("a", Some(1))]);
-        assert_eq!(stage.keys(), ["a.1", "a.2", "a.2.1795380823000"][..2 + usize::from(restarts)]);
+        assert_eq!(stage.keys(), ["a.1", "a.2"]);
         stage.assert_nobody_is_woken();
     }
 }
 
 #[test]
-fn a_saved_page_waits_for_the_history_for_five_seconds_at_most() {
+fn a_saved_page_waits_for_the_history_for_ten_seconds_at_most() {
     let mut stage = Stage::new(&BOTH);
     stage.event("a", 1, State::Firing);
     stage.restart(&BOTH, 10);
     stage.forward.await_history(at(10));
-    assert_eq!(stage.forward.next_wake(at(10)), Some(at(15)));
-    stage.now = 15;
+    assert_eq!(stage.forward.next_wake(at(10)), Some(at(20)));
+    stage.now = 20;
     stage.post(|_| OK);
     assert_eq!((stage.keys(), stage.over), (vec!["a.1".to_owned()], Vec::new()));
 }

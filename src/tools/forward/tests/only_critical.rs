@@ -61,7 +61,8 @@ fn only_pages_are_posted_and_each_one_ends() {
         ("suspected calm_end", ""),
         ("warning warning calm_end", ""),
         ("warning restart calm_end", ""),
-        ("suspected critical critical end", "2 3 4"),
+        // The second one says the same again.
+        ("suspected critical critical end", "2 4"),
         // A planned stop that takes too long.
         ("warning critical end", "2 3"),
         ("warning critical restart end", "2 3"),

@@ -14,12 +14,12 @@ fn what_is_refused_is_tried_again_and_holds_up_no_other_incident() {
     stage.event("b", 1, State::Firing);
     stage.post(|post| if is_poison(post) { status(422) } else { OK });
     assert_eq!(stage.keys(), ["a.1", "b.1"]);
-    stage.now = 59;
+    stage.now = 3;
     stage.post(|_| OK);
     assert_eq!(stage.keys().len(), 2);
-    stage.now = 60;
+    stage.now = 4;
     stage.post(|_| status(422));
-    stage.now = 120;
+    stage.now = 8;
     stage.post(|_| OK);
     assert_eq!(stage.keys(), ["a.1", "b.1", "a.1", "a.1"]);
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
@@ -94,7 +94,7 @@ fn an_alert_that_an_alertmanager_cannot_read_spoils_no_other() {
     stage.now = 122;
     stage.post(answer);
     let of_b = stage.posts.iter().filter(|(_, post)| post.body.contains("peer-of-b")).count();
-    assert_eq!(of_b, 4, "it is tried again every minute");
+    assert_eq!(of_b, 4, "it is tried again");
     let refused =
         stage.lines.iter().filter(|line| line.contains("refuses the alert META_001 peer-of-b")).count();
     assert_eq!(refused, 1, "{:?}", stage.lines);
@@ -145,6 +145,7 @@ fn what_waits_is_limited_in_bytes_and_newest_states_go_last() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn an_alertmanager_that_is_gone_for_good_keeps_no_alert_from_the_others() {
     let mut stage = Stage::new(&[ReceiverKind::Alertmanager, ReceiverKind::Alertmanager]);
     let answer = |post: &Post| if post.receiver == 0 { down() } else { OK };

@@ -271,18 +271,14 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
 }
 
 #[test]
-fn watchers_get_time_to_come_back_with_their_servers_but_not_for_ever() {
+fn a_connection_that_comes_and_goes_neither_delays_the_page_nor_repeats_it() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
     stage.run(10, &[], |_| OK);
-    stage.hear_nothing(LinkState::Lost, 18);
-    stage.hear_nothing(LinkState::Up, 22);
-    stage.run(30, &[], |_| OK);
-    assert_eq!(stage.summaries(), [""; 0]);
     while stage.now < 100 {
         stage.forward.set_link(LinkState::Lost, at(stage.now));
         stage.hear_nothing(LinkState::Up, stage.now + 2);
     }
-    assert_eq!(stage.summaries().len(), 1);
+    assert_eq!(stage.posts.iter().map(|(at, _)| *at).collect::<Vec<_>>(), [20]);
 }
 
 #[test]

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use crate::base::stamp::Stamp;
 
-/// A move to another server takes less than this.
-const DOWN_AFTER: Duration = Duration::from_secs(1);
-/// Watchers that have lost their connections too need this long to elect one that sends heartbeats.
-const UP_AFTER: Duration = Duration::from_secs(5);
-/// Limits the wait for a connection that comes and goes.
-const DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long a change of the connection must last before an open page gets other words. Watchers that have lost their
+/// connections too need this long to elect one that sends heartbeats.
+const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 /// The state of the connection to NATS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,28 +31,22 @@ impl LinkState {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ConnectionHistory {
-    pub(super) link: LinkState,
-    /// When its last change has lasted long enough to count.
-    settles_at: Option<Stamp>,
+pub(super) struct LinkHistory {
+    pub(super) state: LinkState,
+    changed_at: Option<Stamp>,
     /// The state that the open alerts about missing heartbeats show.
     pub(super) told: LinkState,
 }
 
-impl ConnectionHistory {
-    pub(super) fn set(&mut self, link: LinkState, now: Stamp) {
-        if std::mem::replace(&mut self.link, link) != link {
-            self.settles_at = Some(now.plus(if link == LinkState::Up { UP_AFTER } else { DOWN_AFTER }));
+impl LinkHistory {
+    pub(super) fn set(&mut self, state: LinkState, now: Stamp) {
+        if std::mem::replace(&mut self.state, state) != state {
+            self.changed_at = Some(now);
         }
-    }
-
-    /// Returns when to report a heartbeat that is overdue at this time.
-    pub(super) fn delayed(&self, overdue: Stamp) -> Stamp {
-        self.settles_at.map_or(overdue, |at| at.clamp(overdue, overdue.plus(DELAY_MAX)))
     }
 
     /// Returns when open alerts need other words, if they do.
     pub(super) fn outdates_at(&self) -> Option<Stamp> {
-        self.settles_at.filter(|_| self.told != self.link)
+        self.changed_at.filter(|_| self.told != self.state).map(|at| at.plus(REWORD_AFTER))
     }
 }

@@ -1,0 +1,85 @@
+//! What a webhook, a chat or PagerDuty has accepted about each incident.
+//!
+//! The key of a post is the id of its event, so that two forwarders page once. A webhook that drops repeated keys
+//! can miss an end that way: another forwarder has posted it before our late beginning, or a watcher with an
+//! outdated state file has used its id twice. Only then is an event posted once more, under a key of its own.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::webhook::{Delivery, LANES_MAX};
+use crate::base::stamp::Stamp;
+
+/// The last post about one incident.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct AcceptedPost {
+    pub(super) is_end: bool,
+    pub(super) summary: String,
+    /// When it was accepted, in nanoseconds since 1970.
+    at_ns: i64,
+    /// Whether this post, or one since the last end, had a key of its own.
+    has_own_key: bool,
+    /// The highest seq since the last end.
+    seq: u64,
+}
+
+/// The last posts, by incident. An end is forgotten at once, unless it had a key of its own.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct AcceptedPosts(BTreeMap<String, AcceptedPost>);
+
+impl AcceptedPosts {
+    /// Returns the posts of a receiver of which only the open incidents are known.
+    pub(super) fn of_open<'a>(incidents: impl Iterator<Item = &'a String>) -> Self {
+        Self(incidents.take(LANES_MAX).map(|id| (id.clone(), AcceptedPost::default())).collect())
+    }
+
+    pub(super) fn get(&self, incident: &str) -> Option<&AcceptedPost> {
+        self.0.get(incident)
+    }
+
+    pub(super) fn incidents(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// Records a post that was accepted, and was not marked as already over.
+    pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
+        let Delivery { lane, is_end, has_own_key, summary, .. } = delivery;
+        let before = self.0.remove(lane).filter(|before| !before.is_end && !is_end);
+        let seq = before.as_ref().map_or(0, |before| before.seq).max(delivery.seq);
+        let has_own_key = *has_own_key || before.is_some_and(|before| before.has_own_key);
+        if *is_end && !has_own_key {
+            return;
+        }
+        if self.0.len() >= LANES_MAX {
+            let least = self.0.iter().min_by_key(|(_, post)| (!post.is_end, post.at_ns));
+            if let Some(least) = least.map(|(incident, _)| incident.clone()) {
+                self.0.remove(&least);
+            }
+        }
+        let post = AcceptedPost {
+            is_end: *is_end,
+            summary: summary.clone(),
+            at_ns: now.wall_ns(),
+            has_own_key,
+            seq,
+        };
+        self.0.insert(lane.clone(), post);
+    }
+
+    /// Whether our last post may have undone another forwarder's post of this delivery, whose key the receiver then
+    /// knows.
+    pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
+        let Some(last) = self.0.get(&delivery.lane) else { return false };
+        let came_later = last.at_ns > delivery.written_ns;
+        // A beginning has a key of its own if its id was used before, and so may the id of its end be.
+        let is_id_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || delivery.has_gap;
+        !delivery.has_own_key
+            && match (last.is_end, delivery.is_end) {
+                (false, true) => came_later || is_id_used,
+                (true, false) => came_later,
+                (false, false) | (true, true) => false,
+            }
+    }
+}

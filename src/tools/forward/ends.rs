@@ -1,0 +1,74 @@
+//! A page ends only after the pages that take its place are open.
+//!
+//! Two pages stand for other faults: a lost quorum, and missing heartbeats. When the quorum or the heartbeats return,
+//! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
+//! shows nothing during an outage. No timer is needed: it follows as soon as every critical alert has a page.
+
+use super::notice::{Notice, quorum_key};
+use super::{Forward, OpenIncident, is_critical, is_folded, is_quiet, is_quorum};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::Heartbeat;
+use crate::publish::event::heartbeat::Status;
+use crate::watcher::daemon::Line;
+
+impl Forward {
+    /// Passes a notice on, unless it ends a page that stands for other faults. `before` is the previous state of its
+    /// incident.
+    pub(super) fn take(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
+        let mut lines = self.release_end(&notice.incident, now);
+        let stands_for_others = is_quorum(&notice.labels) || is_quiet(&notice.labels);
+        if notice.state == State::Resolved && stands_for_others && self.is_page(&notice.incident) {
+            self.revision += 1;
+            self.ending.insert(notice.incident.clone(), notice);
+        } else {
+            lines.extend(self.pass_on(notice, before, now));
+        }
+        lines
+    }
+
+    /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
+    pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
+        let due = self.ending.values().filter(|end| !self.is_still_needed(end, heartbeat));
+        let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
+        due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
+    }
+
+    pub(super) fn release_end(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
+        let end = self.ending.remove(incident);
+        end.map(|end| self.pass_on(end, Some(State::Firing), now)).unwrap_or_default()
+    }
+
+    fn is_still_needed(&self, end: &Notice, heartbeat: Option<&Heartbeat>) -> bool {
+        let Some(heartbeat) = heartbeat else {
+            let lacks_page = |open: &OpenIncident| is_critical(&open.labels) && !self.is_covered(open);
+            return is_quiet(&end.labels) || !self.held.is_empty() || self.followed.values().any(lacks_page);
+        };
+        let lacks_page = |incident: &String| {
+            self.incidents.state_of(incident) != Some(State::Resolved)
+                && !self.followed.get(incident).is_some_and(|open| self.is_covered(open))
+        };
+        let mut critical = heartbeat.active.iter().filter(|listed| listed.severity == Severity::Critical);
+        // A watcher that has just started sees the servers for some seconds before it has a verdict.
+        let is_undecided = !heartbeat.calm && heartbeat.status != Status::Ok && !heartbeat.groups.is_empty();
+        critical.any(|listed| lacks_page(&listed.incident))
+            || (is_quiet(&end.labels) && is_undecided && self.lasting_pages().next().is_none())
+    }
+
+    /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.
+    fn is_covered(&self, open: &OpenIncident) -> bool {
+        open.is_page() || (is_folded(&open.labels) && self.has_quorum_page(&quorum_key(&open.labels)))
+    }
+
+    /// Whether a lost quorum with this key has a page that goes on.
+    pub(super) fn has_quorum_page(&self, key: &str) -> bool {
+        self.lasting_pages().any(|page| is_quorum(&page.labels) && quorum_key(&page.labels) == key)
+    }
+
+    /// Returns the open pages, without those whose end waits.
+    pub(super) fn lasting_pages(&self) -> impl Iterator<Item = &OpenIncident> {
+        let lasting = self.followed.iter().filter(|(incident, _)| !self.ending.contains_key(*incident));
+        lasting.map(|(_, open)| open).filter(|open| open.is_page())
+    }
+}

@@ -1,0 +1,82 @@
+//! Compares a current heartbeat with the open alerts, and those with what each receiver has. The difference is posted.
+//!
+//! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
+
+use super::notice::{Notice, lost_quorum};
+use super::{Forward, is_folded};
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::publish::event::Heartbeat;
+use crate::publish::event::heartbeat::{ActiveIncident, ListDetails};
+use crate::watcher::daemon::Line;
+
+impl Forward {
+    pub(super) fn reconcile(
+        &mut self,
+        heartbeat: &Heartbeat,
+        details: &ListDetails,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for listed in &heartbeat.active {
+            let notice = || Notice::of_incident(listed, heartbeat, details, now);
+            if self.was_given_up(listed) {
+                lines.extend(self.upsert_alert(notice(), now));
+            }
+            if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
+                // A webhook may know the id of this seq from the post that was part of the lost quorum.
+                lines.extend(self.take(notice().revised(now), Some(State::Firing), now));
+            }
+            if self.is_page(&listed.incident) && !self.ending.contains_key(&listed.incident) {
+                self.post_missing_page(&notice(), now);
+            }
+        }
+        lines.extend(self.release_ends(Some(heartbeat), now));
+        self.post_missing_ends(heartbeat, now);
+        self.end_orphans(heartbeat, now);
+        lines
+    }
+
+    /// Whether an open alert was ended at the Alertmanagers while nobody was watching.
+    fn was_given_up(&self, listed: &ActiveIncident) -> bool {
+        let id = &listed.incident;
+        let is_known = self.followed.contains_key(id) || self.held.contains_key(id);
+        let is_unwanted = self.rules.only_firing && listed.state == State::Suspected;
+        !is_known && !is_unwanted && self.incidents.state_of(id) == Some(listed.state)
+    }
+
+    /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. The first is not enough,
+    /// because it usually overtakes the event that says so.
+    fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
+        let Some(open) = self.followed.get_mut(&listed.incident) else { return false };
+        let differs = is_folded(&open.labels) && listed.state == State::Firing && !is_listed_as_part;
+        std::mem::replace(&mut open.is_listed_as_page, differs) && differs
+    }
+
+    fn post_missing_page(&mut self, page: &Notice, now: Stamp) {
+        let Some(open) = self.followed.get(&page.incident) else { return };
+        let page = Notice { labels: open.labels.clone(), ..page.clone() };
+        for receiver in self.receivers.iter_mut().filter(|receiver| receiver.lacks(&page)) {
+            receiver.enqueue(&page, now);
+            self.revision += 1;
+        }
+    }
+
+    fn post_missing_ends(&mut self, heartbeat: &Heartbeat, now: Stamp) {
+        for number in 0..self.receivers.len() {
+            let wants_only_pages = self.receivers[number].wants_only_pages();
+            for incident in self.receivers[number].open_incidents() {
+                let Some(known) = self.incidents.of_system(&incident, &heartbeat.system) else { continue };
+                // An alert whose end was missed can have returned as a warning.
+                let is_no_page = wants_only_pages && heartbeat.calm && !self.is_page(&incident);
+                let is_waiting = self.ending.contains_key(&incident) || self.held.contains_key(&incident);
+                if (known.state == State::Resolved || is_no_page) && !is_waiting {
+                    let ended = ActiveIncident { state: State::Resolved, ..known.clone() };
+                    let end = Notice::of_incident(&ended, heartbeat, &ListDetails::default(), now);
+                    self.receivers[number].enqueue(&end.revised(now), now);
+                    self.revision += 1;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! While an outage lasts, a page is open. Every page ends. An outage pages once.
+
+use std::collections::BTreeSet;
+
+use super::cuts::{PAGER, with_audiences};
+use super::*;
+use crate::publish::event::heartbeat::{EntryDetails, ListDetails};
+
+fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
+    AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
+}
+
+impl Stage {
+    /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether there was a time without any.
+    fn at_pagerduty(&self) -> (Vec<String>, bool) {
+        let (mut open, mut was_empty) = (BTreeSet::new(), false);
+        for (key, is_trigger) in self.pagerduty_posts() {
+            if is_trigger {
+                open.insert(key);
+            } else if open.remove(&key) {
+                was_empty |= open.is_empty();
+            }
+        }
+        (open.into_iter().collect(), was_empty)
+    }
+
+    fn pagerduty_posts(&self) -> Vec<(String, bool)> {
+        let read = |(_, post): &(u64, Post)| {
+            let body: Value = serde_json::from_str(&Message::of(&post.body).for_pagerduty("key")).unwrap();
+            (body["dedup_key"].as_str().unwrap().to_owned(), body["event_action"] == "trigger")
+        };
+        self.posts.iter().filter(|(_, post)| post.receiver == PAGER).map(read).collect()
+    }
+
+    fn publish(&mut self, event: &AlertEvent) {
+        self.raw(&json!(AlertEvent { timestamp: wall(self.now), ..event.clone() }));
+        self.post(|_| OK);
+    }
+
+    /// Passes two seconds, and sends a heartbeat about a group. The alerts in `parts` are part of the lost quorum `q`.
+    fn beat(&mut self, status: &str, active: &[&AlertEvent], parts: &[&str]) {
+        self.now += 2;
+        let mut beat = heartbeat(self.now, status, active);
+        (beat.calm, beat.groups) = (status == "ok", vec![event("a", 1, State::Firing).group]);
+        let entry = |event: &&AlertEvent| {
+            let quorum_incident = parts.contains(&event.incident.as_str()).then(|| "q".to_owned());
+            (event.incident.clone(), EntryDetails { summary: Some(event.summary.clone()), quorum_incident })
+        };
+        self.forward.heartbeat_with_details(
+            &beat,
+            &ListDetails(active.iter().map(entry).collect()),
+            at(self.now),
+        );
+        self.post(|_| OK);
+    }
+}
+
+#[test]
+fn a_page_reaches_every_receiver_within_ten_seconds_of_its_return() {
+    let open = event("a", 1, State::Firing);
+    for failure in [down(), status(400), status(404), status(503)] {
+        for returns_at in [1, 45, 200] {
+            let mut stage = with_audiences();
+            stage.raw(&json!(open));
+            stage.run(returns_at, &[&open], |_| failure.clone());
+            stage.posts.clear();
+            stage.run(returns_at + 10, &[&open], |_| OK);
+            let paged = stage.posts.iter().filter(|(_, post)| post.body.contains("peer-of-a"));
+            let receivers: BTreeSet<usize> = paged.map(|(_, post)| post.receiver).collect();
+            assert_eq!(receivers.len(), 4, "{failure:?} until {returns_at}");
+        }
+    }
+}
+
+#[test]
+fn the_news_of_a_catch_up_ends_no_page_and_reaches_no_pager() {
+    let caught_up = |seq| {
+        let mut event = json!(event("a", seq, State::Resolved));
+        event["recovered_at"] = event["timestamp"].clone();
+        event
+    };
+    let mut stage = with_audiences();
+    for (seq, state) in [(1, State::Firing), (2, State::Resolved), (3, State::Firing)] {
+        stage.publish(&event("a", seq, state));
+    }
+    stage.raw(&caught_up(4));
+    stage.post(|_| OK);
+    assert_eq!(stage.keys_at(0), ["a.1", "a.2", "a.3"]);
+    stage.publish(&event("a", 4, State::Resolved));
+    stage.raw(&caught_up(5));
+    stage.post(|_| OK);
+    assert_eq!(stage.keys_at(0), ["a.1", "a.2", "a.3", "a.4", "a.5"]);
+    assert_eq!(stage.keys_at(PAGER), ["a.1", "a.2", "a.3", "a.4"]);
+}
+
+#[test]
+fn the_page_of_a_lost_quorum_ends_after_those_of_the_peers_that_stay_away() {
+    for hears_event in [true, false] {
+        let mut stage = with_audiences();
+        let (folded, own) = (event("a", 1, State::Firing), event("a", 2, State::Firing));
+        stage.publish(&quorum("q", 1, State::Firing));
+        stage.folded("a", 1, State::Firing);
+        stage.publish(&quorum("q", 2, State::Resolved));
+        (0..5).for_each(|_| stage.beat("alerting", &[&folded], &["a"]));
+        assert_eq!(stage.at_pagerduty(), (vec!["metawatch.quorum.sys.default".to_owned()], false));
+        assert_eq!(stage.keys_at(0), ["q.1", "a.1"]);
+        if hears_event {
+            stage.publish(&own);
+        }
+        (0..2).for_each(|_| stage.beat("alerting", &[&own], &[]));
+        assert_eq!(stage.at_pagerduty(), (vec!["metawatch.a".to_owned()], false));
+        assert_eq!(stage.keys_at(0).last(), Some(&"q.2"));
+    }
+}
+
+#[test]
+fn the_page_about_missing_heartbeats_ends_when_the_watchers_have_a_verdict() {
+    for is_well in [true, false] {
+        let (mut stage, open) = (with_audiences(), event("a", 1, State::Firing));
+        stage.beat("ok", &[], &[]);
+        while stage.now < 30 {
+            stage.now += 1;
+            stage.post(|_| OK);
+        }
+        (0..3).for_each(|_| stage.beat("unknown", &[], &[]));
+        assert_eq!(stage.at_pagerduty(), (vec!["metawatch.quiet.sys".to_owned()], false));
+        for _ in 0..8 {
+            if is_well { stage.beat("ok", &[], &[]) } else { stage.beat("alerting", &[&open], &[]) }
+        }
+        let open = if is_well { Vec::new() } else { vec!["metawatch.a".to_owned()] };
+        assert_eq!(stage.at_pagerduty(), (open, is_well));
+    }
+}
+
+#[test]
+fn a_system_that_is_well_again_ends_what_a_forwarder_behind_a_cut_may_have_opened() {
+    let mut stage = with_audiences();
+    stage.publish(&event("a", 1, State::Firing));
+    stage.publish(&event("b", 1, State::Firing));
+    stage.publish(&event("a", 2, State::Resolved));
+    stage.beat("alerting", &[&event("b", 1, State::Firing)], &[]);
+    stage.publish(&event("b", 2, State::Resolved));
+    stage.posts.clear();
+    (0..100).for_each(|_| stage.beat("ok", &[], &[]));
+    let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
+    assert_eq!(stage.pagerduty_posts(), ends);
+    let foreign = stage.alerts().into_iter().filter(|(_, name, _)| !name.starts_with("META_001"));
+    let once = ["MetawatchQuiet/critical", "META_006/critical"].map(|name| (4, name.to_owned(), wall(4)));
+    assert_eq!(foreign.collect::<Vec<_>>(), once);
+    assert!(stage.keys_at(0).is_empty() && stage.keys_at(1).is_empty());
+}
+
+#[test]
+fn a_forwarder_without_state_ends_the_pages_of_its_predecessor() {
+    let mut stage = with_audiences();
+    stage.now = 100;
+    stage.ask(&[("a", Some(50))]);
+    stage.beat("ok", &[], &[]);
+    let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
+    assert_eq!(stage.pagerduty_posts(), ends);
+    assert!(stage.alerts().contains(&(102, "META_001/critical".to_owned(), wall(102))));
+}
+
+#[test]
+fn a_lost_quorum_that_release_0_4_0_has_opened_keeps_its_key_and_ends() {
+    let mut stage = with_audiences();
+    stage.publish(&quorum("q", 1, State::Firing));
+    let mut saved = json!(stage.forward.save());
+    (saved["accepted"], saved["paged"]) = (Value::Null, json!(["q"]));
+    let mut stage = with_audiences();
+    stage.forward.restore(serde_json::from_value(saved).unwrap(), at(0));
+    stage.beat("alerting", &[&quorum("q", 1, State::Firing)], &[]);
+    stage.publish(&quorum("q", 2, State::Firing));
+    assert_eq!(stage.at_pagerduty().0, ["metawatch.q"]);
+    stage.publish(&quorum("q", 3, State::Resolved));
+    assert_eq!(stage.at_pagerduty(), (Vec::new(), true));
+}
+
+#[test]
+fn a_lost_quorum_keeps_its_page_when_its_incident_is_merged_into_another() {
+    let mut stage = with_audiences();
+    for (incident, seq, state) in
+        [("q", 1, State::Firing), ("r", 1, State::Firing), ("q", 2, State::Resolved)]
+    {
+        stage.publish(&quorum(incident, seq, state));
+    }
+    assert_eq!(stage.at_pagerduty(), (vec!["metawatch.quorum.sys.default".to_owned()], false));
+}
+
+#[test]
+fn a_receiver_that_is_added_during_an_outage_gets_its_page() {
+    let (mut stage, open) = (Stage::new(&[ReceiverKind::Webhook]), event("a", 1, State::Firing));
+    stage.publish(&open);
+    stage.restart(&[ReceiverKind::Webhook; 2], 1);
+    (0..3).for_each(|_| stage.beat("alerting", &[&open], &[]));
+    assert_eq!([stage.keys_at(0), stage.keys_at(1)], [["a.1"]; 2]);
+}
+
+#[test]
+fn a_page_whose_end_was_missed_ends_although_its_alert_is_back_as_a_warning() {
+    let mut stage = with_audiences();
+    stage.publish(&event("a", 1, State::Firing));
+    let warning = AlertEvent { severity: Severity::Warning, ..event("a", 3, State::Firing) };
+    stage.publish(&warning);
+    stage.forward.heartbeat(&Heartbeat { calm: true, ..heartbeat(2, "alerting", &[&warning]) }, at(2));
+    stage.post(|_| OK);
+    assert_eq!(stage.at_pagerduty(), (Vec::new(), true));
+}
+
+#[test]
+fn pagerduty_gets_only_the_last_state_and_nothing_that_says_the_same_again() {
+    let mut stage = with_audiences();
+    for (seq, state) in [(1, State::Firing), (2, State::Resolved), (3, State::Firing)] {
+        stage.event("a", seq, state);
+    }
+    stage.post(|_| OK);
+    stage.publish(&event("a", 4, State::Firing));
+    stage.publish(&AlertEvent { summary: "it crashed".to_owned(), ..event("a", 5, State::Firing) });
+    assert_eq!(stage.keys_at(PAGER), ["a.3", "a.5"]);
+    assert_eq!(stage.keys_at(1).len(), 5, "a chat gets every event");
+}
+
+#[test]
+fn an_end_has_a_second_key_only_if_our_beginning_may_have_followed_it() {
+    for (first_seq, ended_at, repeats) in [(1, 30, 0), (5, 30, 0), (1, 10, 1)] {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        stage.run(2, &[], |_| OK);
+        let open = AlertEvent { timestamp: wall(2), ..event("a", first_seq, State::Firing) };
+        stage.raw(&json!(open));
+        stage.run(20, &[&open], |_| down());
+        stage.run(26, &[&open], |_| OK);
+        stage.restart(&[ReceiverKind::Webhook], 0);
+        stage.run(30, &[&open], |_| OK);
+        stage.posts.clear();
+        stage.raw(&json!(AlertEvent {
+            timestamp: wall(ended_at),
+            ..event("a", first_seq + 1, State::Resolved)
+        }));
+        stage.post(|_| OK);
+        let id = format!("a.{}", first_seq + 1);
+        assert_eq!(stage.keys(), [id.clone(), format!("{id}.{}", at(30).wall_ns() / 1_000_000)][..=repeats]);
+        for ((_, post), key) in stage.posts.iter().zip(stage.keys()) {
+            assert!(post.body.contains(&format!(r#""id":"{key}""#)), "{}", post.body);
+        }
+    }
+}
