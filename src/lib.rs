@@ -94,7 +94,9 @@
 //! - Every queue, buffer and loop has a limit. A full table gives up its least severe entry.
 //! - A side without a quorum pages once: its alerts about silent peers name the incident of the lost quorum
 //!   (`decide::alert::quorum`).
-//! - A receiver that drops repeated keys sees the end of every page that it saw begin (`tools::forward::keys`).
+//! - A receiver that drops repeated keys sees the end of every page that it saw begin (`tools::forward::accepted`).
+//! - While an outage lasts, a page about it is open, and every page ends. Sparing a page never comes first
+//!   ([`forward`]).
 //! - No single message hides what the next heartbeats show ([`event::incidents`]).
 //! - Names are for people, peer ids are keys ([`name`]).
 //! - Every message names the system that it is about, and receivers use that to tell systems apart

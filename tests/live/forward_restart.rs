@@ -37,10 +37,7 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
     let mock = Mock::default();
     mock.listen_on(&address).await;
     let forwarder = Forwarder::start(&cluster, &flags);
-    let mut sent = mock.sent(4).await;
-    // Another forwarder may have posted the end before this late beginning, so it comes again under a new id.
-    let (_, repeated) = sent.pop().unwrap();
-    assert!(repeated["state"] == "resolved" && repeated["id"] != sent[2].1["id"], "{repeated:#}");
+    let sent = mock.sent(3).await;
     let reported: Vec<(u64, &str)> = sent
         .iter()
         .map(|(_, body)| (body["seq"].as_u64().unwrap(), body["state"].as_str().unwrap()))
@@ -54,7 +51,7 @@ async fn a_receiver_that_is_away_gets_everything_in_order_although_the_forwarder
     forwarder.says("forwarding to webhook http").await;
     publish(&cluster, &event(3, "resolved")).await;
     publish(&cluster, &event(4, "firing")).await;
-    assert_eq!(mock.sent(5).await[4].1["seq"], 4);
+    assert_eq!(mock.sent(4).await[3].1["seq"], 4);
     assert!(!forwarder.log().contains("from before the restart"), "{}", forwarder.log());
     assert!(!std::fs::read_to_string(&state).unwrap().contains("s3cr3t"));
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&state).unwrap().permissions());

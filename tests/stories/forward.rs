@@ -39,7 +39,7 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
     for event in &events {
         publish(&cluster, event).await;
     }
-    // If the retries took so long that the beginning was accepted late, the end comes once more under a new id.
+    // If the beginning was accepted after its end had arrived, the end comes once more under a new id.
     let without_repeated_end = |mut sent: Vec<(String, Value)>| {
         sent.pop_if(|(_, last)| last["state"] == "resolved" && last["id"] != events[3]["id"]);
         sent

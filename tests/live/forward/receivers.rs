@@ -93,6 +93,8 @@ async fn every_vendor_takes_an_overdue_stop_with_its_impact_and_odd_names_stay_t
     for (before, event) in events.iter().enumerate() {
         publish(&cluster, event).await;
         slack.0.sent(before + 1).await;
+        // PagerDuty gets no warning, and of the events that wait only the last.
+        pagerduty.0.sent(before).await;
     }
     for (chat, _) in [&slack, &discord, &teams] {
         let sent: Vec<String> = chat.sent(4).await.iter().map(|(_, body)| body.to_string()).collect();
