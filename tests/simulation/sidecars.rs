@@ -14,6 +14,7 @@ mod leader;
 mod many;
 mod node;
 mod outages;
+mod paging;
 mod promises;
 mod published;
 mod reserves;

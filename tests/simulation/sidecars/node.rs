@@ -10,14 +10,14 @@ use metawatch::election::{PeerMessage, Role};
 use metawatch::epoch::{Epoch, EpochData, EpochInput, Plan};
 use metawatch::event::{Heartbeat, Monitor, PREFIX};
 use metawatch::outbox::Dispatched;
-use metawatch::pipeline::Settings;
+use metawatch::pipeline::{FollowUp, Settings};
 use metawatch::replicated_state::{ReplicatedState, StateVersion};
 use metawatch::rules::Rules;
 use metawatch::stamp::Stamp;
 use serde_json::value::RawValue;
 
+use super::START;
 use super::files::AuxStateFiles;
-use super::{INTERVAL, START};
 use crate::decide::impact::InventoryOptions;
 use crate::observe::inventory::InventoryRefresh;
 use crate::simulation::model::World;
@@ -32,6 +32,7 @@ pub(super) enum Pending {
     WriteAuxState(AuxState, Arc<RawValue>),
     RefreshAssets(Box<InventoryRefresh>),
     CheckHealth,
+    Ask(Box<FollowUp>),
     /// The subject and the payload of what a server announces.
     Announcement(String, String),
     Say(Box<PeerMessage>),
@@ -46,6 +47,7 @@ pub(super) enum Pending {
 #[derive(Clone, Copy)]
 pub(super) struct Way {
     pub(super) mode: Mode,
+    pub(super) interval: Duration,
     /// Whether alerts use the observing connection.
     pub(super) shared: bool,
     pub(super) flap_window: Duration,
@@ -103,7 +105,7 @@ impl Node {
         way: Way,
     ) -> Self {
         let life = AlertRules { flap_window: way.flap_window, ..AlertRules::default() };
-        let rules = Rules { interval: Duration::from_millis(INTERVAL as u64), ..Rules::default() };
+        let rules = Rules { interval: way.interval, ..Rules::default() };
         let monitor = Monitor { name: name.into(), version: "0".into(), instance: format!("{name}run{run}") };
         let settings = Settings { rules, life, monitor, prefix: PREFIX.into() };
         let Way { mode, shared, planned_grace, has_inventory, .. } = way;

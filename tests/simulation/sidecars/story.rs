@@ -15,7 +15,7 @@ use super::files::AuxStateFiles;
 use super::forwarders::{Forwarder, Message, Pagers};
 use super::node::{Node, Pending, Way, stamp};
 use super::stalls::Cut;
-use super::{SERVERS, TICK, promises};
+use super::{INTERVAL, SERVERS, TICK, promises};
 use crate::simulation::model::{Answers, Group, Said, World, server};
 use crate::support::Random;
 use crate::watcher::daemon::{Input, Output};
@@ -92,8 +92,15 @@ impl Story {
         group.leader = Some("s0".into());
         let (mode, shared) =
             [(Mode::Core, true), (Mode::Core, false), (Mode::JetStream, false)][seed as usize % 3];
-        let way =
-            way(Way { mode, shared, flap_window: Duration::ZERO, planned_grace: None, has_inventory: false });
+        let interval = Duration::from_millis(INTERVAL as u64);
+        let way = way(Way {
+            mode,
+            interval,
+            shared,
+            flap_window: Duration::ZERO,
+            planned_grace: None,
+            has_inventory: false,
+        });
         let nodes = (0..watchers)
             .map(|at| {
                 let skew = random.below(4_000) as i64 - 2_000;
@@ -333,7 +340,7 @@ impl Story {
             Effect::Log(line) => {
                 self.lines.push((who, line.text));
             }
-            Effect::Ask(_) => {}
+            Effect::Ask(follow_up) => self.later(who, after, Pending::Ask(Box::new(follow_up))),
         }
     }
 
@@ -347,6 +354,8 @@ impl Story {
                 let link = AlertLink { generation: current, up: true, max_payload: 1 << 20 };
                 Wake::Delivery(DeliveryReport::Link(link))
             }
+            // The servers of a `World` answer no further questions.
+            Pending::Ask(_) => return,
             Pending::Epoch(..) if node.stuck => return,
             Pending::Epoch(plan, opened) => {
                 let seen = self.cut.map(|cut| cut.seen_by(who, self.world.clone(), self.now));

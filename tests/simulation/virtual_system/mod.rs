@@ -17,12 +17,12 @@ mod judge;
 mod limits;
 mod outages;
 mod raft;
-mod replies;
+pub(super) mod replies;
 mod scenario;
 mod shrink;
-mod system;
+pub(super) mod system;
 mod timeline;
-mod trial;
+pub(super) mod trial;
 mod watcher;
 
 use std::collections::BTreeMap;

@@ -332,8 +332,13 @@ impl System {
         rafts.max_by_key(|raft| raft.config).map_or(0, |raft| raft.members)
     }
 
+    /// Returns the leader that a server names.
+    pub(crate) fn leader_of(&self, who: usize) -> Option<usize> {
+        self.servers[who].raft.leader
+    }
+
     /// Returns the real leader: the one that a majority hears.
-    pub(super) fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |who: &usize| {
             let raft = &self.servers[*who].raft;
             let follows =

@@ -85,7 +85,7 @@ impl Text {
 
 /// Writes the replies.
 #[derive(Default)]
-pub(super) struct Replies {
+pub(crate) struct Replies {
     /// The servers as they last answered. They are kept only if a scenario is written.
     pub(super) group: Option<Group>,
     /// The servers in the order of their names, as in a list of peers.
@@ -94,7 +94,7 @@ pub(super) struct Replies {
 
 impl Replies {
     /// Returns the current reply of a server to `JSZ`.
-    pub(super) fn jsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
+    pub(crate) fn jsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
         let rows = self.rows(system, who);
         let mut text = Text::of(system, who);
         if system.servers[who].jetstream {
@@ -131,7 +131,7 @@ impl Replies {
     }
 
     /// Returns the current reply of a server to `STATSZ`.
-    pub(super) fn statsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
+    pub(crate) fn statsz(&mut self, system: &mut System, who: usize) -> Vec<u8> {
         self.rows(system, who);
         let others = (0..system.servers.len()).filter(|other| *other != who);
         let received = &system.servers[who].received;
@@ -156,7 +156,7 @@ impl Replies {
 
     /// Returns the current reply of a server to `RAFTZ`, which exists from 2.11 on (and in the last versions
     /// of 2.10).
-    pub(super) fn raftz(&mut self, system: &mut System, who: usize) -> Option<Vec<u8>> {
+    pub(crate) fn raftz(&mut self, system: &mut System, who: usize) -> Option<Vec<u8>> {
         self.rows(system, who);
         let real = &system.servers[who];
         if real.minor < 11 || !real.jetstream || (real.write_failed && real.minor >= 14) {
@@ -189,7 +189,7 @@ impl Replies {
     }
 
     /// Returns the current reply of a server to `HEALTHZ` about its meta layer.
-    pub(super) fn healthz(system: &System, who: usize) -> Vec<u8> {
+    pub(crate) fn healthz(system: &System, who: usize) -> Vec<u8> {
         let real = &system.servers[who];
         let error = match real.minor {
             _ if !real.jetstream => Some("JetStream not enabled"),

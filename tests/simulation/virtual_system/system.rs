@@ -17,7 +17,7 @@ pub(super) type Ms = u64;
 /// The highest number of servers. Renamed servers count twice.
 pub(super) const SERVERS_MAX: usize = 10;
 /// The time between two steps of the servers.
-pub(super) const TICK: Ms = 100;
+pub(crate) const TICK: Ms = 100;
 
 /// A server sets the offline flag of another one after more than this time without its STATSZ, ...
 const SWEPT_AFTER: Ms = 150_000;
@@ -32,7 +32,7 @@ const SHUT_OUT: Ms = 300_000;
 
 /// The state of a server's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Process {
+pub(crate) enum Process {
     Runs,
     /// It keeps running for a while and answers nothing.
     LameDuck,
@@ -53,13 +53,13 @@ pub(super) struct Known {
 }
 
 /// One server.
-pub(super) struct Server {
-    pub(super) name: String,
+pub(crate) struct Server {
+    pub(crate) name: String,
     /// Its peer id.
-    pub(super) id: String,
+    pub(crate) id: String,
     pub(super) minor: u32,
-    pub(super) run: u32,
-    pub(super) process: Process,
+    pub(crate) run: u32,
+    pub(crate) process: Process,
     pub(super) jetstream: bool,
     /// Whether a write to its meta log has failed in this run.
     pub(super) write_failed: bool,
@@ -116,33 +116,38 @@ struct Reach {
 }
 
 /// An announcement of a server to all others.
-pub(super) struct Announced {
-    pub(super) from: usize,
-    pub(super) subject: String,
-    pub(super) payload: String,
+pub(crate) struct Announced {
+    pub(crate) from: usize,
+    pub(crate) subject: String,
+    pub(crate) payload: String,
     /// The same as a clause of a scenario.
     pub(super) clause: String,
 }
 
 /// The real state of everything.
-pub(super) struct System {
+pub(crate) struct System {
     pub(super) now: Ms,
-    pub(super) servers: Vec<Server>,
+    pub(crate) servers: Vec<Server>,
     links: [[Link; SERVERS_MAX]; SERVERS_MAX],
     reach: Reach,
     pub(super) random: Random,
-    pub(super) announced: Vec<Announced>,
+    pub(crate) announced: Vec<Announced>,
     /// Whether the meta layer is busy, so that healthy peers lag.
     pub(super) busy: bool,
 }
 
 impl System {
     pub(super) fn new(trial: &Trial) -> Self {
-        let mut random = Random::new(trial.seed);
-        let count = trial.versions.len();
+        Self { busy: trial.busy, ..Self::with_versions(trial.seed, &trial.versions) }
+    }
+
+    /// Returns a healthy system with one server for each of these minor versions.
+    pub(crate) fn with_versions(seed: u64, versions: &[u32]) -> Self {
+        let mut random = Random::new(seed);
+        let count = versions.len();
         let members = (1 << count) - 1;
         let mut servers: Vec<Server> = Vec::with_capacity(SERVERS_MAX);
-        for (at, minor) in trial.versions.iter().enumerate() {
+        for (at, minor) in versions.iter().enumerate() {
             let mut server = Server::new(format!("s{}", at + 1), *minor, members, &mut random);
             for known in &mut server.knows[..count] {
                 *known = Known { named: true, registered: true, ..Known::default() };
@@ -151,19 +156,19 @@ impl System {
         }
         let links = [[Link::default(); SERVERS_MAX]; SERVERS_MAX];
         let (reach, announced) = (Reach::default(), Vec::new());
-        let mut system = Self { now: 0, servers, links, reach, random, announced, busy: trial.busy };
+        let mut system = Self { now: 0, servers, links, reach, random, announced, busy: false };
         system.update_reach();
         system.elect(0);
         system
     }
 
     /// Whether the process answers and its JetStream can work.
-    pub(super) fn runs(&self, who: usize) -> bool {
+    pub(crate) fn runs(&self, who: usize) -> bool {
         self.reach.running & (1 << who) != 0
     }
 
     /// Whether it takes part in Raft, as far as that depends on the server itself.
-    pub(super) fn takes_part(&self, who: usize) -> bool {
+    pub(crate) fn takes_part(&self, who: usize) -> bool {
         self.runs(who) && self.servers[who].jetstream && !self.servers[who].has_stopped_raft()
     }
 
@@ -173,12 +178,12 @@ impl System {
     }
 
     /// Whether messages pass in both directions, if both run.
-    pub(super) fn is_open(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn is_open(&self, one: usize, other: usize) -> bool {
         self.reach.open[one] & (1 << other) != 0
     }
 
     /// Whether a server has a route to another one.
-    pub(super) fn holds_route(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn holds_route(&self, one: usize, other: usize) -> bool {
         self.reach.routes[one] & (1 << other) != 0
     }
 
@@ -221,7 +226,7 @@ impl System {
     }
 
     /// Advances the time by one step.
-    pub(super) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.now += TICK;
         if self.now >= self.reach.until {
             self.update_reach();
@@ -272,7 +277,7 @@ impl System {
     }
 
     /// Applies the beginning or the end of a happening.
-    pub(super) fn apply(&mut self, what: &What, change: Change) {
+    pub(crate) fn apply(&mut self, what: &What, change: Change) {
         let begins = change == Change::Begins;
         match *what {
             What::Stops(who) if begins => self.stop(who, "SHUTDOWN", Process::Gone),

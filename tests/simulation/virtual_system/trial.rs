@@ -11,7 +11,7 @@ pub(super) const BEGINS: Ms = 15_000;
 
 /// How a link between servers is blocked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Block {
+pub(crate) enum Block {
     /// The connections are closed.
     Closed,
     /// The connections exist, but transmit nothing.
@@ -22,14 +22,14 @@ pub(super) enum Block {
 
 /// Whether something begins or ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Begins,
     Ends,
 }
 
 /// What can happen. Servers are numbered from 0.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum What {
+pub(crate) enum What {
     Stops(usize),
     LameDuck(usize),
     Crashes(usize),

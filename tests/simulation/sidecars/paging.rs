@@ -1,0 +1,59 @@
+//! The three promises of the pager, judged at the receivers while faults overlap.
+//!
+//! Each host has a server of [`crate::simulation::virtual_system`], a real watcher and a real forwarder. All
+//! forwarders post to models of PagerDuty, an Alertmanager and a webhook. [`judge`] has the promises.
+//!
+//! `SEEDS=2500 cargo test --lib paging::random -- --nocapture` plays 10,000 outages, and prints the counts.
+
+mod cases;
+mod faults;
+mod forwarders;
+mod judge;
+mod network;
+mod receivers;
+mod servers;
+mod site;
+mod watchers;
+
+use crate::simulation::seeds;
+use crate::support::{Random, say};
+use judge::Counts;
+use site::Site;
+
+/// Later outages of a story meet what the earlier ones have left: flap windows, used keys and repeated ends.
+const OUTAGES_IN_A_STORY: usize = 4;
+/// At most this many broken promises are reported with their events and posts.
+const REPORTED_MAX: usize = 3;
+/// The seeds that have ever broken a promise.
+const FAILED_ONCE: [u64; 0] = [];
+
+/// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
+fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {
+    let mut random = Random::new(seed ^ 0x70a6e5);
+    let hosts = if random.one_in(6) { 5 } else { 3 };
+    let minor = [10, 11, 12, 14, 15, 15][random.below(6)];
+    let mut site = Site::new(seed, hosts, minor);
+    let mut plan = faults::Plan::new(random, hosts);
+    (0..OUTAGES_IN_A_STORY).try_for_each(|_| site.outage(&plan.next_outage(), counts))
+}
+
+fn keep_the_promises(seeds: impl Iterator<Item = u64>) {
+    let mut counts = Counts::default();
+    let mut reports: Vec<String> = seeds.filter_map(|seed| play(seed, &mut counts).err()).collect();
+    say(&counts.to_string());
+    for report in reports.iter_mut().skip(REPORTED_MAX) {
+        report.truncate(report.find('\n').unwrap_or(report.len()));
+    }
+    assert!(reports.is_empty(), "{}", reports.join("\n"));
+}
+
+#[test]
+fn random_overlapping_faults_lose_no_page_and_leave_none_open() {
+    keep_the_promises(seeds(1, 8));
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn seeds_that_once_broke_a_promise_keep_them_all() {
+    keep_the_promises(FAILED_ONCE.into_iter());
+}

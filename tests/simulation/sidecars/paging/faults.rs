@@ -1,0 +1,178 @@
+//! What can go wrong, and random outages in which two or three such faults overlap.
+
+use std::collections::BTreeSet;
+
+use super::receivers::Receiver;
+use crate::support::Random;
+
+/// Whether a program finds its state file when it starts again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StateFile {
+    Kept,
+    Lost,
+}
+
+/// Hosts are numbered from 0, so host 0 has the server s1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    ServerCrashes(usize),
+    ServerFreezes(usize),
+    /// The server and both programs can write nothing. The repair restarts the server.
+    DiskBreaks(usize),
+    HostFreezes(usize),
+    /// It loses power, so it closes no connection.
+    HostDies(usize, StateFile),
+    WatcherDies(usize, StateFile),
+    ForwarderDies(usize, StateFile),
+    /// All packets between two hosts are dropped.
+    Cut(usize, usize),
+    /// All packets between a host and the receivers are dropped.
+    CutFromReceivers(usize),
+    /// It refuses all connections.
+    ReceiverIsDown(Receiver),
+    /// All its packets are dropped.
+    ReceiverIsUnreachable(Receiver),
+    /// It fails the next post of each forwarder: with this status, or by closing the connection.
+    ReceiverRefusesOnce(Receiver, Option<u16>),
+    /// It is down, and has no alerts afterwards.
+    AlertmanagerRestarts,
+}
+
+/// A fault with its time, in milliseconds since the beginning of the outage.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TimedFault {
+    pub(super) fault: Fault,
+    pub(super) from: i64,
+    pub(super) to: i64,
+}
+
+impl Fault {
+    pub(super) fn during(self, from: i64, to: i64) -> TimedFault {
+        TimedFault { fault: self, from, to }
+    }
+}
+
+/// Returns the cuts between a host and all others.
+pub(super) fn isolate(host: usize, hosts: usize) -> impl Iterator<Item = Fault> {
+    (0..hosts).filter(move |other| *other != host).map(move |other| Fault::Cut(host, other))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Program {
+    Server,
+    Watcher,
+    Forwarder,
+}
+
+/// Draws the outages of one story.
+pub(super) struct Plan {
+    random: Random,
+    /// How often each server has restarted. A third time would be a crash loop, which pages for minutes.
+    restarts: Vec<u32>,
+    /// The programs that have a fault in this outage, with their hosts. The end of a second would end the first.
+    taken: BTreeSet<(usize, Program)>,
+}
+
+impl Plan {
+    pub(super) fn new(random: Random, hosts: usize) -> Self {
+        Self { random, restarts: vec![0; hosts], taken: BTreeSet::new() }
+    }
+
+    /// The first fault hits a server or its network, and the others begin while it lasts.
+    pub(super) fn next_outage(&mut self) -> Vec<TimedFault> {
+        self.taken.clear();
+        let (mut faults, lasts) = (Vec::new(), self.between(8_000, 50_000));
+        let start = self.between(0, 2_000);
+        for number in 0..2 + self.random.below(2) {
+            let (mut from, mut to) = (start, start + lasts);
+            if number > 0 {
+                from += if self.random.one_in(3) { 0 } else { self.between(0, lasts) };
+                to = from + self.between(1_000, 40_000);
+            }
+            let before = faults.len();
+            while faults.len() == before {
+                let hits_a_server = number == 0 || self.random.one_in(3);
+                faults.extend(if hits_a_server {
+                    self.of_a_server(from, to)
+                } else {
+                    self.of_paging(from, to)
+                });
+            }
+        }
+        faults
+    }
+
+    fn between(&mut self, least: i64, most: i64) -> i64 {
+        least + self.random.below((most - least) as usize / 100) as i64 * 100
+    }
+
+    fn host(&mut self) -> usize {
+        self.random.below(self.restarts.len())
+    }
+
+    fn state_file(&mut self) -> StateFile {
+        if self.random.one_in(2) { StateFile::Kept } else { StateFile::Lost }
+    }
+
+    /// Returns whether these programs had no fault yet.
+    fn take(&mut self, host: usize, programs: &[Program]) -> bool {
+        let are_free = programs.iter().all(|program| !self.taken.contains(&(host, *program)));
+        self.taken.extend(programs.iter().filter(|_| are_free).map(|program| (host, *program)));
+        are_free
+    }
+
+    /// Returns nothing if the drawn fault is not possible now.
+    fn of_a_server(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
+        let (host, all) = (self.host(), [Program::Server, Program::Watcher, Program::Forwarder]);
+        let (fault, programs, restarts) = match self.random.below(10) {
+            0 | 1 => (Fault::ServerCrashes(host), &all[..1], 1),
+            2 => (Fault::ServerFreezes(host), &all[..1], 0),
+            3 => (Fault::DiskBreaks(host), &all[..1], 1),
+            4 => (Fault::HostFreezes(host), &all[..], 0),
+            5 | 6 => (Fault::HostDies(host, self.state_file()), &all[..], 1),
+            _ => return self.cut(host, from, to),
+        };
+        if self.restarts[host] + restarts > 2 || !self.take(host, programs) {
+            return Vec::new();
+        }
+        self.restarts[host] += restarts;
+        vec![fault.during(from, to)]
+    }
+
+    /// Cuts a host off, once or several times. TCP may resume each connection at another time after the heal.
+    fn cut(&mut self, host: usize, mut from: i64, mut to: i64) -> Vec<TimedFault> {
+        let (mut faults, hosts) = (Vec::new(), self.restarts.len());
+        let (is_uneven, loses_receivers) = (self.random.one_in(2), self.random.one_in(2));
+        for _ in 0..[1, 1, 2, 3][self.random.below(4)] {
+            faults.extend(loses_receivers.then(|| Fault::CutFromReceivers(host).during(from, to)));
+            let mut healed = to;
+            for cut in isolate(host, hosts) {
+                let end = to + if is_uneven { self.between(0, 12_000) } else { 0 };
+                faults.push(cut.during(from, end));
+                healed = healed.max(end);
+            }
+            from = healed + self.between(1_000, 10_000);
+            to = from + self.between(5_000, 25_000);
+        }
+        faults
+    }
+
+    /// Draws a fault of a watcher, a forwarder or a receiver. Returns nothing if it is not possible now.
+    fn of_paging(&mut self, from: i64, to: i64) -> Vec<TimedFault> {
+        let (host, receiver) = (self.host(), Receiver::ALL[self.random.below(Receiver::ALL.len())]);
+        let fault = match self.random.below(9) {
+            0 | 1 => {
+                self.take(host, &[Program::Watcher]).then(|| Fault::WatcherDies(host, self.state_file()))
+            }
+            2 | 3 => {
+                self.take(host, &[Program::Forwarder]).then(|| Fault::ForwarderDies(host, self.state_file()))
+            }
+            4 => Some(Fault::CutFromReceivers(host)),
+            5 => Some(Fault::ReceiverIsDown(receiver)),
+            6 => Some(Fault::ReceiverIsUnreachable(receiver)),
+            7 => Some(Fault::ReceiverRefusesOnce(receiver, self.random.one_in(2).then_some(503))),
+            _ => Some(Fault::AlertmanagerRestarts),
+        };
+        fault.into_iter().map(|fault| fault.during(from, to)).collect()
+    }
+}

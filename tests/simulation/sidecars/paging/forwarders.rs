@@ -1,0 +1,211 @@
+//! Drives the real core of each forwarder as `shell::forward` does.
+
+use std::time::Duration;
+
+use metawatch::stamp::Stamp;
+
+use super::super::node::stamp;
+use super::faults::Fault;
+use super::network::{Connection, HostView, LinkChange, Message};
+use super::receivers::{Receiver, Request};
+use super::site::Site;
+use crate::tools::forward::answer::Answer;
+use crate::tools::forward::{Forward, ForwardRules, LinkState, SendMode};
+
+/// The shortest time between two writes of the state file.
+const SAVES_EVERY: i64 = 1_000;
+/// After this long without a heartbeat, a forwarder has found a server that has some, if there is one.
+const MOVES_AFTER: i64 = 7_000;
+/// When TCP sends the packet that opens a connection.
+const SYN_SENT_AFTER: [i64; 4] = [0, 1_000, 3_000, 7_000];
+const CONNECT_MAX: i64 = 9_000;
+
+#[derive(Default)]
+pub(super) struct Forwarder {
+    pub(super) process: Option<ForwarderProcess>,
+    pub(super) state_file: Option<String>,
+}
+
+pub(super) struct ForwarderProcess {
+    forward: Forward,
+    pub(super) connection: Connection,
+    heard_at: i64,
+    wake_at: Option<Stamp>,
+    /// The revision in the state file, and when it was written.
+    saved: (u64, i64),
+    posts: Vec<OpenPost>,
+}
+
+struct OpenPost {
+    request: Request,
+    began: i64,
+    is_probe: bool,
+}
+
+impl Site {
+    pub(super) fn start_forwarder(&mut self, host: usize) {
+        let now = self.stamp(host);
+        let receivers = Receiver::ALL.map(|receiver| (receiver.kind(), format!("{receiver:?}")));
+        let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(3_600) };
+        let mut forward = Forward::new(receivers.into(), rules, now);
+        for (number, receiver) in Receiver::ALL.into_iter().enumerate() {
+            forward.identify(number, &format!("{receiver:?}"));
+            forward.set_audience(number, receiver.audience());
+        }
+        if let Some(saved) = &self.forwarders[host].state_file {
+            forward.restore(serde_json::from_str(saved).unwrap(), now);
+            forward.await_history(now);
+        }
+        forward.set_link(LinkState::NotAdmitted, now);
+        self.forwarders[host].process = Some(ForwarderProcess {
+            forward,
+            connection: Connection::default(),
+            heard_at: self.story.now,
+            wake_at: Some(now),
+            saved: (0, 0),
+            posts: Vec::new(),
+        });
+    }
+
+    pub(super) fn forwarder_runs(&self, host: usize) -> bool {
+        self.forwarders[host].process.is_some() && !self.faults.contains(&Fault::HostFreezes(host))
+    }
+
+    pub(super) fn run_forwarder(&mut self, host: usize) {
+        if !self.forwarder_runs(host) {
+            return;
+        }
+        let (mut process, now) = (self.forwarders[host].process.take().unwrap(), self.stamp(host));
+        let has_news = self.send_posts(host, &mut process) | self.feed(host, &mut process);
+        let ForwarderProcess { forward, wake_at, saved, posts, .. } = &mut process;
+        if has_news || wake_at.is_some_and(|at| now.has_reached(at)) {
+            if forward.next_wake(now).is_some_and(|at| now.has_reached(at)) {
+                forward.wake(now);
+            }
+            while let Some(post) = forward.next(now) {
+                let mode = forward.send_mode(post.receiver);
+                let request = Request { host, is_over: mode == SendMode::AlreadyOver, post };
+                posts.push(OpenPost {
+                    request,
+                    began: self.story.now + super::site::TICK,
+                    is_probe: mode == SendMode::Probe,
+                });
+            }
+            *wake_at = forward.next_wake(now);
+        }
+        let is_due = forward.revision() != saved.0 && self.story.now >= saved.1 + SAVES_EVERY;
+        if is_due && !self.faults.contains(&Fault::DiskBreaks(host)) {
+            *saved = (forward.revision(), self.story.now);
+            self.forwarders[host].state_file = Some(serde_json::to_string(&forward.save()).unwrap());
+        }
+        self.forwarders[host].process = Some(process);
+    }
+
+    /// Returns whether a post has ended.
+    fn send_posts(&mut self, host: usize, process: &mut ForwarderProcess) -> bool {
+        let (now, before) = (self.stamp(host), process.posts.len());
+        process.posts.retain(|open| {
+            let Some(answer) = self.answer(open) else { return true };
+            let number = open.request.post.receiver;
+            process.forward.done(number, &answer, now);
+            if let Answer::Status { .. } = answer {
+                // The header `Date` has whole seconds.
+                let clock_ns = stamp(self.story.now, 0).wall_ns();
+                process.forward.set_clock(number, clock_ns - clock_ns % 1_000_000_000, now);
+            }
+            false
+        });
+        process.posts.len() < before
+    }
+
+    /// Returns `None` while the post is on its way.
+    fn answer(&mut self, OpenPost { request, began, is_probe }: &OpenPost) -> Option<Answer> {
+        let (host, receiver, waited) = (request.host, request.receiver(), self.story.now - began);
+        let failed = |why: &str| Answer::None(why.to_owned());
+        let answer = if waited >= CONNECT_MAX {
+            failed("timed out")
+        } else if !SYN_SENT_AFTER.contains(&waited) || self.drops_packets(host, receiver) {
+            return None;
+        } else if self.is_down(receiver) {
+            failed("connection refused")
+        } else if *is_probe {
+            failed("closed, because it is no post")
+        } else if let Some(status) = self.refusals.remove(&(host, receiver)) {
+            self.judge.forwarder_is_refused(host, receiver);
+            status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
+        } else {
+            let changes = self.receivers.take(request, self.story.now);
+            changes
+                .into_iter()
+                .for_each(|it| self.note(format!("forwarder {} to {receiver:?}: {it}", host + 1)));
+            return Some(Answer::Status { code: 200, retry_after: None });
+        };
+        self.note(format!("forwarder {} to {receiver:?}: {}", host + 1, answer.in_words().0));
+        Some(answer)
+    }
+
+    /// Passes on what the connection delivers. Returns whether there was anything.
+    fn feed(&self, host: usize, process: &mut ForwarderProcess) -> bool {
+        let (view, now) = (self.view(host), self.stamp(host));
+        let is_deaf = self.story.now >= process.heard_at + MOVES_AFTER;
+        let better = is_deaf.then(|| self.server_with_heartbeats(&view, &process.connection)).flatten();
+        let change = process.connection.tend(&view, better, self.story.now);
+        match change {
+            Some(LinkChange::Lost) => process.forward.set_link(LinkState::Lost, now),
+            Some(LinkChange::Made) => {
+                process.forward.set_link(LinkState::Up, now);
+                self.ask_history(host, process);
+            }
+            None => {}
+        }
+        let mut parcels = process.connection.receive(&view);
+        // The shell reads all alerts that wait before any heartbeat.
+        parcels.sort_by_key(|parcel| matches!(*parcel.message, Message::Heartbeat(_)));
+        for parcel in &parcels {
+            match &*parcel.message {
+                Message::Event(event, payload) => drop(process.forward.event(event, payload, now)),
+                Message::Heartbeat(heartbeat) => {
+                    process.heard_at = self.story.now;
+                    let is_behind = process.forward.is_behind(heartbeat, now);
+                    process.forward.heartbeat(heartbeat, now);
+                    if is_behind {
+                        self.ask_history(host, process);
+                    }
+                }
+                Message::Peer(_) | Message::Announcement(..) => {}
+            }
+        }
+        change.is_some() || !parcels.is_empty()
+    }
+
+    /// Whether a message passes between a server and a watcher.
+    fn links_to_watcher(&self, server: usize, watcher: usize) -> bool {
+        self.story.nodes[watcher].moves()
+            && self.server_of_watcher(watcher).is_some_and(|own| self.servers.answers(server, own))
+    }
+
+    /// Returns another server that hears an active watcher, if that of the connection does not.
+    fn server_with_heartbeats(&self, view: &HostView<'_>, connection: &Connection) -> Option<usize> {
+        let active = self.story.active();
+        let has_some = |server: &usize| active.iter().any(|watcher| self.links_to_watcher(*server, *watcher));
+        view.reachable().find(has_some).filter(|_| !connection.working(view).as_ref().is_some_and(has_some))
+    }
+
+    /// Any watcher that answers requests may get this one.
+    fn ask_history(&self, host: usize, process: &mut ForwarderProcess) {
+        let (query, now) = (process.forward.query(self.stamp(host)), self.stamp(host));
+        let Some(own) = process.connection.working(&self.view(host)) else { return };
+        let answers = |watcher: &usize| {
+            self.links_to_watcher(own, *watcher)
+                && self.story.nodes[*watcher].daemon.answers_requests(self.stamp(*watcher))
+        };
+        // A server prefers a member of a queue group that is connected to itself.
+        let nearest =
+            self.servers.all().filter(answers).min_by_key(|it| self.server_of_watcher(*it) != Some(own));
+        let history =
+            nearest.map(|it| self.story.nodes[it].daemon.history(&query, usize::MAX, self.stamp(it)));
+        if let Some(history) = history {
+            process.forward.catch_up(&history.unwrap(), now);
+        }
+    }
+}

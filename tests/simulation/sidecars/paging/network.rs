@@ -1,0 +1,154 @@
+//! The connections of watchers and forwarders to their servers, and the messages that pass through them.
+//!
+//! A route that stalls holds its messages and delivers them later. One that closes loses them.
+
+use std::rc::Rc;
+
+use metawatch::election::{Audience, PeerMessage};
+use metawatch::event::{AlertEvent, Heartbeat};
+
+use super::faults::Fault;
+use super::servers::Servers;
+use super::site::Site;
+use crate::simulation::virtual_system::system::Process;
+
+/// A client gives up a server that has answered no ping for this long.
+const PINGS_FAIL: i64 = 5_000;
+/// The time from the loss of a connection to the next one.
+const DIALS_AFTER: i64 = 200;
+
+pub(super) enum Message {
+    /// An event, with its payload.
+    Event(Box<AlertEvent>, String),
+    Heartbeat(Box<Heartbeat>),
+    Peer(Box<PeerMessage>),
+    /// The subject and the payload of what a server announces.
+    Announcement(String, String),
+}
+
+/// A message on its way to one client.
+pub(super) struct Parcel {
+    /// The server on which it was published.
+    via: usize,
+    pub(super) message: Rc<Message>,
+}
+
+#[derive(Default)]
+pub(super) struct Connection {
+    pub(super) server: Option<usize>,
+    /// The run of that server.
+    run: u32,
+    /// When the server last answered, or when the connection was lost.
+    answered_at: i64,
+    /// The server to try first.
+    preferred: Option<usize>,
+    inbox: Vec<Parcel>,
+}
+
+/// A change of a connection.
+pub(super) enum LinkChange {
+    Lost,
+    Made,
+}
+
+/// The network as the programs of one host see it.
+pub(super) struct HostView<'a> {
+    pub(super) host: usize,
+    pub(super) servers: &'a Servers,
+    pub(super) faults: &'a [Fault],
+}
+
+impl HostView<'_> {
+    fn is_cut_from(&self, other: usize) -> bool {
+        self.faults.contains(&Fault::Cut(self.host, other))
+            || self.faults.contains(&Fault::Cut(other, self.host))
+    }
+
+    pub(super) fn reaches(&self, server: usize) -> bool {
+        self.servers.system.runs(server) && !self.is_cut_from(server)
+    }
+
+    /// Returns the servers that it reaches, its own first.
+    pub(super) fn reachable(&self) -> impl Iterator<Item = usize> {
+        let count = self.servers.all().len();
+        self.servers.all().map(move |step| (self.host + step) % count).filter(|server| self.reaches(*server))
+    }
+}
+
+impl Connection {
+    /// Returns the server, if messages pass now.
+    pub(super) fn working(&self, view: &HostView<'_>) -> Option<usize> {
+        self.server
+            .filter(|server| view.reaches(*server) && view.servers.system.servers[*server].run == self.run)
+    }
+
+    /// Notices a server that has closed the connection or fails its pings, and dials again. A client that wants to be
+    /// at a `better` server leaves its own.
+    pub(super) fn tend(
+        &mut self,
+        view: &HostView<'_>,
+        better: Option<usize>,
+        now: i64,
+    ) -> Option<LinkChange> {
+        let Some(server) = self.server else {
+            let preferred = self.preferred.filter(|server| view.reaches(*server));
+            let server = preferred.or_else(|| view.reachable().next());
+            let server = server.filter(|_| now >= self.answered_at + DIALS_AFTER)?;
+            let run = view.servers.system.servers[server].run;
+            *self = Self { server: Some(server), run, answered_at: now, ..Self::default() };
+            return Some(LinkChange::Made);
+        };
+        if self.working(view).is_some() {
+            self.answered_at = now;
+        }
+        let real = &view.servers.system.servers[server];
+        let is_closed = (real.process == Process::Gone || real.run != self.run) && !view.is_cut_from(server);
+        if !is_closed && better.is_none() && now < self.answered_at + PINGS_FAIL {
+            return None;
+        }
+        *self = Self { answered_at: now, preferred: better, ..Self::default() };
+        Some(LinkChange::Lost)
+    }
+
+    /// Returns the messages that arrive now.
+    pub(super) fn receive(&mut self, view: &HostView<'_>) -> Vec<Parcel> {
+        let (Some(own), system) = (self.working(view), &view.servers.system) else { return Vec::new() };
+        let arrived = self.inbox.extract_if(.., |parcel| view.servers.answers(own, parcel.via)).collect();
+        self.inbox.retain(|parcel| system.holds_route(own, parcel.via));
+        arrived
+    }
+
+    fn offer(&mut self, servers: &Servers, via: usize, message: &Rc<Message>) {
+        if self.server.is_some_and(|own| servers.system.holds_route(via, own)) {
+            self.inbox.push(Parcel { via, message: message.clone() });
+        }
+    }
+}
+
+impl Site {
+    /// Publishes a message on a server. `from` is the host of the sender.
+    pub(super) fn publish(&mut self, from: usize, via: usize, message: Message) {
+        let message = Rc::new(message);
+        for (host, (watcher, forwarder)) in self.watchers.iter_mut().zip(&mut self.forwarders).enumerate() {
+            let (to_watcher, to_forwarder) = match &*message {
+                Message::Event(..) => (false, true),
+                Message::Heartbeat(_) => (true, true),
+                Message::Peer(it) => (
+                    it.audience == Audience::All || self.story.nodes[host].subscribes_to_all || host == from,
+                    false,
+                ),
+                Message::Announcement(..) => (true, false),
+            };
+            if to_watcher {
+                watcher.connection.offer(&self.servers, via, &message);
+            }
+            if let Some(forwarder) = forwarder.process.as_mut().filter(|_| to_forwarder) {
+                forwarder.connection.offer(&self.servers, via, &message);
+                let view = HostView { host, servers: &self.servers, faults: &self.faults };
+                if forwarder.connection.working(&view).is_some_and(|own| self.servers.answers(via, own)) {
+                    self.judge.forwarder_hears(host, &message, self.story.now);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Models of the receivers. Each reads the bodies that the real one would get, and knows which pages are open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use metawatch::stamp::parse_wall_ns;
+use serde_json::Value;
+
+use super::super::node::stamp;
+use crate::tools::forward::message::Message;
+use crate::tools::forward::{Post, ReceiverAudience, ReceiverKind};
+
+pub(super) const QUIET: &str = "MetawatchQuiet";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Receiver {
+    PagerDuty,
+    Alertmanager,
+    /// It drops a post whose `Idempotency-Key` it knows.
+    Webhook,
+}
+
+impl Receiver {
+    pub(super) const ALL: [Self; 3] = [Self::PagerDuty, Self::Alertmanager, Self::Webhook];
+
+    pub(super) fn kind(self) -> ReceiverKind {
+        match self {
+            Self::Alertmanager => ReceiverKind::Alertmanager,
+            Self::PagerDuty | Self::Webhook => ReceiverKind::Webhook,
+        }
+    }
+
+    pub(super) fn audience(self) -> ReceiverAudience {
+        match self {
+            Self::PagerDuty => ReceiverAudience::Pager,
+            Self::Alertmanager | Self::Webhook => ReceiverAudience::Program,
+        }
+    }
+}
+
+/// A post of the forwarder on one host.
+pub(super) struct Request {
+    pub(super) host: usize,
+    pub(super) post: Post,
+    pub(super) is_over: bool,
+}
+
+impl Request {
+    pub(super) fn receiver(&self) -> Receiver {
+        Receiver::ALL[self.post.receiver]
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) check: String,
+    /// The name of its peer. Without one, it is empty or the name of the group.
+    pub(super) peer: String,
+    pub(super) summary: String,
+    /// When an Alertmanager ends it by itself, in nanoseconds since 1970.
+    ends_ns: i64,
+    /// The hosts that have posted it, and have not lost their state since.
+    pub(super) known_to: BTreeSet<usize>,
+}
+
+impl Page {
+    fn new(check: &Value, peer: &Value, summary: &Value) -> Self {
+        let [check, peer, summary] = [check, peer, summary].map(|it| text(it).to_owned());
+        Self { check, peer, summary, ends_ns: i64::MAX, known_to: BTreeSet::new() }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Receivers {
+    /// By receiver, and by what identifies a page there.
+    pub(super) open: BTreeMap<(Receiver, String), Page>,
+    /// How many pages each has opened.
+    pub(super) opened: BTreeMap<Receiver, usize>,
+    webhook_keys: BTreeSet<String>,
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Receivers {
+    /// Takes a post, and returns lines about what it has done.
+    pub(super) fn take(&mut self, request: &Request, now: i64) -> Vec<String> {
+        let Request { post, is_over, .. } = request;
+        match request.receiver() {
+            Receiver::PagerDuty => {
+                let body = Message::new(&post.body, *is_over).for_pagerduty("key");
+                self.take_at_pagerduty(request, &serde_json::from_str(&body).unwrap()).into_iter().collect()
+            }
+            Receiver::Alertmanager => {
+                let alerts: Vec<Value> = serde_json::from_str(&post.body).unwrap();
+                alerts.iter().filter_map(|alert| self.take_at_alertmanager(request, alert, now)).collect()
+            }
+            Receiver::Webhook => {
+                let done = self.take_at_webhook(request, &serde_json::from_str(&post.body).unwrap());
+                done.map(|done| format!("{done} by {}", post.key.as_ref().unwrap())).into_iter().collect()
+            }
+        }
+    }
+
+    fn take_at_pagerduty(&mut self, request: &Request, body: &Value) -> Option<String> {
+        let (key, payload) = (text(&body["dedup_key"]), &body["payload"]);
+        match text(&body["event_action"]) {
+            "trigger" => {
+                self.fire(request, key, Page::new(&payload["class"], &payload["source"], &payload["summary"]))
+            }
+            "resolve" => self.end(request, key),
+            other => panic!("PagerDuty knows no action {other}"),
+        }
+    }
+
+    /// Only alerts that match the shipped route page.
+    fn take_at_alertmanager(&mut self, request: &Request, alert: &Value, now: i64) -> Option<String> {
+        let labels = &alert["labels"];
+        let name = text(&labels["alertname"]);
+        let is_ours = ["META_", "SERVER_", "METAWATCH_", "Metawatch"].iter().any(|it| name.starts_with(it));
+        if !is_ours || labels["severity"] != "critical" || !text(&labels["quorum_incident"]).is_empty() {
+            return None;
+        }
+        let (key, ends_ns) = (labels.to_string(), parse_wall_ns(text(&alert["endsAt"])).unwrap());
+        if ends_ns <= stamp(now, 0).wall_ns() {
+            return self.end(request, &key);
+        }
+        let page = Page::new(&labels["alertname"], &labels["peer"], &alert["annotations"]["summary"]);
+        self.fire(request, &key, Page { ends_ns, ..page })
+    }
+
+    /// Does what the manual asks of a webhook.
+    fn take_at_webhook(&mut self, request: &Request, body: &Value) -> Option<String> {
+        let is_quiet = body["type"] == "io.metawatch.forward.v1.quiet";
+        let key = if is_quiet {
+            format!("quiet.{}", text(&body["system"]))
+        } else {
+            text(&body["incident"]).to_owned()
+        };
+        if !self.webhook_keys.insert(request.post.key.clone().unwrap()) {
+            if let Some(page) = self.open.get_mut(&(Receiver::Webhook, key)) {
+                page.known_to.insert(request.host);
+            }
+            return None;
+        }
+        if body["state"] == "resolved" {
+            return self.end(request, &key);
+        }
+        if body["severity"] != "critical" || request.is_over || !body["quorum_incident"].is_null() {
+            return None;
+        }
+        let check = if is_quiet { &Value::from(QUIET) } else { &body["check"] };
+        let peer = body["peer"].get("name").unwrap_or(&body["name"]);
+        self.fire(request, &key, Page::new(check, peer, &body["summary"]))
+    }
+
+    /// Returns a line if the page is new.
+    fn fire(&mut self, request: &Request, key: &str, mut page: Page) -> Option<String> {
+        let receiver = request.receiver();
+        if let Some(open) = self.open.get_mut(&(receiver, key.to_owned())) {
+            open.ends_ns = open.ends_ns.max(page.ends_ns);
+            open.known_to.insert(request.host);
+            return None;
+        }
+        let line = format!("OPENS {key} ({})", page.summary);
+        page.known_to.insert(request.host);
+        self.open.insert((receiver, key.to_owned()), page);
+        *self.opened.entry(receiver).or_default() += 1;
+        Some(line)
+    }
+
+    /// Returns a line if the page was open.
+    fn end(&mut self, request: &Request, key: &str) -> Option<String> {
+        self.open.remove(&(request.receiver(), key.to_owned())).map(|_| format!("ENDS {key}"))
+    }
+
+    /// Ends the alerts whose `endsAt` has passed, and returns their labels.
+    pub(super) fn expire(&mut self, now: i64) -> Vec<String> {
+        let now_ns = stamp(now, 0).wall_ns();
+        let mut expired = Vec::new();
+        self.open.retain(|(_, key), page| {
+            expired.extend((page.ends_ns <= now_ns).then(|| key.clone()));
+            page.ends_ns > now_ns
+        });
+        expired
+    }
+
+    /// An Alertmanager keeps its alerts in memory. Its log of notifications survives, so they do not page again.
+    pub(super) fn restart_alertmanager(&mut self) {
+        let before = self.open.len();
+        self.open.retain(|(receiver, _), _| *receiver != Receiver::Alertmanager);
+        let opened = self.opened.entry(Receiver::Alertmanager).or_default();
+        *opened = opened.saturating_sub(before - self.open.len());
+    }
+
+    pub(super) fn forget_host(&mut self, host: usize) {
+        self.open.values_mut().for_each(|page| page.known_to.retain(|known| *known != host));
+    }
+}
+
+#[test]
+fn the_model_of_an_alertmanager_has_the_matchers_of_the_shipped_route() {
+    let route = include_str!("../../../../examples/deploy/alertmanager.yml");
+    let matchers = r#"['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"', 'quorum_incident=""']"#;
+    assert!(route.contains(matchers));
+}

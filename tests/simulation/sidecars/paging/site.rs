@@ -1,0 +1,242 @@
+//! The hosts, the receivers and the judge, and the course of one outage.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use metawatch::daemon::Mode;
+use metawatch::stamp::Stamp;
+
+use super::super::node::{Way, stamp};
+use super::super::story::Story;
+use super::faults::{Fault, StateFile, TimedFault};
+use super::forwarders::Forwarder;
+use super::judge::{Counts, ENDS_WITHIN, Judge};
+use super::network::{HostView, Message};
+use super::receivers::{Receiver, Receivers};
+use super::servers::Servers;
+use super::watchers::Watcher;
+use crate::simulation::virtual_system::system;
+use crate::simulation::virtual_system::trial::{Block, Change, What};
+
+/// One step of the simulated time, in milliseconds.
+pub(super) const TICK: i64 = system::TICK as i64;
+/// The watchers have elected one of them and listed the streams after this long.
+const WARM_UP: i64 = 8_000;
+/// An outage is over when all is well and no page has been open for this long. A page that comes even later falls
+/// into the next outage.
+const SETTLED_AFTER: i64 = 12_000;
+
+pub(super) struct Site {
+    /// The watchers with their files, and the time.
+    pub(super) story: Story,
+    pub(super) servers: Servers,
+    pub(super) watchers: Vec<Watcher>,
+    pub(super) forwarders: Vec<Forwarder>,
+    pub(super) receivers: Receivers,
+    /// The faults that last now.
+    pub(super) faults: Vec<Fault>,
+    /// How a receiver fails the next post from a host.
+    pub(super) refusals: BTreeMap<(usize, Receiver), Option<u16>>,
+    pub(super) judge: Judge,
+    /// The faults, the events and the posts.
+    log: Vec<String>,
+}
+
+impl Site {
+    /// Returns a calm system with servers of this minor version.
+    pub(super) fn new(seed: u64, hosts: usize, minor: u32) -> Self {
+        let (interval, flap_window) = (Duration::from_secs(2), Duration::from_secs(120));
+        let way = |usual| Way {
+            mode: Mode::Core,
+            shared: true,
+            interval,
+            flap_window,
+            has_inventory: true,
+            ..usual
+        };
+        let mut story = Story::with_way(seed, hosts, way);
+        story.rough = false;
+        story.nodes.iter_mut().for_each(|node| node.running = false);
+        let mut site = Self {
+            story,
+            servers: Servers::new(seed, hosts, minor),
+            watchers: (0..hosts).map(|_| Watcher::starting()).collect(),
+            forwarders: (0..hosts).map(|_| Forwarder::default()).collect(),
+            receivers: Receivers::default(),
+            faults: Vec::new(),
+            refusals: BTreeMap::new(),
+            judge: Judge::default(),
+            log: vec![format!("{hosts} hosts with nats-server 2.{minor}")],
+        };
+        (0..hosts).for_each(|host| site.start_forwarder(host));
+        (0..WARM_UP / TICK).for_each(|_| site.tick());
+        assert!(site.receivers.opened.is_empty(), "{}", site.report("a healthy system pages"));
+        site
+    }
+
+    /// Returns the time by the clock of a host.
+    pub(super) fn stamp(&self, host: usize) -> Stamp {
+        stamp(self.story.now, self.story.nodes[host].skew)
+    }
+
+    pub(super) fn view(&self, host: usize) -> HostView<'_> {
+        HostView { host, servers: &self.servers, faults: &self.faults }
+    }
+
+    pub(super) fn drops_packets(&self, host: usize, receiver: Receiver) -> bool {
+        self.faults.contains(&Fault::CutFromReceivers(host))
+            || self.faults.contains(&Fault::ReceiverIsUnreachable(receiver))
+    }
+
+    pub(super) fn is_down(&self, receiver: Receiver) -> bool {
+        self.faults.contains(&Fault::ReceiverIsDown(receiver))
+            || (receiver == Receiver::Alertmanager && self.faults.contains(&Fault::AlertmanagerRestarts))
+    }
+
+    pub(super) fn note(&mut self, line: String) {
+        self.log.push(format!("{:>7} ms {line}", self.story.now));
+    }
+
+    fn report(&self, broken: &str) -> String {
+        let Story { seed, now, .. } = self.story;
+        format!("seed {seed}, {now} ms: {broken}\n{}\n{}\n", self.log.join("\n"), self.story.roles())
+    }
+
+    /// Plays these faults, and goes on until their pages have ended. Returns the report of a broken promise.
+    pub(super) fn outage(&mut self, faults: &[TimedFault], counts: &mut Counts) -> Result<(), String> {
+        counts.outages += 1;
+        (self.judge.justified, self.receivers.opened) = (0, BTreeMap::new());
+        self.note("an outage begins".to_owned());
+        let last = faults.iter().map(|it| it.to).max().unwrap_or(0);
+        let (began, mut unwell_at, mut paged_at) = (self.story.now, self.story.now, self.story.now);
+        while self.story.now < unwell_at.max(paged_at) + SETTLED_AFTER {
+            let elapsed = self.story.now - began;
+            faults.iter().filter(|it| it.from == elapsed).for_each(|it| self.apply(it.fault, Change::Begins));
+            faults.iter().filter(|it| it.to == elapsed).for_each(|it| self.apply(it.fault, Change::Ends));
+            self.tick();
+            let now = self.story.now;
+            if let Err(broken) = self.judge.pages_are_open(&self.receivers, now) {
+                counts.with_a_lost_page += 1;
+                return Err(self.report(&format!("promise 1: {broken}")));
+            }
+            if elapsed <= last || !self.servers.are_well() {
+                unwell_at = now;
+                assert!(elapsed < last + 300_000, "{}", self.report("the servers do not recover"));
+            }
+            if !self.receivers.open.is_empty() {
+                paged_at = now;
+                if now > unwell_at + ENDS_WITHIN {
+                    self.judge_open_pages(counts)?;
+                }
+            }
+        }
+        let most = self.receivers.opened.values().copied().max().unwrap_or(0);
+        counts.with_a_page += u64::from(most > 0);
+        counts.with_a_surplus_page += u64::from(most > self.judge.justified);
+        Ok(())
+    }
+
+    /// Judges the second promise. Nobody can end a page at the webhook whose key is lost, so a person does.
+    fn judge_open_pages(&mut self, counts: &mut Counts) -> Result<(), String> {
+        let open = &mut self.receivers.open;
+        open.retain(|(receiver, _), page| *receiver != Receiver::Webhook || !page.known_to.is_empty());
+        if open.is_empty() {
+            counts.with_an_orphan += 1;
+            return Ok(());
+        }
+        counts.with_an_endless_page += 1;
+        let pages: Vec<_> =
+            open.iter().map(|((at, key), page)| format!("{key} at {at:?} ({})", page.summary)).collect();
+        Err(self.report(&format!("promise 2: still open: {}", pages.join(", "))))
+    }
+
+    fn tick(&mut self) {
+        self.story.now += TICK;
+        self.servers.tick();
+        let now = self.story.now;
+        self.judge.see_servers(&self.servers, now);
+        for host in self.servers.all() {
+            let reached = Receiver::ALL.map(|it| !self.drops_packets(host, it) && !self.is_down(it));
+            self.judge.see_forwarder(host, self.forwarder_runs(host).then_some(reached), now);
+        }
+        for it in std::mem::take(&mut self.servers.system.announced) {
+            self.note(format!("s{} announces {}", it.from + 1, it.subject));
+            self.publish(it.from, it.from, Message::Announcement(it.subject, it.payload));
+        }
+        self.servers.all().for_each(|host| self.run_watcher(host));
+        self.servers.all().for_each(|host| self.run_forwarder(host));
+        for labels in self.receivers.expire(now) {
+            self.note(format!("the Alertmanager ENDS {labels}, which has expired"));
+        }
+    }
+
+    fn apply(&mut self, fault: Fault, change: Change) {
+        self.note(format!("{change:?}: {fault:?}"));
+        let begins = change == Change::Begins;
+        if begins {
+            self.faults.push(fault);
+        } else if let Some(at) = self.faults.iter().position(|it| *it == fault) {
+            self.faults.remove(at);
+        }
+        let system = &mut self.servers.system;
+        match fault {
+            Fault::ServerCrashes(host) => system.apply(&What::Crashes(host), change),
+            Fault::ServerFreezes(host) => system.apply(&What::Freezes(host), change),
+            Fault::DiskBreaks(host) => {
+                system.apply(&What::WriteFails(host), change);
+                self.story.nodes[host].files.full_until = if begins { i64::MAX } else { 0 };
+            }
+            Fault::HostFreezes(host) => {
+                system.apply(&What::Freezes(host), change);
+                self.story.nodes[host].frozen = begins;
+            }
+            Fault::HostDies(host, state_file) => {
+                // To the others, a host without power looks frozen until it has started again.
+                system.apply(&if begins { What::Freezes(host) } else { What::Crashes(host) }, Change::Begins);
+                if !begins {
+                    system.apply(&What::Crashes(host), Change::Ends);
+                }
+                self.switch_watcher(host, state_file, change);
+                self.switch_forwarder(host, state_file, change);
+            }
+            Fault::WatcherDies(host, state_file) => self.switch_watcher(host, state_file, change),
+            Fault::ForwarderDies(host, state_file) => self.switch_forwarder(host, state_file, change),
+            Fault::Cut(one, other) => {
+                // Cuts may overlap, and the link works again after the last.
+                let cuts = [Fault::Cut(one, other), Fault::Cut(other, one)];
+                if self.faults.iter().filter(|it| cuts.contains(it)).count() == usize::from(begins) {
+                    system.apply(&What::LinkLost(one, other, Block::Stalled), change);
+                }
+            }
+            Fault::ReceiverRefusesOnce(receiver, status) if begins => {
+                self.refusals.extend(self.servers.all().map(|host| ((host, receiver), status)));
+            }
+            Fault::ReceiverRefusesOnce(receiver, _) => self.refusals.retain(|(_, at), _| *at != receiver),
+            Fault::AlertmanagerRestarts => self.receivers.restart_alertmanager(),
+            Fault::CutFromReceivers(_) | Fault::ReceiverIsDown(_) | Fault::ReceiverIsUnreachable(_) => {}
+        }
+    }
+
+    fn switch_watcher(&mut self, host: usize, state_file: StateFile, change: Change) {
+        let node = &mut self.story.nodes[host];
+        node.running = false;
+        if state_file == StateFile::Lost {
+            node.disk = Default::default();
+            node.files.contents.values_mut().for_each(|content| *content = None);
+        }
+        self.watchers[host] = if change == Change::Begins { Watcher::default() } else { Watcher::starting() };
+    }
+
+    fn switch_forwarder(&mut self, host: usize, state_file: StateFile, change: Change) {
+        if change == Change::Ends {
+            return self.start_forwarder(host);
+        }
+        self.forwarders[host].process = None;
+        if state_file == StateFile::Lost {
+            self.forwarders[host].state_file = None;
+        }
+        if state_file == StateFile::Lost || self.faults.contains(&Fault::DiskBreaks(host)) {
+            self.receivers.forget_host(host);
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Carries out those effects of the watchers that need a server. [`super::super::story::Story`] does the rest.
+
+use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
+use metawatch::diagnosis::{self, Question};
+use metawatch::election::PeerMessage;
+use metawatch::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
+use metawatch::pipeline::FollowUp;
+use metawatch::stamp::Stamp;
+
+use super::super::node::Pending;
+use super::faults::Fault;
+use super::network::{Connection, HostView, LinkChange, Message};
+use super::site::Site;
+use crate::observe::inventory::InventoryRefresh;
+use crate::simulation::virtual_system::replies::Replies;
+use crate::watcher::daemon::Input;
+
+/// An epoch shows that a watcher should move, and a search finds the better server.
+const MOVES_AFTER: i64 = 3_000;
+const MAX_PAYLOAD: usize = 1 << 20;
+
+/// The shell of one watcher.
+#[derive(Default)]
+pub(super) struct Watcher {
+    pub(super) connection: Connection,
+    /// Whether its process has started, and waits for its first connection.
+    pub(super) is_starting: bool,
+    /// Since when another server would be better.
+    misplaced_since: Option<i64>,
+    epoch: Option<OpenEpoch>,
+    last_replies: LastReplies,
+    /// What it has sent into a connection that stalls.
+    unsent: Vec<Pending>,
+}
+
+struct OpenEpoch {
+    epoch: Epoch,
+    number: u64,
+    /// The servers that have yet to answer, each with whether it was asked for `STATSZ`.
+    asked: Vec<(usize, bool)>,
+}
+
+impl Watcher {
+    pub(super) fn starting() -> Self {
+        Self { is_starting: true, ..Self::default() }
+    }
+}
+
+impl Site {
+    pub(super) fn run_watcher(&mut self, host: usize) {
+        if !self.story.nodes[host].moves() && !self.watchers[host].is_starting {
+            return;
+        }
+        self.tend_watcher_connection(host);
+        if self.watchers[host].is_starting {
+            return;
+        }
+        let view = HostView { host, servers: &self.servers, faults: &self.faults };
+        let mut from_peers = Vec::new();
+        for parcel in self.watchers[host].connection.receive(&view) {
+            match &*parcel.message {
+                Message::Peer(message) => from_peers.push((**message).clone()),
+                Message::Heartbeat(it) => self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone())),
+                Message::Announcement(subject, payload) => {
+                    self.story.run_task(host, Pending::Announcement(subject.clone(), payload.clone()));
+                }
+                Message::Event(..) => {}
+            }
+        }
+        if !from_peers.is_empty() {
+            self.story.wake(host, Wake::Peers(from_peers));
+        }
+        self.flush(host);
+        self.poll(host);
+        if self.stamp(host).has_reached(self.story.nodes[host].wake_at) {
+            self.story.wake(host, Wake::Time);
+        }
+        while let Some(entry) = self.story.nodes[host].tasks.first_entry()
+            && entry.key().0 <= self.story.now
+        {
+            let pending = entry.remove();
+            self.run_task(host, pending);
+        }
+    }
+
+    /// Returns the server of a watcher, if messages pass now.
+    pub(super) fn server_of_watcher(&self, host: usize) -> Option<usize> {
+        self.watchers[host].connection.working(&self.view(host))
+    }
+
+    /// Follows `shell::nats::failover`: a watcher leaves a server that hears too little, and returns to its own.
+    fn better_server(&self, host: usize) -> Option<usize> {
+        let (view, servers) = (self.view(host), &self.servers);
+        let own = self.watchers[host].connection.server?;
+        let here = self.server_of_watcher(host).map_or(0, |own| servers.count_answers(own));
+        if own != host && view.reaches(host) && servers.count_answers(host) >= here.max(2) {
+            return Some(host);
+        }
+        let leader = servers.system.leader().filter(|leader| servers.answers(own, *leader));
+        let is_hidden = leader.is_some_and(|leader| servers.count_answers(leader) > here);
+        if servers.is_majority(here) && !is_hidden {
+            return None;
+        }
+        view.reachable().find(|there| servers.count_answers(*there) > here.max(1))
+    }
+
+    fn tend_watcher_connection(&mut self, host: usize) {
+        let (better, now) = (self.better_server(host), self.story.now);
+        let view = HostView { host, servers: &self.servers, faults: &self.faults };
+        let watcher = &mut self.watchers[host];
+        watcher.misplaced_since = better.map(|_| watcher.misplaced_since.unwrap_or(now));
+        let better =
+            better.filter(|_| watcher.misplaced_since.is_some_and(|since| now >= since + MOVES_AFTER));
+        let Some(change) = watcher.connection.tend(&view, better, now) else { return };
+        if std::mem::take(&mut watcher.is_starting) {
+            return self.story.start_again(host);
+        }
+        let generation = self.story.nodes[host].generation;
+        let link =
+            |up| Wake::Delivery(DeliveryReport::Link(AlertLink { generation, up, max_payload: MAX_PAYLOAD }));
+        match change {
+            LinkChange::Lost => {
+                self.story.nodes[host].generation += 1;
+                self.story.wake(host, link(false));
+            }
+            LinkChange::Made => {
+                self.story.wake(host, link(true));
+                self.story.wake(host, Wake::Connected(vec![LinkNews::Connected]));
+            }
+        }
+    }
+
+    fn run_task(&mut self, host: usize, pending: Pending) {
+        match pending {
+            Pending::Epoch(plan, _) => self.open_epoch(host, *plan),
+            Pending::RefreshAssets(refresh) => self.refresh_assets(host, &refresh),
+            Pending::Ask(follow_up) => self.ask(host, *follow_up),
+            Pending::Say(_)
+            | Pending::Tell(_)
+            | Pending::Heartbeat(_)
+            | Pending::Publish(..)
+            | Pending::Store(..) => {
+                self.watchers[host].unsent.push(pending);
+                self.flush(host);
+            }
+            Pending::Write(_) if self.faults.contains(&Fault::DiskBreaks(host)) => {
+                self.story.wake(host, Wake::Saved(Err("read-only file system".to_owned())));
+            }
+            Pending::Wake(_)
+            | Pending::Connect
+            | Pending::Write(_)
+            | Pending::WriteAuxState(..)
+            | Pending::CheckHealth
+            | Pending::Announcement(..)
+            | Pending::HearAll(_) => self.story.run_task(host, pending),
+        }
+    }
+
+    /// Sends what waits, unless the connection stalls. Without a connection, it is lost.
+    fn flush(&mut self, host: usize) {
+        let via = self.server_of_watcher(host);
+        if via.is_none() && self.watchers[host].connection.server.is_some() {
+            return;
+        }
+        for pending in std::mem::take(&mut self.watchers[host].unsent) {
+            let mut messages = Vec::new();
+            if let Pending::Say(message) = pending {
+                messages.push(self.peer_message(host, *message));
+            } else if let Pending::Tell(told) = pending {
+                messages.extend(told.into_iter().map(|message| self.peer_message(host, message)));
+                self.story.wake(host, Wake::SentToPeers(via.is_some()));
+            } else if let Pending::Heartbeat(heartbeat) = pending {
+                messages.push(Message::Heartbeat(heartbeat));
+            } else {
+                self.story.run_task(host, pending);
+                for (.., outgoing) in std::mem::take(&mut self.story.arrived) {
+                    let payload = serde_json::to_string(&outgoing.document()).unwrap();
+                    let event = outgoing.event;
+                    let (state, severity) = (event.state.as_str(), event.severity.as_str());
+                    let part =
+                        if payload.contains("\"quorum_incident\"") { " (part of a lost quorum)" } else { "" };
+                    self.note(format!(
+                        "watcher {}: {} {state} {severity}{part}: {}",
+                        host + 1,
+                        event.id,
+                        event.summary
+                    ));
+                    messages.push(Message::Event(Box::new(event), payload));
+                }
+            }
+            if let Some(via) = via {
+                messages.into_iter().for_each(|message| self.publish(host, via, message));
+            }
+        }
+    }
+
+    fn peer_message(&self, host: usize, message: PeerMessage) -> Message {
+        let own = self.watchers[host].connection.server;
+        let server = own.map(|own| self.servers.system.servers[own].name.clone()).unwrap_or_default();
+        Message::Peer(Box::new(PeerMessage { sent_ns: self.stamp(host).steady_ns(), server, ..message }))
+    }
+
+    fn open_epoch(&mut self, host: usize, plan: Plan) {
+        let now = self.stamp(host);
+        let (watcher, number) = (&mut self.watchers[host], plan.number);
+        let own = watcher.connection.server;
+        let asks_statsz = |who| plan.ask_statsz || (plan.learning && Some(who) == own);
+        let asked = self.servers.all().map(|who| (who, asks_statsz(who))).collect();
+        let mut epoch = Epoch::open_after(plan, now, std::mem::take(&mut watcher.last_replies));
+        if let Some(own) = own {
+            epoch.receive(now, EpochInput::ConnectedTo(&self.servers.system.servers[own].name));
+        }
+        watcher.epoch = Some(OpenEpoch { epoch, number, asked });
+        self.poll(host);
+    }
+
+    /// Lets the servers answer the open epoch, and closes it when it has ended.
+    fn poll(&mut self, host: usize) {
+        let Some(OpenEpoch { mut epoch, number, mut asked }) = self.watchers[host].epoch.take() else {
+            return;
+        };
+        let now = self.stamp(host);
+        for (at, subject, payload) in std::mem::take(&mut self.story.nodes[host].announcements) {
+            epoch.receive(now, EpochInput::Event { at, subject: &subject, payload: payload.as_bytes() });
+        }
+        if let Some(via) = self.server_of_watcher(host) {
+            asked.retain(|(who, asks_statsz)| {
+                if !self.servers.answers(via, *who) {
+                    return self.servers.system.holds_route(via, *who);
+                }
+                epoch.receive(now, EpochInput::Jsz { epoch: number, payload: &self.servers.jsz(*who) });
+                if *asks_statsz {
+                    let payload = &self.servers.replies.statsz(&mut self.servers.system, *who);
+                    epoch.receive(now, EpochInput::Statsz { epoch: number, payload });
+                }
+                false
+            });
+        } else if self.watchers[host].connection.server.is_none() {
+            epoch.receive(now, EpochInput::Disconnected);
+        }
+        match epoch.ended(now) {
+            Some(ended) => self.close_epoch(host, epoch, ended, now),
+            None => self.watchers[host].epoch = Some(OpenEpoch { epoch, number, asked }),
+        }
+    }
+
+    fn close_epoch(&mut self, host: usize, epoch: Epoch, ended: Ended, now: Stamp) {
+        let (gathered, last_replies) = epoch.close_with_replies(now, ended);
+        self.watchers[host].last_replies = last_replies;
+        let generation = self.story.nodes[host].generation;
+        let end = EpochEnd { gathered, generation, max_payload: MAX_PAYLOAD, news: Vec::new() };
+        self.story.wake(host, Wake::EpochEnded(Box::new(end)));
+    }
+
+    fn refresh_assets(&mut self, host: usize, refresh: &InventoryRefresh) {
+        let (mut snapshot, via) = (refresh.begin(self.stamp(host)), self.server_of_watcher(host));
+        for target in &refresh.targets {
+            let via = via.ok_or_else(|| "no connection".to_owned());
+            snapshot.add(target, via.and_then(|via| self.servers.list_assets(via, target)));
+        }
+        self.story.process(host, Input::AssetsRefreshed(refresh.clone().finish(&snapshot, &snapshot)));
+    }
+
+    fn ask(&mut self, host: usize, follow_up: FollowUp) {
+        let (mut replies, via) = (diagnosis::Replies::default(), self.server_of_watcher(host));
+        for question in &follow_up.questions {
+            for who in self.servers.all() {
+                let is_routed = via.is_some_and(|via| self.servers.answers(via, who));
+                let payload = match question {
+                    Question::Raft if is_routed => self.servers.replies.raftz(&mut self.servers.system, who),
+                    Question::Raft => None,
+                    Question::Health(id) => {
+                        let server = &self.servers.system.servers[who];
+                        let by_route =
+                            is_routed && id.as_str() == format!("N{}c1{}", server.name, server.run);
+                        let by_address = id.as_str() == server.id && self.view(host).reaches(who);
+                        (by_route || by_address).then(|| Replies::healthz(&self.servers.system, who))
+                    }
+                };
+                payload.iter().for_each(|payload| replies.receive(question, payload));
+            }
+        }
+        self.story.wake(host, Wake::Answered(Box::new((follow_up, replies))));
+    }
+}
