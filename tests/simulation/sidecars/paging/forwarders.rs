@@ -8,9 +8,9 @@ use super::super::node::stamp;
 use super::faults::Fault;
 use super::network::{Connection, HostView, LinkChange, Message};
 use super::receivers::{Receiver, Request};
-use super::site::Site;
+use super::site::{Site, TICK};
 use crate::tools::forward::answer::Answer;
-use crate::tools::forward::{Forward, ForwardRules, LinkState, SendMode};
+use crate::tools::forward::{Forward, ForwardRules, LinkState};
 
 /// The shortest time between two writes of the state file.
 const SAVES_EVERY: i64 = 1_000;
@@ -39,7 +39,6 @@ pub(super) struct ForwarderProcess {
 struct OpenPost {
     request: Request,
     began: i64,
-    is_probe: bool,
 }
 
 impl Site {
@@ -83,13 +82,8 @@ impl Site {
                 forward.wake(now);
             }
             while let Some(post) = forward.next(now) {
-                let mode = forward.send_mode(post.receiver);
-                let request = Request { host, is_over: mode == SendMode::AlreadyOver, post };
-                posts.push(OpenPost {
-                    request,
-                    began: self.story.now + super::site::TICK,
-                    is_probe: mode == SendMode::Probe,
-                });
+                let request = Request { host, is_over: forward.is_already_over(post.receiver), post };
+                posts.push(OpenPost { request, began: self.story.now + TICK });
             }
             *wake_at = forward.next_wake(now);
         }
@@ -119,7 +113,7 @@ impl Site {
     }
 
     /// Returns `None` while the post is on its way.
-    fn answer(&mut self, OpenPost { request, began, is_probe }: &OpenPost) -> Option<Answer> {
+    fn answer(&mut self, OpenPost { request, began }: &OpenPost) -> Option<Answer> {
         let (host, receiver, waited) = (request.host, request.receiver(), self.story.now - began);
         let failed = |why: &str| Answer::None(why.to_owned());
         let answer = if waited >= CONNECT_MAX {
@@ -128,8 +122,6 @@ impl Site {
             return None;
         } else if self.is_down(receiver) {
             failed("connection refused")
-        } else if *is_probe {
-            failed("closed, because it is no post")
         } else if let Some(status) = self.refusals.remove(&(host, receiver)) {
             self.judge.forwarder_is_refused(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
@@ -160,14 +152,14 @@ impl Site {
         }
         let mut parcels = process.connection.receive(&view);
         // The shell reads all alerts that wait before any heartbeat.
-        parcels.sort_by_key(|parcel| matches!(*parcel.message, Message::Heartbeat(_)));
+        parcels.sort_by_key(|parcel| matches!(*parcel.message, Message::Heartbeat(..)));
         for parcel in &parcels {
             match &*parcel.message {
                 Message::Event(event, payload) => drop(process.forward.event(event, payload, now)),
-                Message::Heartbeat(heartbeat) => {
+                Message::Heartbeat(heartbeat, details) => {
                     process.heard_at = self.story.now;
                     let is_behind = process.forward.is_behind(heartbeat, now);
-                    process.forward.heartbeat(heartbeat, now);
+                    process.forward.heartbeat_with_details(heartbeat, details, now);
                     if is_behind {
                         self.ask_history(host, process);
                     }

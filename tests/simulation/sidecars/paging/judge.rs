@@ -71,7 +71,7 @@ impl Judge {
         let Some(heard_at) = self.heard_at.get_mut(&host) else { return };
         let pages =
             |state: State, severity: Severity| state == State::Firing && severity == Severity::Critical;
-        if let Message::Heartbeat(_) = message {
+        if let Message::Heartbeat(..) = message {
             *heard_at = now;
         }
         for (subject, trouble) in &mut self.troubles {
@@ -80,7 +80,7 @@ impl Judge {
                     let peer = event.peer.as_ref().and_then(|peer| peer.name.as_deref()).unwrap_or_default();
                     pages(event.state, event.severity) && subject.is_named_by(&event.check, peer)
                 }
-                Message::Heartbeat(heartbeat) => {
+                Message::Heartbeat(heartbeat, _) => {
                     let mut critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
                     now >= trouble.since + LISTED_AFTER
                         && critical.any(|it| subject.is_named_by(&it.check, &it.name))

@@ -10,6 +10,7 @@ use metawatch::event::{AlertEvent, Heartbeat};
 use super::faults::Fault;
 use super::servers::Servers;
 use super::site::Site;
+use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::system::Process;
 
 /// A client gives up a server that has answered no ping for this long.
@@ -20,7 +21,7 @@ const DIALS_AFTER: i64 = 200;
 pub(super) enum Message {
     /// An event, with its payload.
     Event(Box<AlertEvent>, String),
-    Heartbeat(Box<Heartbeat>),
+    Heartbeat(Box<Heartbeat>, ListDetails),
     Peer(Box<PeerMessage>),
     /// The subject and the payload of what a server announces.
     Announcement(String, String),
@@ -132,7 +133,7 @@ impl Site {
         for (host, (watcher, forwarder)) in self.watchers.iter_mut().zip(&mut self.forwarders).enumerate() {
             let (to_watcher, to_forwarder) = match &*message {
                 Message::Event(..) => (false, true),
-                Message::Heartbeat(_) => (true, true),
+                Message::Heartbeat(..) => (true, true),
                 Message::Peer(it) => (
                     it.audience == Audience::All || self.story.nodes[host].subscribes_to_all || host == from,
                     false,

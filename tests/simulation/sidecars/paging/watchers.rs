@@ -60,7 +60,9 @@ impl Site {
         for parcel in self.watchers[host].connection.receive(&view) {
             match &*parcel.message {
                 Message::Peer(message) => from_peers.push((**message).clone()),
-                Message::Heartbeat(it) => self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone())),
+                Message::Heartbeat(it, _) => {
+                    self.story.wake(host, Wake::Heartbeat(it.monitor.instance.clone()))
+                }
                 Message::Announcement(subject, payload) => {
                     self.story.run_task(host, Pending::Announcement(subject.clone(), payload.clone()));
                 }
@@ -170,7 +172,8 @@ impl Site {
                 messages.extend(told.into_iter().map(|message| self.peer_message(host, message)));
                 self.story.wake(host, Wake::SentToPeers(via.is_some()));
             } else if let Pending::Heartbeat(heartbeat) = pending {
-                messages.push(Message::Heartbeat(heartbeat));
+                let details = self.story.nodes[host].daemon.list_details().clone();
+                messages.push(Message::Heartbeat(heartbeat, details));
             } else {
                 self.story.run_task(host, pending);
                 for (.., outgoing) in std::mem::take(&mut self.story.arrived) {
