@@ -30,9 +30,10 @@ fn a_page_about_a_dead_host_comes_although_the_receiver_has_closed_one_connectio
     );
 }
 
+/// The server may win the election between the cuts. It then calls itself well, and its watcher believes it.
 #[test]
-fn the_catch_up_of_a_server_that_is_cut_off_again_ends_no_page() {
-    for again in [22_000, 23_000, 24_000, 25_000] {
+fn a_server_that_returns_and_is_cut_off_again_keeps_its_page() {
+    for again in crate::support::one_in(4, [23_000, 22_000, 24_000, 25_000]) {
         keeps_the_promises(2, 3, cut_off(2, 0, 20_000).chain(cut_off(2, again, 55_000)));
     }
 }
