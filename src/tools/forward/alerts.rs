@@ -135,15 +135,18 @@ impl Forward {
     /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
     /// side may have opened the same alert again, and our old end would close it.
     pub(super) fn stop_repeating_ends(&mut self) {
-        let is_told = |alert: &&AlertmanagerAlert| {
-            self.receivers.iter().all(|receiver| match &receiver.backlog {
+        let ended = self.alerts.values().filter(|alert| self.is_accepted_end(alert));
+        let ended: Vec<Labels> = ended.map(|alert| alert.labels.clone()).collect();
+        ended.iter().for_each(|labels| self.remove(labels));
+    }
+
+    /// Whether an alert has ended, and every Alertmanager has accepted that.
+    pub(super) fn is_accepted_end(&self, alert: &AlertmanagerAlert) -> bool {
+        alert.ended.is_some()
+            && self.receivers.iter().all(|receiver| match &receiver.backlog {
                 ReceiverBacklog::States(posted) => posted.has_taken(alert),
                 ReceiverBacklog::Events(_) => true,
             })
-        };
-        let ended = self.alerts.values().filter(|alert| alert.ended.is_some()).filter(is_told);
-        let ended: Vec<Labels> = ended.map(|alert| alert.labels.clone()).collect();
-        ended.iter().for_each(|labels| self.remove(labels));
     }
 
     /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may

@@ -104,16 +104,19 @@ impl Forward {
         }
         let system =
             |incident: &String| self.followed.get(incident).and_then(|followed| followed.system.clone());
-        let standing = self.alerts.values().map(|standing| SavedAlertmanagerAlert {
-            labels: standing.labels.clone(),
-            annotations: standing.annotations.clone(),
-            since_ns: standing.since.wall_ns(),
-            ended_ns: standing.ended.map(Stamp::wall_ns),
-            incidents: standing
-                .incidents
-                .iter()
-                .map(|incident| (incident.clone(), system(incident)))
-                .collect(),
+        // By the time of a restart, another forwarder may have opened an alert again, and our old end would close it.
+        let standing = self.alerts.values().filter(|alert| !self.is_accepted_end(alert)).map(|standing| {
+            SavedAlertmanagerAlert {
+                labels: standing.labels.clone(),
+                annotations: standing.annotations.clone(),
+                since_ns: standing.since.wall_ns(),
+                ended_ns: standing.ended.map(Stamp::wall_ns),
+                incidents: standing
+                    .incidents
+                    .iter()
+                    .map(|incident| (incident.clone(), system(incident)))
+                    .collect(),
+            }
         });
         let webhooks = || self.receivers.iter().filter_map(|it| Some((it, it.backlog.queue()?)));
         let waiting = webhooks().map(|(receiver, queue)| (receiver.name.clone(), queue.saved())).collect();

@@ -181,3 +181,18 @@ fn a_pager_gets_no_warning_but_the_end_of_every_page() {
     }
     assert_eq!(stage.keys(), ["overdue.2", "overdue.5"]);
 }
+
+#[test]
+fn after_a_restart_an_alertmanager_gets_only_the_ends_that_it_has_not_accepted() {
+    for (answer, ends) in [(OK, 0), (down(), 1)] {
+        let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+        stage.event("a", 1, State::Firing);
+        stage.post(|_| OK);
+        stage.event("a", 2, State::Resolved);
+        stage.post(|_| answer.clone());
+        stage.restart(&[ReceiverKind::Alertmanager], 30);
+        stage.posts.clear();
+        stage.post(|_| OK);
+        assert_eq!(stage.alerts().len(), ends, "{answer:?}");
+    }
+}

@@ -39,6 +39,11 @@ fn a_server_that_returns_and_is_cut_off_again_keeps_its_page() {
 }
 
 #[test]
+fn the_catch_up_of_a_server_that_is_cut_off_again_ends_no_page() {
+    keeps_the_promises(5, 3, cut_off(2, 0, 20_000).chain(cut_off(2, 26_000, 54_000)));
+}
+
+#[test]
 fn a_page_comes_soon_after_the_return_of_a_receiver() {
     let away = Receiver::ALL.map(|receiver| Fault::ReceiverIsUnreachable(receiver).during(0, 45_000));
     keeps_the_promises(3, 3, away.into_iter().chain([Fault::HostDies(2, StateFile::Kept).during(0, 70_000)]));
