@@ -54,9 +54,9 @@ pub(crate) struct Message {
     pub(super) impact: String,
     down: String,
     degraded: String,
-    /// What is down for the clients of the answering servers, if it may work elsewhere.
+    /// Whether what is down may work on the other side of a cut.
     #[serde(skip)]
-    out_of_reach: String,
+    is_local: bool,
     advice: Vec<String>,
     /// The command that explains an open alert.
     pub(super) explain: String,
@@ -93,8 +93,10 @@ impl Message {
         let headline = format!("{}: {summary}", status.to_uppercase());
         let is_cut = headline.chars().count() > HEADLINE_MAX;
         let description = event["description"].as_str().map(sentence).or(is_cut.then_some(whole));
-        let [down, degraded] = affected(&event["impact"]).map(|assets| sentence(&assets));
-        let [out_of_reach, _] = affected(&event["local_impact"]).map(|assets| sentence(&assets));
+        // Watchers of 0.4.0 send no `impact` beside `local_impact`.
+        let is_local = !event["local_impact"].is_null();
+        let impact = &event[if is_local { "local_impact" } else { "impact" }];
+        let [down, degraded] = affected(impact).map(|assets| sentence(&assets));
         let advice: Vec<Advice> = list("/advice")
             .filter(|_| state != "resolved")
             .filter_map(|advice| Advice::deserialize(advice).ok())
@@ -115,9 +117,8 @@ impl Message {
             because: list("/cause/because").filter_map(Value::as_str).map(sentence).collect(),
             impact: sentence(
                 &labelled(&[
-                    ("down: ", &down),
+                    (if is_local { "down from here: " } else { "down: " }, &down),
                     ("degraded: ", &degraded),
-                    ("out of reach from this side: ", &out_of_reach),
                 ])
                 .join("; "),
             ),
@@ -132,7 +133,7 @@ impl Message {
             summary,
             down,
             degraded,
-            out_of_reach,
+            is_local,
             event,
         };
         if message.event["type"] == QUIET_TYPE {
@@ -154,12 +155,11 @@ impl Message {
         let [down, degraded, then] = if is_over {
             ["Was down: ", "Was degraded: ", "At that time: "]
         } else {
-            ["Down: ", "Degraded: ", ""]
+            [if self.is_local { "Down from here: " } else { "Down: " }, "Degraded: ", ""]
         };
         let mut lines = labelled(&[
             (down, &self.down),
             (degraded, &self.degraded),
-            ("Out of reach from this side: ", &self.out_of_reach),
             (then, &self.description),
             ("Because: ", &because),
             ("", &labelled(&place).join(", ")),

@@ -233,6 +233,19 @@ fn every_receiver_gets_a_short_line_and_what_is_down_apart_from_what_is_degraded
 }
 
 #[test]
+fn what_may_work_on_the_other_side_of_a_cut_is_named_once_as_down_from_here() {
+    let counts = |unavailable| json!({"unavailable": unavailable, "no_margin": 0});
+    let impact = json!({"streams": counts(2), "consumers": counts(0), "complete": true, "age_ms": 0});
+    for event in [json!({"impact": impact, "local_impact": impact}), json!({"local_impact": impact})] {
+        let message = Message::of(&event.to_string());
+        assert_eq!(
+            (&*message.impact, &json!(message)["down"]),
+            ("down from here: 2 streams", &json!("2 streams"))
+        );
+    }
+}
+
+#[test]
 fn a_system_with_a_generated_id_is_called_by_its_cluster() {
     for (id, name) in [("Q3vXk0aB7mZp1LcT", "east"), ("prod", "prod")] {
         let mut stage = Stage::new(&[ReceiverKind::Webhook]);
