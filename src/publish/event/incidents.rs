@@ -485,8 +485,10 @@ impl Incidents {
     /// Joins a silent system with the one that continues it under another id. Returns the old id.
     fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
         let renamed = |(old, silent): (&Option<String>, &System)| {
-            let is_heir =
-                |(new, system): &(&Option<String>, &System)| *new != old && system.continues(silent);
+            let is_heir = |(new, system): &(&Option<String>, &System)| {
+                let is_taken_back = || old.as_ref().is_some_and(|id| system.has_taken_back(id, silent));
+                *new != old && (system.continues(silent) || is_taken_back())
+            };
             let (new, _) = self.systems.iter().find(is_heir)?;
             Some((old.clone(), new.clone()))
         };

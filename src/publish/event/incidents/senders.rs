@@ -129,6 +129,12 @@ impl System {
         self.last.saturating_add(self.timeout())
     }
 
+    /// Whether a watcher of this system has made up `id` for `other`, as after a start without state behind a cut.
+    pub(super) fn has_taken_back(&self, id: &str, other: &Self) -> bool {
+        let has_outlived = self.began < other.began && self.last > other.last;
+        !self.quiet && has_outlived && crate::publish::system::looks_generated(id) && self.ids.contains(id)
+    }
+
     /// Whether this is the silent system `other` under another id: the two share one, and this one began when
     /// that one fell silent. While one watcher takes over from another, both may be heard for a moment.
     /// Twins are heard side by side for as long as an upgrade takes.
