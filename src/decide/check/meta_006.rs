@@ -143,11 +143,10 @@ fn answering(group: &GroupView) -> String {
 fn outnumbered_since(group: &GroupView, findings: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
     let (size, quorum) =
         group.size.zip(group.quorum).filter(|_| group.answering > 0 && group.quorum_gone())?;
-    let is_offline = |peer: &&PeerView| {
-        let mut faults =
-            findings.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
-        peer.member && peer.answer != Answer::Member && faults.any(|fault| fault.peer == Some(peer.id))
-    };
+    let faults = findings.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
+    let faulty: BTreeSet<_> = faults.filter_map(|fault| fault.peer).collect();
+    let is_offline =
+        |peer: &&PeerView| peer.member && peer.answer != Answer::Member && faulty.contains(&peer.id);
     let mut lost: Vec<&PeerView> = group.peers.iter().filter(is_offline).collect();
     // The leader does not lose all peers behind one cut in the same epoch.
     let together = group.silenced_together();
