@@ -390,7 +390,12 @@ impl Pipeline {
                 for check_result in judged {
                     if check_result.verdict.is_bad() || context.is_open(&check_result) {
                         let is_flapping = self.alert_table.is_flapping(&check_result, group, &self.history);
-                        check_results.insert(CheckResult { is_flapping, ..check_result.clone() });
+                        let lacks_quorum = group.quorum_gone();
+                        check_results.insert(CheckResult {
+                            is_flapping,
+                            lacks_quorum,
+                            ..check_result.clone()
+                        });
                     }
                     findings.push(check_result.finding);
                 }

@@ -95,6 +95,8 @@ impl Alert {
         match verdict {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
+            // A leader that is cut off calls itself well, while it is offline for the majority.
+            Verdict::Clear if finding.lacks_quorum && finding.peer.is_some() && self.has_own_page() => None,
             Verdict::Clear if finding.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => self.resolve(verdict),
             Verdict::Suspect => self.suspect(finding, now),

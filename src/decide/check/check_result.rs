@@ -28,6 +28,8 @@ pub(crate) struct CheckResult {
     pub(crate) rules_out_critical: bool,
     /// Whether its alert has paged again soon after its end, and so needs more than a few clear epochs.
     pub(crate) is_flapping: bool,
+    /// Whether fewer members of its group answer than a quorum needs.
+    pub(crate) lacks_quorum: bool,
 }
 
 /// The state of a planned stop. All but the first are critical.
@@ -81,6 +83,7 @@ impl From<Finding> for CheckResult {
             stop: None,
             rules_out_critical: false,
             is_flapping: false,
+            lacks_quorum: false,
         }
     }
 }
