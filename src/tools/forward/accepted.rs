@@ -23,6 +23,11 @@ pub(super) struct AcceptedPost {
     has_own_key: bool,
     /// The highest seq since the last end.
     seq: u64,
+    /// The watcher that wrote the first post since the last end.
+    writer: String,
+    /// Whether this process has received every event since then.
+    #[serde(skip)]
+    is_complete: bool,
 }
 
 /// The last posts, by incident. An end is forgotten at once, unless it had a key of its own.
@@ -45,11 +50,20 @@ impl AcceptedPosts {
 
     /// Records a post that was accepted, and was not marked as already over.
     pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
-        let Delivery { lane, is_end, has_own_key, summary, .. } = delivery;
-        let before = self.0.remove(lane).filter(|before| !before.is_end && !is_end);
-        let seq = before.as_ref().map_or(0, |before| before.seq).max(delivery.seq);
-        let has_own_key = *has_own_key || before.is_some_and(|before| before.has_own_key);
-        if *is_end && !has_own_key {
+        let before = self.0.remove(&delivery.lane).filter(|before| !before.is_end && !delivery.is_end);
+        let first =
+            || AcceptedPost { writer: delivery.writer.clone(), is_complete: true, ..Default::default() };
+        let before = before.unwrap_or_else(first);
+        let post = AcceptedPost {
+            is_end: delivery.is_end,
+            summary: delivery.summary.clone(),
+            at_ns: now.wall_ns(),
+            has_own_key: before.has_own_key || delivery.has_own_key,
+            seq: before.seq.max(delivery.seq),
+            is_complete: before.is_complete && !delivery.has_gap,
+            writer: before.writer,
+        };
+        if post.is_end && !post.has_own_key {
             return;
         }
         if self.0.len() >= LANES_MAX {
@@ -58,14 +72,7 @@ impl AcceptedPosts {
                 self.0.remove(&least);
             }
         }
-        let post = AcceptedPost {
-            is_end: *is_end,
-            summary: summary.clone(),
-            at_ns: now.wall_ns(),
-            has_own_key,
-            seq,
-        };
-        self.0.insert(lane.clone(), post);
+        self.0.insert(delivery.lane.clone(), post);
     }
 
     /// Whether our last post may have undone another forwarder's post of this delivery, whose key the receiver then
@@ -73,11 +80,13 @@ impl AcceptedPosts {
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {
         let Some(last) = self.0.get(&delivery.lane) else { return false };
         let came_later = last.at_ns > delivery.written_ns;
+        // A watcher that has started since may repeat ids that were used while we were away.
+        let may_be_outdated = !last.is_complete && last.writer != delivery.writer;
         // A beginning has a key of its own if its id was used before, and so may the id of its end be.
-        let is_id_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || delivery.has_gap;
+        let may_be_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || may_be_outdated;
         !delivery.has_own_key
             && match (last.is_end, delivery.is_end) {
-                (false, true) => came_later || is_id_used,
+                (false, true) => came_later || may_be_used,
                 (true, false) => came_later,
                 (false, false) | (true, true) => false,
             }

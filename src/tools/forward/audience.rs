@@ -99,7 +99,8 @@ impl Receiver {
             seq: notice.seq,
             written_ns: notice.written_ns,
             has_own_key: notice.has_own_key,
-            has_gap: false,
+            writer: notice.writer.clone(),
+            has_gap: notice.has_gap,
             lane,
         };
         // PagerDuty shows only the last state, and an outdated end would close the page of another forwarder.

@@ -44,12 +44,13 @@ impl Forward {
     /// Reports a notice about an incident, or holds it back.
     pub(super) fn report(
         &mut self,
-        notice: Notice,
+        mut notice: Notice,
         before: Option<State>,
         arrival: Arrival,
         now: Stamp,
     ) -> Vec<Line> {
         let (incident, is_end) = (notice.incident.clone(), notice.state == State::Resolved);
+        notice.has_gap = arrival == Arrival::AfterGap;
         // Heartbeats can overtake an event that waits for its replication.
         if arrival == Arrival::InTime
             && self.held.get(&incident).is_some_and(|held| held.stands_in_for(&notice))

@@ -40,6 +40,10 @@ pub(super) struct Notice {
     pub(super) body: Arc<str>,
     /// The seq of its event; 0 if it has none.
     pub(super) seq: u64,
+    /// The run of the watcher that wrote it; empty if it is no event.
+    pub(super) writer: String,
+    /// Whether earlier events of its incident may have been missed.
+    pub(super) has_gap: bool,
     /// From when another forwarder may have posted it, in nanoseconds since 1970.
     pub(super) written_ns: i64,
     /// Whether no other post has its id.
@@ -109,6 +113,8 @@ impl Notice {
         labels.extend(quorum_label(details.quorum_incident.as_deref()));
         Self {
             seq: event.seq,
+            writer: event.monitor.instance.clone(),
+            has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
             is_catch_up: details.recovered_at.is_some(),
@@ -165,6 +171,8 @@ impl Notice {
         labels.extend(quorum_label(quorum_incident));
         Self {
             seq: incident.seq,
+            writer: String::new(),
+            has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
             is_catch_up: false,
@@ -215,6 +223,8 @@ impl Notice {
         let body = body.to_string();
         Self {
             seq: 0,
+            writer: String::new(),
+            has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: true,
             is_catch_up: false,
@@ -260,6 +270,8 @@ impl Notice {
         let body = serde_json::to_string(&document).unwrap_or_default();
         Self {
             seq: 0,
+            writer: String::new(),
+            has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
             is_catch_up: false,
@@ -304,6 +316,8 @@ impl Notice {
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self {
             seq: 0,
+            writer: String::new(),
+            has_gap: false,
             written_ns: now.wall_ns(),
             has_own_key: false,
             is_catch_up: false,

@@ -51,7 +51,10 @@ pub(super) struct Delivery {
     /// Whether no other post has its id.
     #[serde(default)]
     pub(super) has_own_key: bool,
-    /// Whether release 0.4.0 has saved it as an end that needs a second key.
+    /// The run of the watcher that wrote it; empty if it is no event.
+    #[serde(default)]
+    pub(super) writer: String,
+    /// Whether earlier events of its incident may have been missed.
     #[serde(default)]
     pub(super) has_gap: bool,
 }
