@@ -46,7 +46,6 @@ use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::watcher::daemon::Line;
 use alertmanager::{Annotations, Labels};
 use answer::Answer;
-pub(crate) use audience::ReceiverAudience;
 use audience::Relevance;
 use catch_up::HistoryCursor;
 use held::{Arrival, HeldNotices};
@@ -55,6 +54,7 @@ pub(crate) use link::LinkState;
 use message::QUIET;
 use notice::{Notice, QUORUM_INCIDENT, quorum_key};
 use orphans::Orphans;
+pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
 pub use saved::SavedForward;
 

@@ -1,25 +1,14 @@
-//! Who is behind a receiver, and which notices they get.
+//! Which notices each receiver gets.
 //!
 //! A side without a quorum has an alert about every server that it cannot reach. Those name the incident of the lost
 //! quorum, and people get only that one.
 
 use super::notice::{Notice, quorum_key};
-use super::receiver::{Receiver, ReceiverBacklog};
+use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
 use super::{is_critical, is_quorum};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
-
-/// Who reads what a receiver gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReceiverAudience {
-    /// A plain webhook or an Alertmanager, which decides for itself.
-    Program,
-    /// People read every message.
-    Chat,
-    /// Every message wakes somebody.
-    Pager,
-}
 
 /// What a notice means, as far as that decides who gets it.
 #[derive(Clone, Copy, Debug)]

@@ -6,12 +6,22 @@ use std::sync::Arc;
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning};
-use super::audience::ReceiverAudience;
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind};
 use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
+
+/// Who reads what a receiver gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReceiverAudience {
+    /// A plain webhook or an Alertmanager, which decides for itself.
+    Program,
+    /// People read every message.
+    Chat,
+    /// Every message wakes somebody.
+    Pager,
+}
 
 /// What a receiver still has to get.
 #[derive(Clone, Debug)]

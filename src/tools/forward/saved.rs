@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{Annotations, Labels};
-use super::audience::ReceiverAudience;
-use super::receiver::ReceiverBacklog;
+use super::receiver::{ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_quiet};
 use crate::base::stamp::Stamp;
