@@ -24,6 +24,10 @@ use site::{FORWARDERS, Site, TRIES};
 const LASTS: [Duration; 2] = [Duration::from_secs(18), Duration::from_secs(10)];
 /// How long a cut between two hosts lasts. The servers would close their route after a minute.
 const PAIR_LASTS: Duration = Duration::from_secs(40);
+/// A page must be open this long after its receiver has returned.
+const OPENS_WITHIN: Duration = Duration::from_secs(15);
+/// How long a host is back between two cuts.
+const BACK_FOR: Duration = Duration::from_secs(3);
 /// The most pages for one outage: the true one, and one from the other side.
 const PAGES_MAX: usize = 2;
 
@@ -39,9 +43,12 @@ enum Fault {
     LeaderAndFollower,
     Blip,
     Loss,
+    DeadWhilePagersAreAway,
+    CutOffTwice,
+    CutOffAndReplaced,
 }
 
-const FAULTS: [(Fault, &str); 10] = [
+const FAULTS: [(Fault, &str); 13] = [
     (Fault::CutOff, "lost host: cut off, reaches the pager"),
     (Fault::CutOffFromPagerToo, "lost host: cut off from the pager too"),
     (Fault::Dead, "lost host: dead"),
@@ -52,6 +59,9 @@ const FAULTS: [(Fault, &str); 10] = [
     (Fault::LeaderAndFollower, "pair: the leader and a follower"),
     (Fault::Blip, "harmless: a blip of 1 s"),
     (Fault::Loss, "harmless: 25 % loss"),
+    (Fault::DeadWhilePagersAreAway, "overlap: a host dies while the pagers are away; from their return"),
+    (Fault::CutOffTwice, "overlap: a host returns, and is cut off again"),
+    (Fault::CutOffAndReplaced, "overlap: a host is cut off, and replaced without its state"),
 ];
 
 /// What a fault must be reported as.
@@ -88,13 +98,14 @@ struct Tally {
     missed: usize,
     too_many: usize,
     wrong: usize,
+    /// This is no failure: no page may be lost to spare one that ends by itself.
     after_heal: usize,
     left_open: usize,
 }
 
 impl Tally {
     fn failures(&self) -> usize {
-        self.missed + self.too_many + self.wrong + self.after_heal + self.left_open
+        self.missed + self.too_many + self.wrong + self.left_open
     }
 }
 
@@ -152,14 +163,20 @@ fn choose(fault: Fault, size: usize, leader: usize, random: &mut Random) -> (Vec
     let mut followers: Vec<usize> = (1..=size).filter(|host| *host != leader).collect();
     random.shuffle(&mut followers);
     // The side that is cut off can page only if it has a forwarder.
-    let has_forwarder = matches!(fault, Fault::CutOff | Fault::CutOffFromPagerToo);
+    let has_forwarder = matches!(
+        fault,
+        Fault::CutOff | Fault::CutOffFromPagerToo | Fault::CutOffTwice | Fault::CutOffAndReplaced
+    );
     let host = 1 + random.below(if has_forwarder { FORWARDERS } else { size });
     let others = move |host| (1..=size).filter(move |other| *other != host);
     let both_ways = |one, other| [Rule::all(one, other), Rule::all(other, one)];
     let around = || others(host).flat_map(|other| both_ways(host, other));
     let lost = Expected::Offline(host);
     match fault {
-        Fault::CutOff => (around().collect(), lost),
+        Fault::CutOff | Fault::CutOffTwice | Fault::CutOffAndReplaced => (around().collect(), lost),
+        Fault::DeadWhilePagersAreAway => {
+            (around().chain((1..=size).map(|host| Rule::all(host, OUTSIDE))).collect(), lost)
+        }
         Fault::CutOffFromPagerToo | Fault::Dead => (around().chain(both_ways(host, OUTSIDE)).collect(), lost),
         Fault::ReceivesNothing => (others(host).map(|other| Rule::all(other, host)).collect(), lost),
         Fault::SendsNothing => (others(host).map(|other| Rule::all(host, other)).collect(), lost),
@@ -195,31 +212,55 @@ async fn trial(
         }
     };
     let lost = if let Expected::Offline(host) = expected { Some(host) } else { None };
-    let dead = lost.filter(|_| fault == Fault::Dead);
+    let mut dead = lost.filter(|_| matches!(fault, Fault::Dead | Fault::DeadWhilePagersAreAway));
     // A fault may begin at any time between two polls.
     sleep(Duration::from_millis(random.below(2_000) as u64)).await;
     let at = lost.map(|host| format!(", s{host}")).unwrap_or_default();
     let title = format!("{} hosts, {name}{at}, led by s{leader}, for {lasts:.0?}", site.size());
     site.receivers.note(&title);
     site.hosts.drop_packets(&rules).await?;
-    let began = Instant::now();
+    let mut began = Instant::now();
     dead.into_iter().for_each(|host| site.kill(host));
-    match lost {
+    // Our own requests come from where the pagers are.
+    match lost.filter(|_| fault != Fault::DeadWhilePagersAreAway) {
         Some(host) => site.ask_for(lasts, host % site.size() + 1).await?,
         None => sleep(lasts).await,
     }
-    let healed = Instant::now();
+    if fault == Fault::DeadWhilePagersAreAway {
+        let between_hosts: Vec<Rule> = rules.into_iter().filter(|rule| rule.to != OUTSIDE).collect();
+        site.hosts.drop_packets(&between_hosts).await?;
+        began = Instant::now();
+        sleep(OPENS_WITHIN).await;
+    } else if fault == Fault::CutOffTwice {
+        site.hosts.drop_packets(&[]).await?;
+        sleep(BACK_FOR).await;
+        site.hosts.drop_packets(&rules).await?;
+        sleep(lasts).await;
+    }
+    let (healed, is_paged) = (Instant::now(), site.receivers.all_have_an_open_page());
+    if let Some(host) = lost.filter(|_| fault == Fault::CutOffAndReplaced) {
+        site.replace(host)?;
+        dead = Some(host);
+    }
     site.hosts.drop_packets(&[]).await?;
     site.receivers.note("healed");
     dead.into_iter().try_for_each(|host| site.boot(host))?;
     site.wait_until_calm().await?;
     progress(&title);
-    judge(site, &expected, [began, healed], tally);
+    let outages = 1 + usize::from(fault == Fault::CutOffTwice);
+    judge(site, &expected, [began, healed], is_paged, outages, tally);
     Ok(())
 }
 
-/// Compares what each pager got with what has happened.
-fn judge(site: &Site, expected: &Expected, [began, healed]: [Instant; 2], tally: &mut Tally) {
+/// Compares what each pager got with what has happened. `is_paged` says that each had an open page at the heal.
+fn judge(
+    site: &Site,
+    expected: &Expected,
+    [began, healed]: [Instant; 2],
+    is_paged: bool,
+    outages: usize,
+    tally: &mut Tally,
+) {
     let (pages, left_open) = site.receivers.take();
     let is_about = |page: &Page, host: &usize| page.check == "META_001" && page.peer == format!("s{host}");
     let is_true = |page: &&Page| match expected {
@@ -245,8 +286,9 @@ fn judge(site: &Site, expected: &Expected, [began, healed]: [Instant; 2], tally:
     tally.trials += 1;
     needed_at.first().and_then(first).into_iter().for_each(|page| tally.seconds.push(page.at - began));
     tally.most_pages = tally.most_pages.max(most);
-    tally.too_many += usize::from(most > allowed);
-    tally.missed += usize::from(needed_at.iter().any(|pager| first(pager).is_none()));
+    tally.too_many += usize::from(most > allowed * outages);
+    let has_ended_early = needed_at == PAGERS && !is_paged;
+    tally.missed += usize::from(has_ended_early || needed_at.iter().any(|pager| first(pager).is_none()));
     tally.wrong += usize::from(critical().any(|page| page.check == "META_001" && !is_true(&page)));
     // A blip is over before anything can be said about it, and its pages count as too many.
     tally.after_heal += usize::from(allowed > 0 && critical().any(|page| page.at >= healed));

@@ -32,6 +32,8 @@ struct Received {
     /// Whether each open alert is critical, by pager and key.
     open: BTreeMap<(&'static str, String), bool>,
     idempotency_keys: BTreeSet<String>,
+    /// The incidents of the lost quorums that the webhook has got.
+    lost_quorums: BTreeSet<String>,
     log: File,
 }
 
@@ -46,8 +48,13 @@ impl Receivers {
     pub(super) async fn start(log: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind("0.0.0.0:0").await?;
         let (port, log) = (listener.local_addr()?.port(), File::create(log)?);
-        let received =
-            Received { pages: Vec::new(), open: BTreeMap::new(), idempotency_keys: BTreeSet::new(), log };
+        let received = Received {
+            pages: Vec::new(),
+            open: BTreeMap::new(),
+            idempotency_keys: BTreeSet::new(),
+            lost_quorums: BTreeSet::new(),
+            log,
+        };
         let (received, mut server) = (Arc::new(Mutex::new(received)), JoinSet::new());
         let shared = received.clone();
         server.spawn(async move {
@@ -64,6 +71,19 @@ impl Receivers {
 
     pub(super) fn have_open_pages(&self) -> bool {
         lock(&self.received).open.values().any(|is_critical| *is_critical)
+    }
+
+    pub(super) fn all_have_an_open_page(&self) -> bool {
+        let received = lock(&self.received);
+        PAGERS
+            .iter()
+            .all(|pager| received.open.iter().any(|((at, _), is_critical)| at == pager && *is_critical))
+    }
+
+    /// No other forwarder knows the incident of a lost host's page, so a plain webhook gets no end for it.
+    pub(super) fn forget_lost_quorum_at_webhook(&self) {
+        let Received { open, lost_quorums, .. } = &mut *lock(&self.received);
+        open.retain(|(pager, key), _| *pager != PAGERS[1] || !lost_quorums.contains(key));
     }
 
     /// Returns the pages since the last call and the keys of those that are open, and forgets both.
@@ -129,6 +149,7 @@ impl Received {
         }
         // The alert about missing heartbeats has no incident.
         let key = (PAGERS[1], text(body.get("incident").unwrap_or(&body["system"])));
+        self.lost_quorums.extend((body["check"] == "META_006").then(|| key.1.clone()));
         if body["state"] == "resolved" {
             self.open.remove(&key);
         } else if body["state"] == "firing" && !is_over && body["quorum_incident"].is_null() {

@@ -22,7 +22,7 @@ use crate::tools::{self, on_path};
 pub(super) const FORWARDERS: usize = 2;
 /// A trial is over when all has been well for this long, so that a late page counts against the right one.
 const CALM_FOR: Duration = Duration::from_secs(12);
-/// TCP waits longer and longer before it sends again, and `forward` up to a minute.
+/// TCP waits longer and longer before it sends again.
 const CALM_WITHIN: Duration = Duration::from_secs(150);
 /// How long a request to the service may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -119,7 +119,8 @@ impl Site {
         server.arg(format!("--config=s{host}.conf"));
         self.spawn(host, &format!("s{host}"), server)?;
         let (outside, port) = (address(OUTSIDE), self.receivers.port);
-        let run = "run --planned-grace=5m".to_owned();
+        // Each trial is timed on its own, so none may count as a flap of the one before.
+        let run = "run --planned-grace=5m --flap-window=0s".to_owned();
         let forward = format!(
             "forward --pagerduty={} --pagerduty-url=http://{outside}:{port}/pagerduty \
              --webhook=http://{outside}:{port}/webhook --alertmanager=http://{outside}:{}",
@@ -150,6 +151,19 @@ impl Site {
     /// Kills all programs of a host.
     pub(super) fn kill(&mut self, host: usize) {
         self.processes.remove(&host);
+    }
+
+    /// Kills all programs of a host, and deletes the state of its watcher and its forwarder.
+    pub(super) fn replace(&mut self, host: usize) -> io::Result<()> {
+        self.kill(host);
+        for file in fs::read_dir(self.folder.path())? {
+            let file = file?;
+            if file.file_name().to_string_lossy().contains(&format!("-s{host}.state")) {
+                fs::remove_file(file.path())?;
+            }
+        }
+        self.receivers.forget_lost_quorum_at_webhook();
+        Ok(())
     }
 
     async fn client(&self, host: usize, user: &str, password: &str) -> io::Result<Client> {
