@@ -25,7 +25,7 @@ const OUTAGES_IN_A_STORY: usize = 4;
 /// At most this many broken promises are reported with their events and posts.
 const REPORTED_MAX: usize = 3;
 /// The seeds that have ever broken a promise.
-const FAILED_ONCE: [u64; 3] = [6, 9, 16];
+const FAILED_ONCE: [u64; 8] = [6, 9, 16, 32, 34, 47, 56, 60];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {

@@ -15,6 +15,8 @@ use super::network::{HostView, Message};
 use super::receivers::{Receiver, Receivers};
 use super::servers::Servers;
 use super::watchers::Watcher;
+use crate::base::code;
+use crate::observe::view::LOOP_WINDOW;
 use crate::simulation::virtual_system::system;
 use crate::simulation::virtual_system::trial::{Block, Change, What};
 
@@ -38,6 +40,8 @@ pub(super) struct Site {
     /// How a receiver fails the next post from a host.
     pub(super) refusals: BTreeMap<(usize, Receiver), Option<u16>>,
     pub(super) judge: Judge,
+    /// How many servers have crashed while they led.
+    leader_crashes: usize,
     /// The faults, the events and the posts.
     log: Vec<String>,
 }
@@ -66,6 +70,7 @@ impl Site {
             faults: Vec::new(),
             refusals: BTreeMap::new(),
             judge: Judge::default(),
+            leader_crashes: 0,
             log: vec![format!("{hosts} hosts with nats-server 2.{minor}")],
         };
         (0..hosts).for_each(|host| site.start_forwarder(host));
@@ -125,7 +130,7 @@ impl Site {
             }
             if !self.receivers.open.is_empty() {
                 paged_at = now;
-                if now > unwell_at + ENDS_WITHIN {
+                if now > unwell_at + self.crash_loop_lasts() + ENDS_WITHIN {
                     self.judge_open_pages(counts)?;
                 }
             }
@@ -134,6 +139,13 @@ impl Site {
         counts.with_a_page += u64::from(most > 0);
         counts.with_a_surplus_page += u64::from(most > self.judge.justified);
         Ok(())
+    }
+
+    /// Three crashes of leaders are a crash loop, and the system is well only when that is over. Returns for how long
+    /// after the last crash this explains all open pages.
+    fn crash_loop_lasts(&self) -> i64 {
+        let is_only_page = self.receivers.open.values().all(|page| page.check == code::META_103);
+        if self.leader_crashes >= 3 && is_only_page { LOOP_WINDOW.as_millis() as i64 } else { 0 }
     }
 
     /// Judges the second promise. Nobody can end a page at the webhook whose key is lost, so a person does.
@@ -179,6 +191,9 @@ impl Site {
             self.faults.remove(at);
         }
         let system = &mut self.servers.system;
+        if let Fault::ServerCrashes(host) | Fault::DiskBreaks(host) | Fault::HostDies(host, _) = fault {
+            self.leader_crashes += usize::from(begins && system.leader_of(host) == Some(host));
+        }
         match fault {
             Fault::ServerCrashes(host) => system.apply(&What::Crashes(host), change),
             Fault::ServerFreezes(host) => system.apply(&What::Freezes(host), change),
