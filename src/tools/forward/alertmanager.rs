@@ -57,6 +57,8 @@ pub(super) struct PostedStates {
     logged: BTreeSet<Labels>,
     /// How far its clock is ahead of ours, at least; `None` before its first answer.
     skew_ns: Option<i64>,
+    /// When the last heartbeat arrived in time.
+    pub(super) heard_at: Option<Stamp>,
 }
 
 impl PostedStates {
@@ -75,8 +77,22 @@ impl PostedStates {
         self.due_at(alert, now).is_some_and(|at| now.has_reached(at))
     }
 
-    /// When to post an alert next; `None` for never.
+    /// When to post an alert next, as far as that is known. An end is repeated only with a heartbeat: while we hear
+    /// nothing, another forwarder may have opened the alert again, and our old end would close it.
     fn due_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
+        let is_repeated_end = alert.ended.is_some_and(|ended| self.has_taken_end(alert, ended));
+        let is_confirmed = |at: &Stamp| self.heard_at.is_some_and(|heard| heard.has_reached(*at));
+        self.planned_at(alert, now).filter(|at| !is_repeated_end || is_confirmed(at))
+    }
+
+    fn has_taken_end(&self, alert: &AlertmanagerAlert, ended: Stamp) -> bool {
+        self.taken
+            .get(&alert.labels)
+            .is_some_and(|(state, at)| *state == alert.state && at.has_reached(ended))
+    }
+
+    /// When to post an alert next; `None` for never.
+    fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
         let Some((state, at)) = self.taken.get(&alert.labels).filter(|(state, _)| *state == alert.state)
         else {
             return Some(now);
@@ -172,7 +188,7 @@ impl PostedStates {
 
     /// Whether this alert needs no further post.
     pub(super) fn has_done_with(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
-        self.due_at(alert, now).is_none()
+        self.planned_at(alert, now).is_none()
     }
 
     pub(super) fn forget(&mut self, labels: &Labels) {

@@ -3,6 +3,7 @@
 //! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
 
 use super::notice::{Notice, lost_quorum};
+use super::receiver::ReceiverBacklog;
 use super::{Forward, is_folded};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -17,6 +18,11 @@ impl Forward {
         details: &ListDetails,
         now: Stamp,
     ) -> Vec<Line> {
+        for receiver in &mut self.receivers {
+            if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
+                posted.heard_at = Some(now);
+            }
+        }
         let mut lines = Vec::new();
         for listed in &heartbeat.active {
             let notice = || Notice::of_incident(listed, heartbeat, details, now);

@@ -134,6 +134,20 @@ fn neither_side_of_a_cut_repeats_an_old_end_to_an_alertmanager() {
 }
 
 #[test]
+fn an_end_is_not_repeated_to_an_alertmanager_without_a_heartbeat() {
+    let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
+    stage.event("a", 1, State::Firing);
+    stage.event("a", 2, State::Resolved);
+    stage.run(2, &[], |_| OK);
+    stage.posts.clear();
+    stage.now = 9;
+    stage.post(|_| OK);
+    assert!(stage.posts.is_empty(), "{:?}", stage.alerts());
+    stage.run(10, &[], |_| OK);
+    assert_eq!(stage.alerts().len(), 1);
+}
+
+#[test]
 fn another_watcher_gets_time_to_take_over_before_nobody_watches() {
     for (watchers, pages_at) in [(1, 10), (3, 15), (5, 20)] {
         let mut stage = Stage::new(&[ReceiverKind::Webhook]);
