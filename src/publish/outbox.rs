@@ -164,9 +164,11 @@ impl Outbox {
         }
     }
 
-    /// Holds all events, because this watcher is no longer active.
+    /// Holds the events, because this watcher is no longer active. Those in flight can still be confirmed: a watcher
+    /// that loses its lease in every slow epoch would otherwise publish the same first events for ever.
     pub fn hold(&mut self) {
-        for place in self.entries.keys().copied().collect::<Vec<_>>() {
+        let unsent = self.entries.keys().filter(|place| !self.stages.in_flight.contains(place));
+        for place in unsent.copied().collect::<Vec<_>>() {
             self.set_stage(place, Stage::Held);
         }
     }

@@ -36,6 +36,8 @@ struct Alone {
     under_way: usize,
     /// Whether epochs end.
     epochs: bool,
+    /// The last epoch that was not ended, and when it was opened.
+    open_epoch: Option<(Plan, i64)>,
     said: Option<PeerMessage>,
     arrived: Vec<Outgoing>,
     heartbeats: Vec<(i64, Heartbeat)>,
@@ -107,6 +109,7 @@ impl Alone {
             line: true,
             under_way: 0,
             epochs: true,
+            open_epoch: None,
             said: None,
             arrived: Vec::new(),
             heartbeats: Vec::new(),
@@ -147,8 +150,8 @@ impl Alone {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::OpenEpoch(plan) if self.epochs => self.epoch(plan),
-            Effect::OpenEpoch(_) => {}
+            Effect::OpenEpoch(plan) if self.epochs => self.epoch(plan, self.now),
+            Effect::OpenEpoch(plan) => self.open_epoch = Some((plan, self.now)),
             Effect::Save(_) if self.disk => self.wake(Wake::Saved(Ok(()))),
             Effect::Save(_) => self.under_way = self.announced.len(),
             Effect::SendLatestToPeers(message) => {
@@ -181,9 +184,9 @@ impl Alone {
         }
     }
 
-    fn epoch(&mut self, plan: Plan) {
+    fn epoch(&mut self, plan: Plan, opened: i64) {
         let (now, number, reply) = (stamp(self.now), plan.number, self.reply());
-        let mut epoch = Epoch::open(plan, now);
+        let mut epoch = Epoch::open(plan, stamp(opened));
         epoch.receive(now, EpochInput::Jsz { epoch: number, payload: reply.as_bytes() });
         // In a small system all servers answer, in a large one only the leader.
         for (name, _) in self.list.iter().filter(|(_, offline)| !offline && self.list.len() < 10) {
@@ -290,6 +293,26 @@ fn a_disk_that_never_answers_holds_an_alert_up_once_and_for_a_second() {
     alone.pass(1_100);
     assert_eq!(alone.said("the state file can be written again"), 1);
     assert!(alone.heartbeats.last().is_some_and(|(_, beat)| !beat.unsaved));
+}
+
+/// Only the replies to a later epoch confirm an event, and the lease is lost before each of those.
+#[test]
+fn a_watcher_whose_epochs_outlast_its_lease_delivers_its_events() {
+    let mut alone = Alone::without_alerts(3);
+    alone.daemon = Daemon::new(Options { shared: true, ..options("i", None) }, None, stamp(0));
+    let link = AlertLink { generation: 1, up: true, max_payload: 1 << 20 };
+    alone.wake(Wake::Delivery(DeliveryReport::Link(link)));
+    alone.pass(3_000);
+    alone.epochs = false;
+    alone.fail(1);
+    while alone.now < 60_000 {
+        alone.pass(1_000);
+        let Some((plan, opened)) = alone.open_epoch.take() else { continue };
+        // Its request leaves before the events of the same moment.
+        alone.epoch(plan, opened - 1);
+        alone.now += 2_000;
+    }
+    assert_eq!((alone.arrived(State::Firing), alone.daemon.outbox().waiting()), (1, 0), "{}", alone.trace);
 }
 
 /// In a mass failure, the state changes again before it is written or sent.

@@ -150,9 +150,11 @@ fn one_that_is_not_active_any_more_publishes_nothing_and_forgets_nothing() {
     let batch = outbox.dispatch(1, 1, false);
     outbox.hold();
     outbox.accepted(batch[0].place, 1, at(1));
-    assert_eq!(outbox.confirm(1, at(2)), 0);
     assert!(outbox.dispatch(9, 1, false).is_empty());
     assert_eq!(left(&outbox), ["a.1", "b.1"]);
+    assert_eq!(outbox.confirm(1, at(2)), 1, "what was sent before has arrived");
+    assert!(outbox.dispatch(9, 1, false).is_empty());
+    assert_eq!(left(&outbox), ["b.1"]);
     outbox.replace(vec![outgoing("c", 1, Firing)]);
     assert_eq!((left(&outbox), outbox.dropped()), (vec!["c.1"], 0), "the active one delivers them");
     check(&outbox);

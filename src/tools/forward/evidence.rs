@@ -1,0 +1,96 @@
+//! An end is posted only while the watchers' latest word supports it.
+//!
+//! All forwarders share the receivers. An end that has waited in a queue or in a stalled connection can close a page
+//! that the other side of a cut has opened again since, and that side would never notice. So an end waits while no
+//! heartbeats arrive, while they show no quorum, and while they list its subject as open.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::alertmanager::Labels;
+use super::notice::labels_of_incident;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::Heartbeat;
+use crate::publish::event::incidents::SYSTEMS_MAX;
+
+/// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
+const CURRENT_FOR_INTERVALS: u32 = 2;
+
+/// What an alert is about, in the words of its labels.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct AlertSubject {
+    system: Option<String>,
+    /// `None` for the alert about missing heartbeats.
+    group: Option<String>,
+    check: Option<String>,
+    peer: Option<String>,
+}
+
+impl AlertSubject {
+    pub(super) fn of(labels: &Labels) -> Self {
+        let [system, group, check, peer] =
+            ["system", "group", "alertname", "peer"].map(|name| labels.get(name).cloned());
+        Self { system, group, check, peer }
+    }
+}
+
+/// The last heartbeat of each system that has arrived in time. Nothing speaks against the ends of any other system.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EndEvidence(BTreeMap<Option<String>, LastHeartbeat>);
+
+#[derive(Clone, Debug)]
+struct LastHeartbeat {
+    /// When it arrived, or when a later end arrived in time.
+    heard_at: Stamp,
+    current_for: Duration,
+    groups_without_quorum: BTreeSet<String>,
+    /// The subjects that page, or that are suspected and may page on another side already.
+    open: BTreeSet<AlertSubject>,
+}
+
+impl EndEvidence {
+    /// Takes in a heartbeat that has arrived in time.
+    pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) {
+        if self.0.len() >= SYSTEMS_MAX && !self.0.contains_key(&heartbeat.system) {
+            return;
+        }
+        let short = heartbeat.groups.iter().filter(|group| {
+            !heartbeat.calm && group.answering.zip(group.quorum).is_some_and(|(has, needs)| has < needs)
+        });
+        let open = heartbeat
+            .active
+            .iter()
+            .filter(|it| it.severity == Severity::Critical || it.state == State::Suspected);
+        let last = LastHeartbeat {
+            heard_at: now,
+            current_for: Duration::from_millis(heartbeat.interval_ms).saturating_mul(CURRENT_FOR_INTERVALS),
+            groups_without_quorum: short.map(|group| group.name.clone()).collect(),
+            open: open.map(|it| AlertSubject::of(&labels_of_incident(it, heartbeat))).collect(),
+        };
+        self.0.insert(heartbeat.system.clone(), last);
+    }
+
+    /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
+    pub(super) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
+        if let Some(last) = self.0.get_mut(&subject.system) {
+            last.open.remove(subject);
+            last.heard_at = now;
+        }
+    }
+
+    /// Forgets the systems whose heartbeats are no longer awaited, so that their ends do not wait for ever.
+    pub(super) fn retain(&mut self, is_awaited: impl Fn(&Option<String>) -> bool) {
+        self.0.retain(|system, _| is_awaited(system));
+    }
+
+    pub(super) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
+        let (Some(last), Some(group)) = (self.0.get(&subject.system), &subject.group) else { return true };
+        now.since(last.heard_at) <= last.current_for
+            && !last.groups_without_quorum.contains(group)
+            && !last.open.contains(subject)
+    }
+}
