@@ -6,7 +6,7 @@
 //! heartbeats make it right (`reconcile`).
 //!
 //! It keeps three promises, and a later one never costs an earlier one: while an outage lasts, a page about it is
-//! open (`ends`); every page ends (`orphans`); an outage pages once (`held`, `audience`).
+//! open (`ends`, `evidence`); every page ends (`orphans`); an outage pages once (`held`, `audience`).
 //!
 //! **Invariants:** each receiver gets one post at a time, and one that is down delays no other. An event is posted
 //! until the receiver has accepted it, a newer one of its incident has replaced it, or it is dropped, counted
@@ -20,6 +20,7 @@ pub mod answer;
 mod audience;
 mod catch_up;
 mod ends;
+mod evidence;
 mod held;
 mod link;
 pub(crate) mod message;
@@ -48,6 +49,7 @@ use alertmanager::{Annotations, Labels};
 use answer::Answer;
 use audience::Relevance;
 use catch_up::HistoryCursor;
+use evidence::{AlertSubject, EndEvidence};
 use held::{Arrival, HeldNotices};
 use link::LinkHistory;
 pub(crate) use link::LinkState;
@@ -153,6 +155,7 @@ pub struct Forward {
     held: BTreeMap<String, HeldNotices>,
     /// The ends that wait for the pages that take their place, by incident.
     ending: BTreeMap<String, Notice>,
+    evidence: EndEvidence,
     orphans: Orphans,
     changes: u64,
     /// Grows with every change that is worth saving.
@@ -182,6 +185,7 @@ impl Forward {
             watchers: 0,
             held: BTreeMap::new(),
             ending: BTreeMap::new(),
+            evidence: EndEvidence::default(),
             orphans: Orphans::default(),
             changes: 0,
             revision: 0,
@@ -236,6 +240,8 @@ impl Forward {
         let mut notice = Notice::of_event(event, raw, now);
         if arrival != Arrival::InTime {
             notice.written_ns = parse_wall_ns(&event.timestamp).unwrap_or(i64::MIN);
+        } else if event.state == State::Resolved {
+            self.evidence.take_end(&AlertSubject::of(&notice.labels), now);
         }
         self.report(notice, before, arrival, now)
     }
@@ -280,8 +286,10 @@ impl Forward {
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
+            self.evidence.take_heartbeat(heartbeat, now);
             lines.extend(self.reconcile(heartbeat, details, now));
         }
+        self.forget_evidence(now);
         lines
     }
 
@@ -293,6 +301,7 @@ impl Forward {
         lines.extend(self.release_overdue(now));
         lines.extend(self.release_ends(None, now));
         lines.extend(self.give_up(now));
+        self.forget_evidence(now);
         self.forget(now);
         lines
     }
@@ -304,11 +313,12 @@ impl Forward {
         }
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
-            it.next(&self.alerts, now).map(|(key, body)| Post { receiver, key, body })
+            it.next(&self.alerts, &self.evidence, now).map(|(key, body)| Post { receiver, key, body })
         })
     }
 
-    /// Whether the incident of a receiver's current post has ended since, so that the post must wake nobody.
+    /// Whether what a receiver's current post says is over: the incident has ended since, or has begun again. Such a
+    /// post must neither open nor end a page.
     pub(crate) fn is_already_over(&self, receiver: usize) -> bool {
         self.receivers.get(receiver).is_some_and(|receiver| receiver.is_already_over)
     }
@@ -346,7 +356,7 @@ impl Forward {
             self.quiet.values().map(|last| last.plus(self.rules.keep)).filter(|at| !now.has_reached(*at));
         let unheard = (!self.unheard.is_empty()).then(|| self.started.plus(self.rules.keep));
         let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
-            let next = receiver.next_at(&self.alerts, now)?;
+            let next = receiver.next_at(&self.alerts, &self.evidence, now)?;
             receiver
                 .again_at
                 .into_iter()
@@ -362,9 +372,9 @@ impl Forward {
         self.receivers.iter().all(|receiver| {
             !receiver.on_the_way
                 && match &receiver.backlog {
-                    ReceiverBacklog::States(posted) => {
-                        posted.next_at(&self.alerts, now).is_none_or(|at| !now.has_reached(at))
-                    }
+                    ReceiverBacklog::States(posted) => posted
+                        .next_at(&self.alerts, &self.evidence, now)
+                        .is_none_or(|at| !now.has_reached(at)),
                     ReceiverBacklog::Events(queue) => queue.len() == 0,
                 }
         })

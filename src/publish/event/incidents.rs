@@ -221,6 +221,11 @@ impl Incidents {
         heard.map(|(id, system)| (id.clone(), system.save())).collect()
     }
 
+    /// Whether this system is known, and does not go on under another id.
+    pub(crate) fn follows(&self, system: &Option<String>) -> bool {
+        self.systems.contains_key(system)
+    }
+
     /// Expects the heartbeats of a system that an earlier run has heard.
     pub(crate) fn expect(&mut self, id: Option<String>, saved: SavedSystem) {
         if self.has_room() {

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{AlertmanagerAlert, is_critical, urgency};
+use super::evidence::{AlertSubject, EndEvidence};
+use super::{AlertmanagerAlert, is_critical, is_folded, urgency};
 use crate::base::stamp::Stamp;
 
 /// How often an open warning is posted.
@@ -73,13 +74,17 @@ impl PostedStates {
     }
 
     /// Whether the current state of an alert must be posted now.
-    fn is_due(&self, alert: &AlertmanagerAlert, now: Stamp) -> bool {
-        self.due_at(alert, now).is_some_and(|at| now.has_reached(at))
+    fn is_due(&self, alert: &AlertmanagerAlert, evidence: &EndEvidence, now: Stamp) -> bool {
+        self.due_at(alert, evidence, now).is_some_and(|at| now.has_reached(at))
     }
 
     /// When to post an alert next, as far as that is known. An end is repeated only with a heartbeat: while we hear
     /// nothing, another forwarder may have opened the alert again, and our old end would close it.
-    fn due_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
+    fn due_at(&self, alert: &AlertmanagerAlert, evidence: &EndEvidence, now: Stamp) -> Option<Stamp> {
+        let ends_page = alert.ended.is_some() && is_critical(&alert.labels) && !is_folded(&alert.labels);
+        if ends_page && !evidence.allows_end(&AlertSubject::of(&alert.labels), now) {
+            return None;
+        }
         let is_repeated_end = alert.ended.is_some_and(|ended| self.has_taken_end(alert, ended));
         let is_confirmed = |at: &Stamp| self.heard_at.is_some_and(|heard| heard.has_reached(*at));
         self.planned_at(alert, now).filter(|at| !is_repeated_end || is_confirmed(at))
@@ -109,9 +114,10 @@ impl PostedStates {
     pub(super) fn next(
         &mut self,
         alerts: &BTreeMap<Labels, AlertmanagerAlert>,
+        evidence: &EndEvidence,
         now: Stamp,
     ) -> Option<String> {
-        let due = || alerts.values().filter(|alert| self.is_due(alert, now));
+        let due = || alerts.values().filter(|alert| self.is_due(alert, evidence, now));
         let together = due().filter(|alert| !self.alone.contains(&alert.labels));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
         posted.sort_by_key(|alert| {
@@ -177,8 +183,13 @@ impl PostedStates {
     }
 
     /// When the next alert is due.
-    pub(super) fn next_at(&self, alerts: &BTreeMap<Labels, AlertmanagerAlert>, now: Stamp) -> Option<Stamp> {
-        alerts.values().filter_map(|alert| self.due_at(alert, now)).min_by_key(|at| at.steady_ns())
+    pub(super) fn next_at(
+        &self,
+        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
+        evidence: &EndEvidence,
+        now: Stamp,
+    ) -> Option<Stamp> {
+        alerts.values().filter_map(|alert| self.due_at(alert, evidence, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether the current state of an alert was accepted.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::alertmanager::{Annotations, Labels};
 use super::notice::{Notice, QUORUM_INCIDENT};
 use super::receiver::{Receiver, ReceiverBacklog};
-use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, urgency};
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_critical, is_folded, urgency};
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
@@ -15,8 +15,9 @@ impl Forward {
         let mut labels = notice.labels.clone();
         let Some(known) = self.followed.get(&notice.incident) else { return labels };
         // The name of a peer may become known only later, and a system may get another id. With another
-        // name, an Alertmanager would see another alert.
-        let is_fixed = |name: &str| ["peer", "group", "system"].contains(&name);
+        // name, an Alertmanager would see another alert. A page that only now begins is another one anyway.
+        let begins_page = !known.is_page() && is_critical(&labels) && !is_folded(&labels);
+        let is_fixed = |name: &str| ["group", "system"].contains(&name) || (name == "peer" && !begins_page);
         let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
         labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
         // With this label, a page that is open would end.

@@ -3,6 +3,7 @@
 //! A side without a quorum has an alert about every server that it cannot reach. Those name the incident of the lost
 //! quorum, and people get only that one.
 
+use super::evidence::AlertSubject;
 use super::notice::{Notice, quorum_key};
 use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
@@ -77,11 +78,14 @@ impl Receiver {
     }
 
     pub(super) fn enqueue(&mut self, notice: &Notice, now: Stamp) {
-        let lane = self.lane_of(notice);
+        let (lane, wants_only_pages) = (self.lane_of(notice), self.wants_only_pages());
+        let is_end = notice.state == State::Resolved;
+        let keeps_pages = wants_only_pages || self.audience == ReceiverAudience::Program;
         let ReceiverBacklog::Events(queue) = &mut self.backlog else { return };
         let delivery = Delivery {
             id: notice.id.clone(),
-            is_end: notice.state == State::Resolved,
+            is_end,
+            ends_page_about: (is_end && keeps_pages).then(|| AlertSubject::of(&notice.labels)),
             is_warning: !is_critical(&notice.labels),
             body: notice.body_under(&lane),
             summary: notice.summary().to_owned(),
@@ -92,8 +96,9 @@ impl Receiver {
             has_gap: notice.has_gap,
             lane,
         };
-        // PagerDuty shows only the last state, and an outdated end would close the page of another forwarder.
-        if self.audience == ReceiverAudience::Pager {
+        // PagerDuty shows only the last state. At any pager, an end before a new beginning would close the page.
+        let outdates_an_end = !is_end && queue.last(&delivery.lane).is_some_and(|last| last.is_end);
+        if self.audience == ReceiverAudience::Pager || (wants_only_pages && outdates_an_end) {
             queue.replace(delivery, now);
         } else {
             queue.push(delivery, now);

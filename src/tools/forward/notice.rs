@@ -167,7 +167,7 @@ impl Notice {
         };
         // Strings and numbers can always be serialized.
         let body = serde_json::to_string(&document).unwrap_or_default();
-        let mut labels = labels(&incident.check, incident.severity, &incident.group, peer, system.as_deref());
+        let mut labels = labels_of_incident(incident, heartbeat);
         labels.extend(quorum_label(quorum_incident));
         Self {
             seq: incident.seq,
@@ -373,6 +373,11 @@ pub(super) fn lost_quorum<'a>(
 fn quorum_label(incident: Option<&str>) -> Labels {
     let value = incident.filter(|id| !id.is_empty()).map(|id| shortened(&printable(id), NAME_MAX));
     value.into_iter().map(|value| (QUORUM_INCIDENT.into(), value)).collect()
+}
+
+pub(super) fn labels_of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat) -> Labels {
+    let peer = (incident.name != "_").then_some(incident.name.as_str());
+    labels(&incident.check, incident.severity, &incident.group, peer, heartbeat.system.as_deref())
 }
 
 fn labels(check: &str, severity: Severity, group: &str, peer: Option<&str>, system: Option<&str>) -> Labels {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::accepted::AcceptedPosts;
 use super::alertmanager::{Labels, PostedStates};
 use super::answer::{Answer, Meaning};
+use super::evidence::EndEvidence;
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind};
 use crate::base::name::printable;
@@ -50,7 +51,7 @@ pub(super) struct Receiver {
     pub(super) audience: ReceiverAudience,
     /// Whether it gets only what a pager gets.
     pub(super) only_critical: bool,
-    /// Whether the incident of the current post has ended since.
+    /// Whether the incident of the current post has ended since, or has begun again since this end.
     pub(super) is_already_over: bool,
     /// Empty for an Alertmanager, whose backlog knows that.
     pub(super) accepted: AcceptedPosts,
@@ -86,10 +87,15 @@ impl Receiver {
     }
 
     /// When the next post is due, whatever the pauses.
-    pub(super) fn next_at(&self, alerts: &BTreeMap<Labels, AlertmanagerAlert>, now: Stamp) -> Option<Stamp> {
+    pub(super) fn next_at(
+        &self,
+        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
+        evidence: &EndEvidence,
+        now: Stamp,
+    ) -> Option<Stamp> {
         match &self.backlog {
-            ReceiverBacklog::States(posted) => posted.next_at(alerts, now),
-            ReceiverBacklog::Events(queue) => queue.next_at(now),
+            ReceiverBacklog::States(posted) => posted.next_at(alerts, evidence, now),
+            ReceiverBacklog::Events(queue) => queue.next_at(evidence, now),
         }
     }
 
@@ -97,16 +103,21 @@ impl Receiver {
     pub(super) fn next(
         &mut self,
         alerts: &BTreeMap<Labels, AlertmanagerAlert>,
+        evidence: &EndEvidence,
         now: Stamp,
     ) -> Option<(Option<String>, Arc<str>)> {
         if self.on_the_way || self.again_at.is_some_and(|until| !now.has_reached(until)) {
             return None;
         }
         let post = match &mut self.backlog {
-            ReceiverBacklog::States(posted) => posted.next(alerts, now).map(|body| (None, body.into())),
+            ReceiverBacklog::States(posted) => {
+                posted.next(alerts, evidence, now).map(|body| (None, body.into()))
+            }
             ReceiverBacklog::Events(queue) => {
-                let post = queue.next(now).map(|delivery| (Some(delivery.id), delivery.body));
-                self.is_already_over = queue.is_over();
+                let post = queue.next(evidence, now).map(|delivery| (Some(delivery.id), delivery.body));
+                // A chat shows the end like any other. Nothing there closes.
+                self.is_already_over = queue.is_over()
+                    || (self.audience == ReceiverAudience::Program && queue.has_begun_again());
                 post
             }
         };

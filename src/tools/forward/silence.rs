@@ -159,6 +159,15 @@ impl Forward {
         lines
     }
 
+    /// Stops waiting for the heartbeats of a system that has another name now, or was given up.
+    pub(super) fn forget_evidence(&mut self, now: Stamp) {
+        let Self { evidence, incidents, quiet, rules, .. } = self;
+        evidence.retain(|system| match quiet.get(system) {
+            Some(last) => now.since(*last) < rules.keep,
+            None => incidents.follows(system),
+        });
+    }
+
     /// Ends the open alerts of systems that nobody has watched for too long.
     pub(super) fn give_up(&mut self, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();

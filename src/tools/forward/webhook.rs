@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{RETRY_MAX, parked};
+use super::evidence::{AlertSubject, EndEvidence};
 use super::notice::with_own_id;
 use crate::base::stamp::Stamp;
 
@@ -57,6 +58,9 @@ pub(super) struct Delivery {
     /// Whether earlier events of its incident may have been missed.
     #[serde(default)]
     pub(super) has_gap: bool,
+    /// Set for an end that may close a page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ends_page_about: Option<AlertSubject>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -77,6 +81,12 @@ impl Lane {
 
     fn leaves_a_page_open(&self) -> bool {
         self.waiting.back().is_some_and(|last| !last.is_warning && !last.is_end)
+    }
+
+    /// The events before such an end wait with it, because they are over.
+    fn waits_for_evidence(&self, evidence: &EndEvidence, now: Stamp) -> bool {
+        let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
+        subject.is_some_and(|subject| !evidence.allows_end(subject, now))
     }
 }
 
@@ -188,9 +198,10 @@ impl WebhookQueue {
     }
 
     /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
-    pub(super) fn next(&mut self, now: Stamp) -> Option<Delivery> {
+    pub(super) fn next(&mut self, evidence: &EndEvidence, now: Stamp) -> Option<Delivery> {
         let ready = |lane: &&Lane| lane.parked_until.is_none_or(|until| now.has_reached(until));
-        let lanes = self.lanes.iter().filter(|(_, lane)| ready(lane));
+        let lanes =
+            self.lanes.iter().filter(|(_, lane)| ready(lane) && !lane.waits_for_evidence(evidence, now));
         let (name, lane) =
             lanes.min_by_key(|(_, lane)| (!lane.leaves_a_page_open(), !lane.is_critical(), lane.order))?;
         let delivery = lane.waiting.front()?.clone();
@@ -203,6 +214,12 @@ impl WebhookQueue {
         let lane = self.on_the_way.as_ref().and_then(|name| self.lanes.get(name));
         lane.and_then(|lane| lane.waiting.iter().position(|delivery| delivery.is_end))
             .is_some_and(|end| end > 0)
+    }
+
+    /// Whether the current event is an end, and a page of its incident waits behind it.
+    pub(super) fn has_begun_again(&self) -> bool {
+        let lane = self.on_the_way.as_ref().and_then(|name| self.lanes.get(name));
+        lane.is_some_and(|lane| lane.leaves_a_page_open() && lane.waiting.front().is_some_and(|it| it.is_end))
     }
 
     /// Records that the current event was accepted. If `is_repeated` says so, it is posted again with an id of its own.
@@ -254,13 +271,13 @@ impl WebhookQueue {
     }
 
     /// When the next event is due.
-    pub(super) fn next_at(&self, now: Stamp) -> Option<Stamp> {
+    pub(super) fn next_at(&self, evidence: &EndEvidence, now: Stamp) -> Option<Stamp> {
+        let lanes = || self.lanes.values().filter(|lane| !lane.waits_for_evidence(evidence, now));
         // Usually some lane is free, so there is no need to search all of them for the earliest time.
-        if self.lanes.values().any(|lane| lane.parked_until.is_none()) {
+        if lanes().any(|lane| lane.parked_until.is_none()) {
             return Some(now);
         }
-        let parked = self.lanes.values().filter_map(|lane| lane.parked_until);
-        parked.min_by_key(|at| at.steady_ns())
+        lanes().filter_map(|lane| lane.parked_until).min_by_key(|at| at.steady_ns())
     }
 
     /// Returns how many events wait.

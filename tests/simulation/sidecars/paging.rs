@@ -25,7 +25,8 @@ const OUTAGES_IN_A_STORY: usize = 4;
 /// At most this many broken promises are reported with their events and posts.
 const REPORTED_MAX: usize = 3;
 /// The seeds that have ever broken a promise.
-const FAILED_ONCE: [u64; 8] = [6, 9, 16, 32, 34, 47, 56, 60];
+const FAILED_ONCE: &[u64] =
+    &[6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 272, 289, 311, 347];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {
@@ -55,5 +56,5 @@ fn random_overlapping_faults_lose_no_page_and_leave_none_open() {
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn seeds_that_once_broke_a_promise_keep_them_all() {
-    keep_the_promises(FAILED_ONCE.into_iter());
+    keep_the_promises(FAILED_ONCE.iter().copied());
 }

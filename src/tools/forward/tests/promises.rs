@@ -236,11 +236,60 @@ fn an_end_has_a_second_key_only_if_our_beginning_may_have_followed_it() {
             timestamp: wall(ended_at),
             ..event("a", first_seq + 1, State::Resolved)
         }));
+        stage.heartbeat("ok", &[]);
         stage.post(|_| OK);
         let id = format!("a.{}", first_seq + 1);
         assert_eq!(stage.keys(), [id.clone(), format!("{id}.{}", at(30).wall_ns() / 1_000_000)][..=repeats]);
         for ((_, post), key) in stage.posts.iter().zip(stage.keys()) {
             assert!(post.body.contains(&format!(r#""id":"{key}""#)), "{}", post.body);
         }
+    }
+}
+
+#[test]
+fn an_end_waits_while_the_heartbeats_do_not_support_it() {
+    let (open, other) = (event("a", 1, State::Firing), event("b", 1, State::Firing));
+    let again = AlertEvent { peer: open.peer.clone(), ..other.clone() };
+    // Without a heartbeat, without a quorum, and with the same peer offline again.
+    for (answering, listed) in [(None, &other), (Some(1), &other), (Some(2), &again)] {
+        let mut stage = with_audiences();
+        stage.beat("ok", &[], &[]);
+        stage.publish(&open);
+        stage.raw(&json!(AlertEvent { timestamp: wall(2), ..event("a", 2, State::Resolved) }));
+        stage.post(|_| down());
+        stage.posts.clear();
+        stage.now = 7;
+        if let Some(answering) = answering {
+            let mut beat = heartbeat(7, "alerting", &[listed]);
+            beat.groups = vec![open.group.clone()];
+            (beat.groups[0].answering, beat.groups[0].quorum) = (Some(answering), Some(2));
+            stage.forward.heartbeat(&beat, at(7));
+        }
+        stage.post(|_| OK);
+        let ended = |stage: &Stage| {
+            let at_alertmanager = stage.alerts().iter().any(|(at, _, ends)| *ends <= wall(*at));
+            ([0, 1, PAGER].map(|receiver| stage.keys_at(receiver).contains(&"a.2")), at_alertmanager)
+        };
+        assert_eq!(ended(&stage), ([false, true, false], false), "only a chat has no page: {answering:?}");
+        stage.beat("ok", &[], &[]);
+        assert_eq!(ended(&stage), ([true; 3], true), "{answering:?}");
+    }
+}
+
+#[test]
+fn an_end_with_a_new_beginning_behind_it_closes_no_page() {
+    for (only_critical, keys, over) in
+        [(false, &["a.1", "a.2", "a.3"][..], &["a.2"][..]), (true, &["a.1", "a.3"], &[])]
+    {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        if only_critical {
+            stage.forward.set_only_critical();
+        }
+        stage.publish(&event("a", 1, State::Firing));
+        stage.event("a", 2, State::Resolved);
+        stage.event("a", 3, State::Firing);
+        stage.post(|_| OK);
+        assert_eq!(stage.keys(), keys);
+        assert_eq!(stage.over, over);
     }
 }

@@ -143,10 +143,13 @@ impl Receivers {
             }
             return None;
         }
+        if request.is_over {
+            return None;
+        }
         if body["state"] == "resolved" {
             return self.end(request, &key);
         }
-        if body["severity"] != "critical" || request.is_over || !body["quorum_incident"].is_null() {
+        if body["severity"] != "critical" || !body["quorum_incident"].is_null() {
             return None;
         }
         let check = if is_quiet { &Value::from(QUIET) } else { &body["check"] };
