@@ -5,7 +5,6 @@
 //! an alert by its labels. Two incidents with the same labels are one alert there, which is open while either
 //! of them is.
 
-use std::borrow::Cow;
 use std::cmp::{Reverse, min_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,6 +12,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::evidence::{AlertSubject, EndEvidence};
+use super::labels::{Annotations, Labels};
 use super::{AlertmanagerAlert, is_critical, is_folded, urgency};
 use crate::base::stamp::Stamp;
 
@@ -28,11 +28,6 @@ pub const ENDS_TOLD: Duration = Duration::from_secs(300);
 const END_AGAIN: Duration = Duration::from_secs(1);
 /// The largest number of alerts in one post.
 const POST_MAX: usize = 64;
-
-/// The labels of an alert, which identify it.
-pub(super) type Labels = BTreeMap<Cow<'static, str>, String>;
-/// The other texts of an alert.
-pub(super) type Annotations = Labels;
 
 /// An alert in the format of the v2 API.
 #[derive(Serialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::alertmanager::{Annotations, Labels};
+use super::labels::{Annotations, Labels};
 use super::notice::{Notice, QUORUM_INCIDENT};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_critical, is_folded, urgency};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::alertmanager::Labels;
 use super::held::{Arrival, LATE_WAIT};
+use super::labels::Labels;
 use super::message::over_in_words;
 use super::notice::Notice;
 use super::{ALERTS_MAX, Forward};

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::alertmanager::Labels;
-use super::notice::labels_of_incident;
+use super::labels::{Labels, labels_of_incident};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;

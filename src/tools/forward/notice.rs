@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::alertmanager::{Annotations, Labels};
+use super::labels::{Annotations, Labels, NAME_MAX, labels, labels_of_incident};
 use super::link::LinkState;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
 use crate::base::code;
@@ -18,8 +18,6 @@ use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails
 use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
 
-/// The largest size of a label and of an annotation, in bytes. An Alertmanager keeps them all in memory.
-const NAME_MAX: usize = 1 << 10;
 const TEXT_MAX: usize = 8 << 10;
 /// The label of an alert that is part of a lost quorum. Its value is the incident of that.
 pub(super) const QUORUM_INCIDENT: &str = "quorum_incident";
@@ -373,25 +371,6 @@ pub(super) fn lost_quorum<'a>(
 fn quorum_label(incident: Option<&str>) -> Labels {
     let value = incident.filter(|id| !id.is_empty()).map(|id| shortened(&printable(id), NAME_MAX));
     value.into_iter().map(|value| (QUORUM_INCIDENT.into(), value)).collect()
-}
-
-pub(super) fn labels_of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat) -> Labels {
-    let peer = (incident.name != "_").then_some(incident.name.as_str());
-    labels(&incident.check, incident.severity, &incident.group, peer, heartbeat.system.as_deref())
-}
-
-fn labels(check: &str, severity: Severity, group: &str, peer: Option<&str>, system: Option<&str>) -> Labels {
-    let given = [
-        ("alertname", Some(check)),
-        ("severity", Some(severity.as_str())),
-        ("group", Some(group)),
-        ("peer", peer),
-        ("system", system),
-    ];
-    // An Alertmanager refuses labels without a value.
-    let given =
-        given.into_iter().filter_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)));
-    given.map(|(name, value)| (name.into(), shortened(&printable(value), NAME_MAX))).collect()
 }
 
 /// Returns what people call the system of a heartbeat: its given name, or else its clusters, or else its id.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::accepted::AcceptedPosts;
-use super::alertmanager::{Labels, PostedStates};
+use super::alertmanager::PostedStates;
 use super::answer::{Answer, Meaning};
 use super::evidence::EndEvidence;
+use super::labels::Labels;
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind};
 use crate::base::name::printable;

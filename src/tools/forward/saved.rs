@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::accepted::AcceptedPosts;
-use super::alertmanager::{Annotations, Labels};
+use super::labels::{Annotations, Labels};
 use super::receiver::{ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_quiet};
