@@ -16,6 +16,7 @@ mod dial;
 mod discovery;
 mod event;
 mod failover_handle;
+mod greeting;
 mod home;
 mod identity;
 mod inbox;
@@ -161,7 +162,7 @@ pub(crate) async fn connect_reporting(
     let prefix = config.role.prefix();
     let mut dialer = Dialer::new(config).await.map_err(word)?;
     if retry == Retry::Forever {
-        dialer.servers_file = ServersFile::open(config).await.map(Arc::new);
+        dialer.remember(ServersFile::open(config, &dialer.identity).await);
     }
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
@@ -338,6 +339,9 @@ async fn attempt(
         ConnectTimeout::Address(each) => (each, each * count),
     };
     let dialer = dialer.within(each);
+    if let Err(error) = dialer.check_greeting(server).await {
+        return Err(diagnose::failure(server, config, share, &error));
+    }
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
     let watcher = ConnectionMonitor::new(sender.clone(), dialer.clone());
     let connecting = timeout(share, options(&dialer, &watcher).connect(server.clone()));

@@ -103,6 +103,23 @@ async fn a_watcher_its_alerts_and_a_forwarder_start_without_their_server_if_they
 }
 
 #[tokio::test]
+async fn another_cluster_at_a_remembered_address_gets_no_login() {
+    let (mut ours, theirs) =
+        tokio::try_join!(Cluster::start(advertised()), Cluster::start(advertised())).unwrap();
+    let (file, url) = (ours.folder().join("watcher.state.servers"), ours.url("s1"));
+    let saved = || std::fs::read_to_string(&file).unwrap_or_default();
+    let mut watcher = Sidecar::start(&ours, Path::new(BINARY), "watcher", &url, &[]).unwrap();
+    says(saved, &ours.url("s2")).await;
+    watcher.kill().unwrap();
+    ours.names().iter().for_each(|name| ours.kill(name).unwrap());
+    // It has the same name and the same login.
+    std::fs::write(&file, saved().replace(&ours.url("s2"), &theirs.url("s2"))).unwrap();
+    watcher.again().unwrap();
+    says(|| watcher.log(), "not connected; retrying").await;
+    assert!(!watcher.log().contains("connected to another server"), "{}", watcher.log());
+}
+
+#[tokio::test]
 async fn the_given_address_is_tried_again_while_other_attempts_hang() {
     let server = Server::with("").await;
     let balancer = Proxy::start(server.port).unwrap();

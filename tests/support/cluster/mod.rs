@@ -283,6 +283,12 @@ impl Cluster {
         self.proxies[&(to.to_owned(), from.to_owned())].set(Mode::HoldIncoming);
     }
 
+    /// Sets the mode of the route between two servers.
+    pub fn route(&self, one: &str, other: &str, mode: Mode) {
+        self.proxies[&(one.to_owned(), other.to_owned())].set(mode);
+        self.proxies[&(other.to_owned(), one.to_owned())].set(mode);
+    }
+
     /// Removes a peer from the meta group, by name, or by id if the name is unknown.
     pub async fn peer_remove(&self, name: &str) -> io::Result<()> {
         // A leader that has started since the peer died knows only its id.

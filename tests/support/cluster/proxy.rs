@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,6 +24,8 @@ pub enum Mode {
     HoldOutgoing,
     /// Holds back only what the server that accepts sends.
     HoldIncoming,
+    /// Holds back only the system account's own connection.
+    HoldSystemAccount,
     /// Forwards everything after 150 to 300 ms, like a slow and uneven network.
     Slow,
     /// Resets existing connections, and new ones immediately.
@@ -79,8 +82,9 @@ async fn join(incoming: TcpStream, to: SocketAddr, mut mode: watch::Receiver<Mod
     outgoing.set_nodelay(true).ok();
     let (from_incoming, to_incoming) = incoming.into_split();
     let (from_outgoing, to_outgoing) = outgoing.into_split();
-    let there = pass(from_incoming, to_outgoing, mode.clone(), Mode::HoldOutgoing);
-    let back = pass(from_outgoing, to_incoming, mode.clone(), Mode::HoldIncoming);
+    let is_system = AtomicBool::new(false);
+    let there = pass(from_incoming, to_outgoing, mode.clone(), Mode::HoldOutgoing, &is_system);
+    let back = pass(from_outgoing, to_incoming, mode.clone(), Mode::HoldIncoming, &is_system);
     tokio::select! {
         () = there => {}
         () = back => {}
@@ -93,13 +97,25 @@ async fn pass(
     mut to: OwnedWriteHalf,
     mut mode: watch::Receiver<Mode>,
     held_by: Mode,
+    is_system: &AtomicBool,
 ) {
     // A slow link carries one buffer with each delay.
     let mut buffer = vec![0; 256 * 1024];
     let mut delays = 1_u32;
     loop {
         let read = from.read(&mut buffer).await;
-        if mode.wait_for(|mode| ![Mode::Hold, held_by].contains(mode)).await.is_err() {
+        let start = &buffer[..read.as_ref().map_or(0, |length| (*length).min(2_000))];
+        if start.starts_with(b"INFO") || start.starts_with(b"CONNECT") {
+            is_system.fetch_or(
+                String::from_utf8_lossy(start).contains(r#""route_account":"SYS""#),
+                Ordering::Relaxed,
+            );
+        }
+        let is_held = |mode: &Mode| {
+            [Mode::Hold, held_by].contains(mode)
+                || (*mode == Mode::HoldSystemAccount && is_system.load(Ordering::Relaxed))
+        };
+        if mode.wait_for(|mode| !is_held(mode)).await.is_err() {
             return;
         }
         match read {

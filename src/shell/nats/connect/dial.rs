@@ -1,12 +1,15 @@
 //! Opens connections with the login and the encryption of a link, and finds the server that answers first.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerAddr};
+use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerAddr, ServerInfo};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::discovery::Discovery;
+use super::greeting::KnownSystem;
 use super::identity::LoginSource;
 use super::servers_file::ServersFile;
 use super::trust::TlsPolicy;
@@ -28,6 +31,8 @@ pub(super) struct Dialer {
     pub(super) trust: Arc<TlsPolicy>,
     /// Only a link that lasts has one.
     pub(super) servers_file: Option<Arc<ServersFile>>,
+    /// All connections of the link share it.
+    system: Arc<Mutex<KnownSystem>>,
     /// The time limit for one IP address.
     pub(super) limit: Duration,
     /// Whether the client has to do TLS by itself. Given a TLS configuration, it insists on reading all
@@ -54,12 +59,67 @@ impl Dialer {
             );
         }
         let config = Arc::new(config.clone());
-        Ok(Self { config, identity, trust, servers_file: None, limit: ANSWER_MAX, builtin_tls })
+        Ok(Self {
+            config,
+            identity,
+            trust,
+            servers_file: None,
+            system: Arc::default(),
+            limit: ANSWER_MAX,
+            builtin_tls,
+        })
+    }
+
+    /// Continues with what an earlier run has saved.
+    pub(super) fn remember(&mut self, file: Option<ServersFile>) {
+        let KnownSystem { cluster, addresses } =
+            file.as_ref().map(|it| it.remembered.clone()).unwrap_or_default();
+        *self.system() = KnownSystem { cluster, addresses: [&self.config.servers[..], &addresses].concat() };
+        self.servers_file = file.map(Arc::new);
+    }
+
+    /// Returns a dialer for another link, which has learned nothing and saves nothing.
+    pub(super) fn for_another_link(&self) -> Self {
+        Self { servers_file: None, system: Arc::default(), ..self.clone() }
+    }
+
+    pub(super) fn system(&self) -> MutexGuard<'_, KnownSystem> {
+        self.system.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if an advertised address leads to another system. The client cannot be stopped between a server's
+    /// greeting and its own login, so this takes a connection of its own.
+    pub(super) async fn check_greeting(&self, server: &ServerAddr) -> Result<(), ConnectError> {
+        let config = &self.config;
+        if config.servers.contains(server)
+            || config.preferred.as_ref() == Some(server)
+            || server.is_websocket()
+        {
+            return Ok(());
+        }
+        let greeted = timeout(self.limit, Discovery::greet(config, &self.trust, server)).await;
+        let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
+            Ok((_, greeting)) => greeting,
+            // TLS has failed, or this is no NATS server. The client fails in the same way, and says it better.
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        let stranger =
+            |why| io::Error::other(format!("a server of another system has this address now: {why}"));
+        self.system().rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))
+    }
+
+    /// Opens a connection that hears a server's `INFO` lines. Returns the first one, too.
+    pub(super) async fn discovery(&self, server: &ServerAddr) -> io::Result<(Discovery, ServerInfo)> {
+        self.renew().await;
+        let (mut connection, greeting) = Discovery::greet(&self.config, &self.trust, server).await?;
+        connection.log_in(&self.config, &self.identity, server, &greeting).await?;
+        Ok((connection, greeting))
     }
 
     /// Returns the servers that were advertised to an earlier run.
     pub(super) fn remembered(&self) -> &[ServerAddr] {
-        self.servers_file.as_ref().map_or(&[], |file| &file.remembered)
+        self.servers_file.as_ref().map_or(&[], |file| &file.remembered.addresses)
     }
 
     pub(super) fn within(&self, limit: Duration) -> Self {
@@ -104,6 +164,7 @@ impl Dialer {
     /// Opens a short-lived connection beside that of the link.
     pub(super) async fn probe(self, server: ServerAddr) -> Result<Client, ConnectError> {
         self.renew().await;
+        self.check_greeting(&server).await?;
         self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
     }
 

@@ -18,8 +18,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::dial::Dialer;
+use super::identity::LoginSource;
+use super::trust::TlsPolicy;
 use crate::base::name::printable;
+use crate::shell::nats::config::ConnectConfig;
 
 /// The longest line that is read: an `INFO` with thousands of addresses.
 const LINE_MAX: u64 = 256 << 10;
@@ -32,28 +34,44 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// The connection that hears `INFO` lines.
 pub(super) struct Discovery(BufReader<Box<dyn Stream>>);
 
+fn needs_tls(config: &ConnectConfig, server: &ServerAddr, greeting: &ServerInfo) -> bool {
+    config.tls.required() || server.tls_required() || greeting.tls_required
+}
+
 impl Discovery {
-    /// Logs in. Returns the server's greeting, too.
-    pub(super) async fn open(dialer: &Dialer, server: &ServerAddr) -> io::Result<(Self, ServerInfo)> {
-        let tls = &dialer.config.tls;
-        dialer.renew().await;
+    /// Reads a server's greeting, and sends nothing but the handshake of TLS. Without that, a server logs an error.
+    pub(super) async fn greet(
+        config: &ConnectConfig,
+        trust: &Arc<TlsPolicy>,
+        server: &ServerAddr,
+    ) -> io::Result<(Self, ServerInfo)> {
+        let is_tls_first = config.tls.first;
         let mut this = Self::over(TcpStream::connect((server.host(), server.port())).await?);
-        if tls.first {
-            this = this.encrypted(dialer, server).await?;
+        if is_tls_first {
+            this = this.encrypted(trust, server).await?;
         }
         let greeting: ServerInfo = this.next().await?;
-        let encrypt = tls.required() || server.tls_required() || greeting.tls_required;
-        if encrypt && !tls.first {
-            this = this.encrypted(dialer, server).await?;
+        if needs_tls(config, server, &greeting) && !is_tls_first {
+            this = this.encrypted(trust, server).await?;
         }
-        let auth = dialer.identity.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
+        Ok((this, greeting))
+    }
+
+    pub(super) async fn log_in(
+        &mut self,
+        config: &ConnectConfig,
+        identity: &LoginSource,
+        server: &ServerAddr,
+        greeting: &ServerInfo,
+    ) -> io::Result<()> {
+        let auth = identity.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
         let login = serde_json::json!({
-            "name": format!("{}-discovery", dialer.config.name),
+            "name": format!("{}-discovery", config.name),
             "lang": "rust",
             // Asks for the later `INFO` lines. They begin after the first ping.
             "protocol": 1,
             "verbose": false,
-            "tls_required": encrypt,
+            "tls_required": needs_tls(config, server, greeting),
             "user": auth.username,
             "pass": auth.password,
             "auth_token": auth.token,
@@ -61,17 +79,16 @@ impl Discovery {
             "nkey": auth.nkey,
             "sig": auth.signature.map(|signature| URL_SAFE_NO_PAD.encode(signature)),
         });
-        this.send(&format!("CONNECT {login}\r\nPING\r\n")).await?;
-        Ok((this, greeting))
+        self.send(&format!("CONNECT {login}\r\nPING\r\n")).await
     }
 
     fn over(stream: impl Stream + 'static) -> Self {
         Self(BufReader::new(Box::new(stream)))
     }
 
-    async fn encrypted(self, dialer: &Dialer, server: &ServerAddr) -> io::Result<Self> {
+    async fn encrypted(self, trust: &Arc<TlsPolicy>, server: &ServerAddr) -> io::Result<Self> {
         let host = ServerName::try_from(server.host().to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(Arc::new(dialer.trust.client_config()));
+        let connector = TlsConnector::from(Arc::new(trust.client_config()));
         Ok(Self::over(connector.connect(host, self.0.into_inner()).await?))
     }
 

@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::dial::Dialer;
-use super::discovery::Discovery;
 use super::event::ConnectionState;
+use super::greeting::KnownSystem;
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
 use crate::base::name::printable;
@@ -51,8 +51,7 @@ impl FailoverHandle {
 
     /// Opens another link to the address of this one, named after its purpose.
     pub(crate) async fn beside(&self, purpose: &str) -> Result<Link, Failure> {
-        let mut dialer = self.dialer().clone();
-        dialer.servers_file = None;
+        let mut dialer = self.dialer().for_another_link();
         let config = Arc::make_mut(&mut dialer.config);
         config.name = format!("{}-{purpose}", config.name);
         if let Some(current) = self.state.servers().current() {
@@ -80,9 +79,15 @@ impl FailoverHandle {
 
     /// Lets the client reconnect to the configured servers, and to these advertised ones.
     pub(super) async fn learn(&self, advertised: &[String]) {
+        let cluster = self.client.server_info().cluster;
+        // A configured address has led to another cluster, so the addresses of the last one are no longer ours.
+        if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
+            self.state.servers().forget_learned();
+        }
         let pool = self.state.servers().learn(advertised);
+        *self.dialer().system() = KnownSystem { cluster: cluster.clone(), addresses: pool.clone() };
         if let Some(file) = &self.dialer().servers_file {
-            file.save(self.state.servers().learned());
+            file.save(cluster, &self.state.servers().learned());
         }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
         if let Err(error) = self.client.set_server_pool(pool).await {
@@ -142,7 +147,7 @@ impl FailoverHandle {
     }
 
     async fn hear_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
-        let opening = Discovery::open(self.dialer(), server);
+        let opening = self.dialer().discovery(server);
         let (mut discovery, mut info) = timeout(self.dialer().config.timeout, opening).await??;
         loop {
             self.learn(&info.connect_urls).await;

@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Auth, Secret, SecretSource, unreadable};
@@ -64,6 +65,15 @@ impl LoginSource {
             }
         }
         refusal
+    }
+
+    /// Returns what tells this login from another; a renewed JWT of the same user is the same. It has only 16 bits,
+    /// because it is saved, and must not help to guess a password.
+    pub(super) async fn checksum(&self) -> String {
+        let LoginData { user, password, token, jwt, pair } = self.keys().await.unwrap_or_default();
+        let parts = [user, password, token, pair.map(|pair| pair.public_key()).or(jwt)];
+        let digest = Sha256::digest(parts.map(Option::unwrap_or_default).join("\0"));
+        format!("{:02x}{:02x}", digest[0], digest[1])
     }
 
     /// Answers the nonce of a server.

@@ -166,6 +166,12 @@ impl ServerPool {
         self.learned.clone()
     }
 
+    /// Forgets the advertised addresses.
+    pub(super) fn forget_learned(&mut self) {
+        self.learned.clear();
+        self.unconfirmed.clear();
+    }
+
     /// Forgets the addresses of an earlier run that no server has advertised since, unless one is in use.
     pub(super) fn forget_unconfirmed(&mut self) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed);

@@ -6,61 +6,95 @@
 use std::fs::OpenOptions;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use async_nats::ServerAddr;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
+use super::greeting::KnownSystem;
+use super::identity::LoginSource;
 use super::servers::LEARNED_MAX;
+use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};
+use crate::shell::clock::Clock;
 use crate::shell::nats::config::{ConnectConfig, ConnectionRole, reason};
 use crate::shell::text_file::in_background;
 
 /// A longer file is not ours.
 const BYTES_MAX: u64 = 1 << 20;
+/// An older file is ignored, because strangers may have its addresses by now.
+const VALID_FOR: Duration = Duration::from_secs(7 * 86_400);
+/// How often a running process renews the date.
+const RENEWED_EVERY: Duration = Duration::from_secs(86_400);
 
-#[derive(Debug, Serialize, Deserialize)]
+/// The optional fields are missing in the files of release 0.4.0.
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
     /// The configured servers. With other ones, the file may be about another system, which must not get our
     /// login.
     given: Vec<String>,
     advertised: Vec<String>,
+    /// The cluster that has advertised them.
+    cluster: Option<String>,
+    /// [`LoginSource::checksum`]. A sidecar's address stays the same when its host moves to another system.
+    login: Option<String>,
+    saved_at: Option<String>,
 }
 
 /// The servers of the last run, and the task that saves those of this run.
 #[derive(Debug)]
 pub(super) struct ServersFile {
-    pub(super) remembered: Vec<ServerAddr>,
-    latest: watch::Sender<Vec<ServerAddr>>,
+    pub(super) remembered: KnownSystem,
+    /// The cluster and its advertised addresses; `None` before the first connection.
+    latest: watch::Sender<Option<(Option<String>, Vec<String>)>>,
 }
 
 impl ServersFile {
-    /// Reads the file of this connection; `None` if it has no state file. A file that cannot be read counts as
+    /// Reads the file of this connection; `None` if it has no state file. A file that cannot be used counts as
     /// empty, and is replaced once servers are known.
-    pub(super) async fn open(config: &ConnectConfig) -> Option<Self> {
+    pub(super) async fn open(config: &ConnectConfig, login: &LoginSource) -> Option<Self> {
         let path = path_of(config.state_file.as_deref()?, config.role);
         let given = urls(&config.servers);
-        let content = in_background(read, &path).await;
-        let content = content.inspect_err(|error| tracing::debug!(%error, "no servers are remembered"));
-        let remembered = content.map(|content| content.advertised_to(&given)).unwrap_or_default();
-        let (latest, changes) = watch::channel(remembered.clone());
-        tokio::spawn(write_changes(path, given, changes));
+        let remembered = match in_background(read, &path).await {
+            Ok(content) => {
+                content.usable(&given, &login.checksum().await, Clock::new().now()).map_err(str::to_owned)
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(KnownSystem::default()),
+            Err(error) => Err(format!("it cannot be read ({})", reason(&error))),
+        };
+        let ignored = |why: &String| tracing::info!("the servers in {} are not tried: {why}", path.display());
+        let remembered = remembered.inspect_err(ignored).unwrap_or_default();
+        let (latest, changes) = watch::channel(None);
+        tokio::spawn(write_changes(path, given, login.clone(), changes));
         Some(Self { remembered, latest })
     }
 
-    /// Saves these servers in the background, unless the file has them already.
-    pub(super) fn save(&self, mut advertised: Vec<ServerAddr>) {
+    /// Saves these servers in the background, unless this run has saved them already.
+    pub(super) fn save(&self, cluster: Option<String>, advertised: &[ServerAddr]) {
         // Servers shuffle their lists.
-        advertised.sort_by(|one, other| one.as_url_str().cmp(other.as_url_str()));
-        self.latest.send_if_modified(|latest| std::mem::replace(latest, advertised) != *latest);
+        let mut advertised = urls(advertised);
+        advertised.sort();
+        self.latest.send_if_modified(|latest| latest.replace((cluster, advertised)) != *latest);
     }
 }
 
 impl Content {
-    fn advertised_to(&self, given: &[String]) -> Vec<ServerAddr> {
-        let advertised = self.advertised.iter().filter(|_| self.given == given);
-        advertised.filter_map(|url| url.parse().ok()).take(LEARNED_MAX).collect()
+    /// Returns the cluster with its advertised servers, or why they may not be ours.
+    fn usable(self, given: &[String], login: &str, now: Stamp) -> Result<KnownSystem, &'static str> {
+        let is_old = |time: &str| parse_wall_ns(time).is_none_or(|ns| between(ns, now.wall_ns()) > VALID_FOR);
+        if self.given != given {
+            Err("it was written for other servers")
+        } else if self.login.is_some_and(|saved| saved != login) {
+            Err("it was written for another login")
+        } else if self.saved_at.as_deref().is_some_and(is_old) {
+            Err("it is more than a week old")
+        } else {
+            let addresses = self.advertised.iter().filter_map(|url| url.parse().ok()).take(LEARNED_MAX);
+            Ok(KnownSystem { cluster: self.cluster, addresses: addresses.collect() })
+        }
     }
 }
 
@@ -88,10 +122,17 @@ fn write(path: &Path, content: &Content) -> io::Result<()> {
     replace(path, &serde_json::to_vec(content)?, 0o600)?.sync_all()
 }
 
-async fn write_changes(path: PathBuf, given: Vec<String>, mut changes: watch::Receiver<Vec<ServerAddr>>) {
-    while changes.changed().await.is_ok() {
-        let content = Content { given: given.clone(), advertised: urls(&changes.borrow_and_update()) };
-        let file = path.clone();
+async fn write_changes(
+    path: PathBuf,
+    given: Vec<String>,
+    login: LoginSource,
+    mut changes: watch::Receiver<Option<(Option<String>, Vec<String>)>>,
+) {
+    while !matches!(timeout(RENEWED_EVERY, changes.changed()).await, Ok(Err(_))) {
+        let Some((cluster, advertised)) = changes.borrow_and_update().clone() else { continue };
+        let (login, saved_at) = (Some(login.checksum().await), Some(Clock::new().now().to_string()));
+        let (file, content) =
+            (path.clone(), Content { given: given.clone(), advertised, cluster, login, saved_at });
         if let Ok(Err(error)) = spawn_blocking(move || write(&file, &content)).await {
             tracing::warn!(
                 reason = reason(&error),
@@ -106,31 +147,47 @@ async fn write_changes(path: PathBuf, given: Vec<String>, mut changes: watch::Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::nats::config::{ConnectFlags, Env};
+    use crate::shell::nats::config::{Auth, ConnectFlags, Env, SecretSource};
+
+    fn login(token: &str) -> LoginSource {
+        LoginSource { auth: Auth::Token(SecretSource::Text(token.to_owned().into())), token: None }
+    }
 
     #[tokio::test]
-    async fn servers_are_remembered_only_for_the_same_given_ones_and_damage_is_ignored() {
+    async fn servers_are_remembered_for_a_week_for_the_same_given_ones_and_login_and_damage_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        let remembered = async |given: &str| {
+        let remembered = async |given: &str, token: &str| {
             let flags = ConnectFlags { server: Some(given.into()), ..ConnectFlags::default() };
             let config = ConnectConfig::resolve(&flags, &Env::default()).unwrap().beside_state(Some(&state));
-            urls(&ServersFile::open(&config).await.unwrap().remembered)
+            urls(&ServersFile::open(&config, &login(token)).await.unwrap().remembered.addresses)
         };
-        assert!(remembered("a").await.is_empty());
-        let path = path_of(&state, ConnectionRole::Watching);
-        let advertised = ["tls://b:4222", "http://no server"].map(str::to_owned).to_vec();
-        write(&path, &Content { given: vec!["nats://a:4222".to_owned()], advertised }).unwrap();
-        assert_eq!(remembered("nats://a:4222").await, ["tls://b:4222"]);
-        assert!(remembered("nats://other:4222").await.is_empty());
+        assert!(remembered("a", "old").await.is_empty());
+        let (path, now) = (path_of(&state, ConnectionRole::Watching), Clock::new().now());
+        let days_ago =
+            |days: i64| Some(Stamp::at_wall(now.wall_ns() - days * 86_400_000_000_000, now).to_string());
+        let content = Content {
+            given: vec!["nats://a:4222".to_owned()],
+            advertised: ["tls://b:4222", "http://no server"].map(str::to_owned).to_vec(),
+            cluster: Some("c".to_owned()),
+            login: Some(login("old").checksum().await),
+            saved_at: days_ago(6),
+        };
+        write(&path, &content).unwrap();
+        assert_eq!(remembered("nats://a:4222", "old").await, ["tls://b:4222"]);
+        assert!(remembered("nats://other:4222", "old").await.is_empty());
+        assert!(remembered("nats://a:4222", "new").await.is_empty());
+        write(&path, &Content { saved_at: days_ago(8), ..content }).unwrap();
+        assert!(remembered("nats://a:4222", "old").await.is_empty());
         std::fs::write(&path, "{\"given\":").unwrap();
-        assert!(remembered("nats://a:4222").await.is_empty());
+        assert!(remembered("nats://a:4222", "old").await.is_empty());
     }
 
     #[test]
     fn the_released_addresses_open_whole() {
         let content = read(&crate::support::path("releases/4849147/run.state.servers")).unwrap();
-        assert!(!content.advertised.is_empty());
-        assert_eq!(urls(&content.advertised_to(&content.given)), content.advertised);
+        let (given, advertised) = (content.given.clone(), content.advertised.clone());
+        assert!(!advertised.is_empty());
+        assert_eq!(urls(&content.usable(&given, "any", Clock::new().now()).unwrap().addresses), advertised);
     }
 }

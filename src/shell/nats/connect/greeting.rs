@@ -1,0 +1,64 @@
+//! Tells from a server's greeting, which comes before the login, whether an advertised address still leads to our
+//! system. Another cluster may have got the address since. It must get no password, and its health is not ours.
+
+use async_nats::{ServerAddr, ServerInfo};
+
+/// What is known of the system that has advertised our addresses.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KnownSystem {
+    /// `None` if the addresses come from a file of release 0.4.0.
+    pub(super) cluster: Option<String>,
+    /// The configured and the advertised addresses.
+    pub(super) addresses: Vec<ServerAddr>,
+}
+
+impl KnownSystem {
+    /// Returns why the server that greets like this at `address` belongs to another system, if it does.
+    pub(super) fn rules_out(&self, address: &ServerAddr, greeting: &ServerInfo) -> Option<&'static str> {
+        let is_at = |known: &ServerAddr, url: &str| {
+            url.parse::<ServerAddr>().is_ok_and(|it| (it.host(), it.port()) == (known.host(), known.port()))
+        };
+        let mut others = greeting.connect_urls.iter().filter(|url| !is_at(address, url)).peekable();
+        if greeting.cluster.is_none() || (self.cluster.is_some() && self.cluster != greeting.cluster) {
+            Some("it is not in our cluster")
+        } else if others.peek().is_some() && !others.any(|url| self.addresses.iter().any(|it| is_at(it, url)))
+        {
+            // Many clusters have the same name, such as that of the Helm chart.
+            Some("it knows none of our other servers")
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_ours_if_it_has_our_cluster_and_names_no_strangers_only() {
+        let addresses = ["tls://a:4222", "tls://b:4222"].map(|url| url.parse().unwrap()).to_vec();
+        for (ours, theirs, advertised, is_ours) in [
+            (Some("c"), Some("c"), "b:4222 a:4222 new:4222", true),
+            (Some("c"), Some("c"), "b:4222", true),
+            (Some("c"), Some("c"), "", true),
+            (Some("c"), Some("c"), "b:4222 x:4222 a:4333", false),
+            (Some("c"), Some("d"), "b:4222 a:4222", false),
+            (Some("c"), None, "", false),
+            (None, Some("d"), "b:4222 a:4222", true),
+            (None, Some("d"), "b:4222 x:4222", false),
+        ] {
+            let system = KnownSystem { cluster: ours.map(str::to_owned), addresses: addresses.clone() };
+            let greeting = ServerInfo {
+                cluster: theirs.map(str::to_owned),
+                connect_urls: advertised.split_whitespace().map(str::to_owned).collect(),
+                ..ServerInfo::default()
+            };
+            assert_eq!(
+                system.rules_out(&addresses[1], &greeting).is_none(),
+                is_ours,
+                "{theirs:?} {advertised}"
+            );
+        }
+    }
+}
