@@ -18,7 +18,7 @@ use crate::base::rules::LEADERLESS_MIN;
 use crate::base::stamp::human_duration;
 use crate::decide::check::{CauseKind, Finding, Witness};
 use crate::observe::view::{Answer, GroupView, HealthReport, HealthRequest, PeerView, label};
-use crate::observe::wire::health::{Health, Raft, Role, decode_healthz, decode_raftz};
+use crate::observe::wire::health::{Health, META_WRITE_ERROR, Raft, Role, decode_healthz, decode_raftz};
 use crate::observe::wire::{Server, version};
 
 /// At most this many questions are asked at once. The others follow after the next epoch.
@@ -38,9 +38,6 @@ const SEEN_LATELY: Duration = Duration::from_secs(3);
 /// The `HEALTHZ` request that changes nothing in any version. Before 2.11.5 one without options can delete and
 /// reset the Raft node of a stream or consumer (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
 pub(crate) const HEALTH_ENABLED: &str = r#"{"js-enabled-only":true}"#;
-
-/// The server's error follows these words in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
-const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
 
 /// What a server answered to a request after the alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]

@@ -98,7 +98,8 @@ pub(crate) fn forbidding<'a>(
         let peers = alert.peers();
         match &alert.peer {
             // Each server that cannot write needs a restart, and they get it one by one.
-            None if alert.check == "META_107" => peers.is_disjoint(stopping),
+            // It no longer names a server that has gone offline since, which has an alert of its own.
+            None if alert.check == "META_107" => !is_a_repair,
             None => peers.is_empty() || !peers.is_subset(stopping),
             // Disks tend to fill on all servers at once, and one of them must be the first to get a larger one.
             Some(_) if is_a_repair && alert.check != code::META_001 => false,
@@ -153,6 +154,7 @@ mod tests {
             ("META_103+s1+s2", ""),
             ("META_103", ""),
             ("META_107+s1+s2", "12"),
+            ("META_107 META_001/s2", "2"),
             ("META_002", ""),
             ("META_001/s5", "12345"),
             ("META_001/s2", "2"),

@@ -47,7 +47,7 @@ pub(crate) struct StopRequest {
     pub(crate) group: Option<String>,
     /// Whether assets of one or two replicas block, too.
     pub(crate) strict: bool,
-    /// Whether a stream in memory blocks if all its replicas would stop.
+    /// Whether a stream or a consumer in memory blocks if all its replicas would stop.
     pub(crate) keep_messages: bool,
     /// The accounts, and the streams as `ACCOUNT/STREAM`, that do not count.
     pub(crate) ignore: Vec<String>,

@@ -6,6 +6,7 @@ mod faults;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
+mod health_plan;
 mod reply;
 mod request;
 mod sample;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 pub(super) use counts::ReplicaCounts;
 pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
+pub(crate) use health_plan::HealthPlan;
 pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
 pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
 pub(crate) use sample::{Sample, SampleScope};
@@ -108,13 +110,15 @@ pub(crate) struct Asset {
 }
 
 /// What a consumer tells about the messages that its queue must keep.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ConsumerProgress {
     /// The highest of its replicas, as a sequence of the stream. If it gives messages up: the last one delivered.
+    /// Before its first acknowledgement: where it was told to start.
     pub(super) ack_floor: u64,
     /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
     pub(super) waiting: Option<(PeerId, u64)>,
-    pub(super) is_filtered: bool,
+    /// Its filter subjects; `None` if it takes every message.
+    pub(super) filter: Option<Box<str>>,
     /// Whether messages may have exhausted its `max_deliver`.
     pub(super) gives_up: bool,
 }
@@ -132,6 +136,7 @@ pub(super) enum Retention {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamSettings {
     pub(super) replicas: usize,
+    /// For a consumer: whether its position is in memory, and can be lost without its stream.
     pub(super) in_memory: bool,
     pub(super) is_mirror: bool,
     /// Whether its oldest messages are about to expire. Each replica removes them by its own clock.

@@ -120,7 +120,7 @@ pub(crate) struct JudgedAsset<'a> {
     /// Whether another stream mirrors it, or takes it as a source.
     pub(crate) is_origin: bool,
     pub(crate) in_memory: bool,
-    /// Whether it holds messages or is being written to.
+    /// Whether it holds messages or is being written to. A consumer always has a position.
     pub(crate) has_messages: bool,
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(crate) created_ns: i64,
@@ -258,7 +258,7 @@ impl<'a> Evidence<'a> {
             is_mirror: config.is_mirror,
             is_origin: earlier.is_origin(key),
             in_memory: config.in_memory,
-            has_messages: holds_messages || sequence > target,
+            has_messages: holds_messages || sequence > target || key.consumer.is_some(),
             created_ns: asset.created_ns,
             listed_ns: asset.listed_ns,
         }

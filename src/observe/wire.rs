@@ -28,7 +28,9 @@ pub use fields::FLAWS_MAX;
 pub use statsz::{RouteTo, Statsz};
 pub use template::{Changes, Template, Templates};
 pub use version::{Version, decides_alone, version};
-pub(crate) use version::{answers_in_lame_duck_mode, has_raftz, hides_write_error_from_healthz};
+pub(crate) use version::{
+    answers_in_lame_duck_mode, has_raftz, healthz_can_deadlock, hides_write_error_from_healthz,
+};
 
 use serde::{Deserialize, Serialize};
 

@@ -206,7 +206,8 @@ impl Examination<'_> {
         }
         if facts.heard > 0 {
             let readings: Vec<ClockReading> = readings(jsz);
-            let items = judge::versions(&step.view.servers).into_iter();
+            let items =
+                judge::versions(&step.view.servers).into_iter().chain(judge::deadlock(&step.view.servers));
             let items = items.chain(judge::groups(&step)).chain(layout::notes(&step.view.groups));
             for item in items.chain(judge::clocks(&readings)) {
                 (self.tell)(item);

@@ -40,22 +40,18 @@ impl<'a> StopReport<'a> {
         };
         let (code, summary) = match verdict {
             Safety::Safe => {
-                let losing = count(
-                    decision.interrupted.iter().chain(&decision.ignored).filter(|it| it.loses_messages),
-                );
-                let will = if stop.any { "can" } else { "will" };
-                let loss = losing.map(|streams| format!(", but {streams} in memory {will} lose messages"));
+                let will = if stop.any { "in memory can" } else { "in memory will" };
+                let losing = losses(decision.interrupted.iter().chain(&decision.ignored), will);
+                let loss = losing.map(|losses| format!(", but {losses}"));
                 (0, format!("OK to stop {servers}{}", loss.unwrap_or_default()))
             }
             Safety::Unsafe => {
                 let meta =
                     (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
-                let blocking =
-                    |loses| count(decision.blocking.iter().filter(move |it| it.loses_messages == loses));
-                let lacking =
-                    meta.into_iter().chain(blocking(false)).reduce(|meta, assets| meta + ", " + &assets);
+                let short = count(decision.blocking.iter().filter(|it| !it.loses_messages));
+                let lacking = meta.into_iter().chain(short).reduce(|meta, assets| meta + ", " + &assets);
                 let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
-                let loss = blocking(true).map(|streams| streams + " would lose messages");
+                let loss = losses(&decision.blocking, "would");
                 let alert = decision
                     .alerts
                     .first()
@@ -116,7 +112,7 @@ impl<'a> StopReport<'a> {
         } else if self.verdict == Safety::Unsafe
             && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
         {
-            let way_on = "Give such a stream three replicas, or accept its loss: --ignore ACCOUNT/STREAM.";
+            let way_on = "Give these three replicas if there is room for that, or accept the loss:\n--ignore ACCOUNT/STREAM.";
             lines.push(format!("\n{way_on}"));
         }
         for (title, entries) in self.evidence() {
@@ -147,7 +143,11 @@ impl<'a> StopReport<'a> {
 
     fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
         let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
-        let loss = if *loses_messages { "; it is in memory and LOSES ITS MESSAGES" } else { "" };
+        let loss = match (loses_messages, &asset.consumer) {
+            (false, _) => "",
+            (true, None) => "; it is in memory and LOSES ITS MESSAGES",
+            (true, Some(_)) => "; it is in memory and LOSES ITS POSITION",
+        };
         format!("{name}: {}{loss}", left(quorum))
     }
 }
@@ -167,6 +167,16 @@ fn topic(topic: EvidenceKind) -> &'static str {
 fn left(RemainingQuorum { in_sync, needed, because, .. }: &RemainingQuorum) -> String {
     let because = if because.is_empty() { String::new() } else { format!(" ({})", because.join("; ")) };
     format!("{in_sync} left in sync, {needed} needed{because}")
+}
+
+/// Returns `1 stream would lose messages and 2 consumers would lose their position`; `None` if nothing is lost.
+fn losses<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>, would: &str) -> Option<String> {
+    let (streams, consumers): (Vec<_>, Vec<_>) =
+        assets.into_iter().filter(|it| it.loses_messages).partition(|it| it.asset.consumer.is_none());
+    let position = if consumers.len() == 1 { "its position" } else { "their positions" };
+    let parts = [(streams, "messages"), (consumers, position)].into_iter();
+    let parts = parts.filter_map(|(assets, what)| Some(format!("{} {would} lose {what}", count(assets)?)));
+    parts.reduce(|streams, consumers| format!("{streams} and {consumers}"))
 }
 
 fn count<'a>(assets: impl IntoIterator<Item = &'a AssetQuorum>) -> Option<String> {

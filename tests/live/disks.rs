@@ -6,9 +6,11 @@ use metawatch::alert::State;
 use metawatch::check::{CauseKind, Severity, Verdict};
 use metawatch::event::heartbeat::Status;
 use metawatch::shell::one_shot::{ObserveUntil, observe};
+use tokio::task::JoinSet;
 
 use crate::cluster::watch::{Watching, settings};
 use crate::cluster::{Cluster, Layout, Mode, tested_version};
+use crate::fixtures::commands::{ADMIN, allowed, connect, refused};
 use crate::support::skipped;
 
 /// Returns the headlines of the faults that a check finds without a watcher.
@@ -36,6 +38,8 @@ async fn a_leader_that_cannot_write_is_paged(version: &str) {
     assert!(page.summary.ends_with(" 2 of 3 peers online."), "{}", page.summary);
     assert!(page.cause.unwrap().because[0].ends_with(": file too large"));
     assert!(checked(&cluster, &cluster.urls()).await.contains(&headline));
+    refused(&cluster.urls(), ADMIN, &cluster.names().into_iter().find(|name| *name != leader).unwrap()).await;
+    allowed(&cluster.urls(), ADMIN, &leader).await;
     cluster.kill(&leader).unwrap();
     cluster.boot(&leader).unwrap();
     assert_eq!(watch.expect_peer(&leader, State::Resolved).await.event.incident, page.incident);
@@ -67,6 +71,34 @@ async fn a_server_that_runs_without_routes_is_not_left_as_crashed() {
     assert_eq!(checked(&cluster, &cluster.urls()).await, [headline]);
     cluster.routes(&victim, Mode::Pass);
     assert_eq!(watch.expect_peer(&victim, State::Resolved).await.event.incident, event.incident);
+}
+
+#[tokio::test]
+async fn a_stalled_connection_of_the_system_account_shows_while_applications_use_the_others() {
+    let layout = Layout::cluster(3).version(tested_version().as_deref()).proxied();
+    let cluster = Cluster::start(layout).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let one = cluster.follower("").await.unwrap();
+    let (other, through) = (cluster.follower(&one).await.unwrap(), cluster.url(&leader));
+    let clients = [connect(&cluster.url(&one), "app").await, connect(&cluster.url(&other), "app").await];
+    let mut traffic = JoinSet::new();
+    for client in clients {
+        traffic.spawn(async move {
+            let _received = client.subscribe("chat").await.unwrap();
+            while client.publish("chat", "hello".into()).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+    }
+    let mut watch =
+        cluster.watch(Watching { servers: through.clone(), ..Watching::default() }).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    // A route counts as stalled only after it was seen to deliver.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    allowed(&through, ADMIN, &leader).await;
+    cluster.route(&one, &other, Mode::HoldSystemAccount);
+    assert_eq!(refused(&through, ADMIN, &leader).await["cut"].as_array().unwrap().len(), 1);
+    watch.expect("META_104", |event| event.check == "META_104" && event.state == State::Firing).await;
 }
 
 #[tokio::test]

@@ -179,6 +179,36 @@ fn the_truth_contradicts_no_ok() {
     );
 }
 
+/// Each of these faults is cured by a restart of one server, as the runbook says.
+#[test]
+fn after_a_single_fault_the_gate_opens_for_its_cure() {
+    for seed in seeds(28, 350) {
+        let dice = &mut Dice(Random::new(seed));
+        let mut system = System { watcher: Watcher::Answers, ..healthy(seed, dice) };
+        let domain = &mut system.domains[0];
+        // The last member leads. The followers of a leader that is behind them count as lagging.
+        let faulty = dice.pick(&domain.streams[0].members[..if seed % 7 == 5 { 2 } else { 3 }]);
+        let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);
+        match seed % 7 {
+            0 => server.failure = Some((Failure::BrokenDisk, ASKED - 30_000)),
+            1 => server.failure = Some((Failure::Freeze, ASKED - 30_000)),
+            2 => server.cannot_write = true,
+            3 => server.is_full = true,
+            4 => stream.hole = Some((faulty, 50)),
+            5 => stream.behind = Some(faulty),
+            _ => system.crash_loop = Some(faulty),
+        }
+        system.entry = (faulty + 1) % 3;
+        let stop = StopRequest {
+            servers: vec![name(faulty)],
+            group: Some("d0".to_owned()),
+            ..StopRequest::default()
+        };
+        let answer = driver::ask(&mut system, &stop);
+        assert_eq!(answer["code"], 0, "FIRST_SEED={seed}: {answer:#}");
+    }
+}
+
 #[test]
 fn a_healthy_system_gets_an_ok_that_says_what_was_checked() {
     for seed in seeds(20, 500) {

@@ -17,7 +17,8 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
     });
     let cut = decision.cut.iter().map(BrokenRoute::words);
     let alerts = decision.alerts.iter().map(|alert| format!("{} is critical", alert.check));
-    let why = |AssetQuorum { quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
+    let why = |AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
+        [] if *loses_messages && asset.consumer.is_some() => "it would lose its position".to_owned(),
         [] if *loses_messages => "it would lose its messages".to_owned(),
         [] => "it has too few replicas".to_owned(),
         because => because.join(", "),

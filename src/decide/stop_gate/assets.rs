@@ -52,7 +52,7 @@ impl AssetDecision {
         let (case, mut decision) = (AssetEvidence { group, lists }, GateDecision::default());
         let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
         for asset in lists.assets() {
-            let left = RemainingReplicas::of(&asset, group, &stopping);
+            let left = RemainingReplicas::of(&asset, case, &stopping);
             let is_ignored = stop.ignore.iter().any(|text| lists.is_named(asset.key, text));
             let counts = left.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
@@ -122,13 +122,15 @@ struct RemainingReplicas<'a> {
 }
 
 impl<'a> RemainingReplicas<'a> {
-    fn of(asset: &'a JudgedAsset<'a>, group: &GroupView, stopping: &BTreeSet<PeerId>) -> Self {
+    fn of(asset: &'a JudgedAsset<'a>, case: AssetEvidence<'_>, stopping: &BTreeSet<PeerId>) -> Self {
         let (going, mut staying): (Vec<_>, Vec<_>) = asset
             .replicas
             .iter()
             .map(|(peer, own)| (*peer, *own))
             .partition(|(peer, _)| stopping.contains(peer));
-        for (_, own) in staying.iter_mut().filter(|(peer, _)| group.peer(*peer).is_some_and(is_out)) {
+        let counts_nowhere =
+            |peer| case.group.peer(peer).is_some_and(is_out) || case.lists.cannot_write(peer).is_some();
+        for (_, own) in staying.iter_mut().filter(|(peer, _)| counts_nowhere(*peer)) {
             own.state = ReplicaState::Offline;
         }
         let size = asset.replicas.len().max(asset.configured);
@@ -235,7 +237,9 @@ impl<'a> RemainingReplicas<'a> {
         let words = replica_in_words(&name, own.state);
         let accounts = case.lists.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
         match (own.state, case.lists.later.health.get(&(key.clone(), peer))) {
-            (ReplicaState::Offline, _) => case.group.peer(peer).map_or(words, absence),
+            (ReplicaState::Offline, _) => {
+                case.lists.cannot_write(peer).or_else(|| case.group.peer(peer).map(absence)).unwrap_or(words)
+            }
             (ReplicaState::InSync, _) => {
                 format!("{name} may lack messages, but the counts change too fast to tell")
             }

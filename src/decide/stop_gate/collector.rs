@@ -267,9 +267,8 @@ impl EvidenceCollector {
         // After a failure, the answer about that group is "cannot tell" already.
         for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
             self.steps.push_back(QueuedRequest::Health(key.clone()));
-            let leader = self.first.as_ref()?.group(key)?.authority.as_ref();
-            let hiding = leader.and_then(|leader| lists.may_hide_a_write_error(leader.peer));
-            self.steps.extend(hiding.map(|leader| QueuedRequest::SystemGroups(key.clone(), leader.clone())));
+            let hiding = lists.may_hide_a_write_error();
+            self.steps.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
         }
         Some(CollectorPhase::LaterLists)
     }

@@ -73,7 +73,7 @@ pub(crate) struct AssetQuorum {
     pub(crate) asset: AffectedAsset,
     #[serde(flatten)]
     pub(crate) quorum: RemainingQuorum,
-    /// Whether it is a stream in memory that would lose its messages, or its sequence.
+    /// Whether it is in memory, and would lose its messages, its sequence or, as a consumer, its position.
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
     pub(crate) broken: bool,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::assets::AssetDecision;
 use super::decision::{BrokenRoute, EvidenceKind, GateDecision, RemainingQuorum, Safety};
 use super::lists::GroupSnapshots;
-use super::members::{is_out, members, meta_quorum};
+use super::members::{has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
 use super::{REPLICATED, StopRequest, any};
 use crate::base::name::{Name, PeerId, join_some, printable};
@@ -106,6 +106,7 @@ impl GroupStop<'_> {
         decision.record(EvidenceKind::Servers, Ok(self.evidence.last.epoch.opened));
         self.judge_routes(&mut decision);
         self.hear_watcher(&mut decision);
+        self.quote_failed_health_checks(&mut decision);
         // Voters that were not counted could only raise a quorum, so they cannot make a refusal wrong.
         if let Some(why) = assets.uncounted.as_ref().filter(|_| !decision.is_refused()) {
             decision.unknown.push(format!("the voters of the streams cannot be counted; {why}"));
@@ -114,14 +115,37 @@ impl GroupStop<'_> {
     }
 
     fn meta(&self) -> RemainingQuorum {
-        let mut left = meta_quorum(self.last, self.stopping);
-        let leader = self.last.authority.as_ref().filter(|leader| !self.stopping.contains(&leader.peer));
-        if let Some((leader, error)) = leader.and_then(|it| Some((it, self.lists.meta_write_error(it.peer)?)))
-        {
-            left.in_sync = 0;
-            left.because.push(format!("its leader {} cannot write ({error})", leader.name));
+        let staying = members(self.last).map(|peer| peer.id).filter(|peer| !self.stopping.contains(peer));
+        let broken: BTreeMap<PeerId, String> =
+            staying.filter_map(|peer| Some((peer, self.lists.cannot_write(peer)?))).collect();
+        let mut left = meta_quorum(self.last, &self.stopping.iter().chain(broken.keys()).copied().collect());
+        for (peer, why) in broken {
+            // Before 2.14, such a leader goes on leading, so the others elect no new one.
+            let leads = self.last.authority.as_ref().is_some_and(|leader| leader.peer == peer);
+            left.in_sync = if leads { 0 } else { left.in_sync };
+            left.because.push(if leads { format!("its leader {why}") } else { why });
         }
         left
+    }
+
+    /// Whether only servers stop that still run, but count in no quorum. The stop then takes nothing from the group.
+    fn stops_only_broken_servers(&self) -> bool {
+        let is_broken = |peer: &PeerView| {
+            peer.answer == Answer::Member
+                && (has_stopped_following(peer) || self.lists.cannot_write(peer.id).is_some())
+        };
+        self.stopping.iter().all(|peer| self.last.peer(*peer).is_some_and(is_broken))
+    }
+
+    /// A startup probe, such as that of the Helm chart, may keep a server with such a fault from becoming ready.
+    fn quote_failed_health_checks(&self, decision: &mut GateDecision) {
+        for peer in self.stopping {
+            let Some(words) = self.lists.earlier.faults.quote(*peer) else { continue };
+            decision.notes.push(format!(
+                "the health check of {} fails, and a startup probe fails too unless the restart mends that: {words}",
+                self.last.label_of(*peer)
+            ));
+        }
     }
 
     fn judge_routes(&self, decision: &mut GateDecision) {
@@ -153,7 +177,9 @@ impl GroupStop<'_> {
     fn hear_watcher(&self, decision: &mut GateDecision) {
         let seen = match &self.evidence.watcher {
             WatcherAnswer::Heard { alerts, asked } => {
-                decision.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
+                if !self.stops_only_broken_servers() {
+                    decision.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
+                }
                 Ok(*asked)
             }
             WatcherAnswer::Absent(subject) => Err(format!("no watcher listens on {subject}")),

@@ -1,11 +1,10 @@
 //! What the members of one meta group have listed, and what else they must be asked about that.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::name::PeerId;
 use crate::base::stamp::{Stamp, between};
-use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, ReplicaFault, TargetServer};
+use crate::observe::asset_snapshot::{AssetKey, AssetSnapshot, RaftzSupport, TargetServer};
 use crate::observe::replication::{self, Change, JudgedAsset, ReplicaState};
 
 /// For how many missing replicas the servers are asked why.
@@ -59,20 +58,18 @@ impl GroupSnapshots {
         self.failures().next().is_none()
     }
 
-    /// Returns this server if only `RAFTZ` can show that it cannot write its meta log.
-    pub(super) fn may_hide_a_write_error(&self, server: PeerId) -> Option<&TargetServer> {
-        let target = self.targets.iter().find(|target| target.peer == server)?;
-        let can_ask = target.raftz() != RaftzSupport::Absent && self.earlier.raftz_failure.is_none();
-        (can_ask && target.hides_write_errors()).then_some(target)
+    /// Returns the servers of which only `RAFTZ` can show that they cannot write their meta log.
+    pub(super) fn may_hide_a_write_error(&self) -> impl Iterator<Item = &TargetServer> {
+        let can_ask =
+            |it: &TargetServer| it.raftz() != RaftzSupport::Absent && self.earlier.raftz_failure.is_none();
+        self.targets.iter().filter(move |target| can_ask(target) && target.hides_write_errors())
     }
 
-    /// Returns the error of a server that cannot write its meta log. Before 2.14, a leader goes on leading then.
-    pub(super) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
-        let system = AssetKey { account: "".into(), stream: "".into(), consumer: None };
-        match self.earlier.faults.of(server, &system, Some("_meta_"))? {
-            ReplicaFault::WriteError(error) => Some(error),
-            ReplicaFault::Stopped => None,
-        }
+    /// Returns why a server that says it cannot write its meta log counts in no quorum, as a sentence.
+    pub(super) fn cannot_write(&self, server: PeerId) -> Option<String> {
+        let error = self.earlier.faults.meta_write_error(server)?;
+        let target = self.targets.iter().find(|target| target.peer == server)?;
+        Some(format!("{} cannot write ({error})", target.name))
     }
 
     /// Judges the assets that still exist.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::decision::RemainingQuorum;
-use crate::base::name::PeerId;
+use crate::base::name::{Name, PeerId};
 use crate::observe::replication::{keeps_up, quorum};
 use crate::observe::view::{Answer, GroupView, PeerView, Route};
 
@@ -27,7 +27,22 @@ pub(super) fn may_miss_a_distant_member(group: &GroupView) -> bool {
 /// Whether the meta leader flags a peer as offline, or has stopped hearing it. Such a peer may still answer, and
 /// list replicas that look sound: it is in lame duck mode, or cannot write its meta log.
 pub(super) fn is_out(peer: &PeerView) -> bool {
-    peer.row.as_ref().is_some_and(|row| row.offline || (row.active_ns > 0 && !keeps_up(row.active_ns, 0)))
+    peer.row.as_ref().is_some_and(|row| row.offline) || has_stopped_following(peer)
+}
+
+/// Whether the meta leader has heard a peer in its term, but not lately.
+pub(super) fn has_stopped_following(peer: &PeerView) -> bool {
+    peer.row.as_ref().is_some_and(|row| row.active_ns > 0 && !keeps_up(row.active_ns, 0))
+}
+
+/// Whether a member follows another server that claims to lead. A former leader whose disk has failed goes on
+/// claiming that, but nobody follows it.
+fn is_disputed(group: &GroupView, leader: &Name) -> bool {
+    let rivals = || group.claimants.iter().filter(|claimant| *claimant != leader);
+    group
+        .named_leaders
+        .iter()
+        .any(|(member, named)| rivals().any(|rival| rival != member && named.as_ref() == Some(rival)))
 }
 
 /// Whether the meta leader flags the peer because it has announced its stop.
@@ -57,7 +72,7 @@ pub(super) fn meta_quorum(group: &GroupView, stopping: &BTreeSet<PeerId>) -> Rem
     let mut left =
         RemainingQuorum { group: group.key.clone(), in_sync: 0, needed: quorum(size), because: Vec::new() };
     let Some(leader) =
-        group.authority.as_ref().filter(|leader| leader.complete && group.claimants.len() == 1)
+        group.authority.as_ref().filter(|leader| leader.complete && !is_disputed(group, &leader.name))
     else {
         left.because.push("it has no undisputed leader that answers".to_owned());
         return left;

@@ -88,6 +88,22 @@ fn small_assets_are_listed_and_block_only_a_strict_stop() {
 }
 
 #[test]
+fn a_consumer_in_memory_keeps_its_position_or_the_answer_says_that_it_is_lost() {
+    for (storage, mem_storage, is_lost) in
+        [("file", true, true), ("memory", false, true), ("file", false, false)]
+    {
+        let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1])]);
+        world.change_all("S", "/config/storage", storage);
+        world.change(1, "S", "/consumer_detail/0/config/mem_storage", mem_storage);
+        let keeping = ask(&world, &StopRequest { keep_messages: true, ..stop(&[1]) });
+        assert_eq!(keeping.safety(), if is_lost { Unsafe } else { Safe }, "{storage}");
+        let text = crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&world, &stop(&[1]))).text();
+        let says_so = text.starts_with("OK to stop s1, but 1 consumer in memory will lose its position\n");
+        assert_eq!(says_so, is_lost, "{text}");
+    }
+}
+
+#[test]
 fn a_memory_stream_keeps_a_whole_copy() {
     let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
     let answers =
@@ -226,11 +242,12 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
     let ask = |server| {
         let mut world = FakeCluster { version: "2.12.8", ..orders() };
         let evidence = fixture::gather(&mut world, &stop(&[server]), |world, request| match request {
-            GateRequest::SystemGroups(snapshot, leader) => {
-                let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": {"Err": 30}}}});
-                let reply = json!({"server": {"id": leader.run}, "data": groups}).to_string();
+            GateRequest::SystemGroups(snapshot, target) => {
+                let error = (target.name.as_str() == "s1").then(|| json!({"Err": 30}));
+                let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": error}}});
+                let reply = json!({"server": {"id": target.run}, "data": groups}).to_string();
                 snapshot.add_voters(
-                    &leader,
+                    &target,
                     ["".into()],
                     ApiReply::read(reply.as_bytes()).map(|it| vec![it]),
                 );

@@ -12,12 +12,14 @@ use serde_json::Value;
 
 use super::{AssetKey, AssetSnapshot};
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
-use crate::observe::wire::health::errno_in_words;
+use crate::observe::wire::health::{META_WRITE_ERROR, errno_in_words};
 
 /// The largest reply after decompression: some 80,000 errors.
 const BYTES_MAX: u64 = 16 << 20;
 /// The most bytes that are kept of a server's error.
 const ERROR_MAX: usize = 120;
+/// Of how many complaints the server's own words are kept.
+const QUOTES_MAX: usize = 64;
 
 /// What a server's health check says about one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,10 @@ pub(crate) enum ReplicaHealthError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
     pub(crate) complaints: BTreeMap<AssetKey, ReplicaHealthError>,
+    /// What `HEALTHZ` says about the first of them.
+    quotes: BTreeMap<AssetKey, Arc<str>>,
+    /// Set if the server cannot write its meta log. It then looks at no replica.
+    pub(crate) meta_write_error: Option<Arc<str>>,
 }
 
 /// Why a replica does not work, although its server lists it.
@@ -70,6 +76,8 @@ struct Server {
 struct Status {
     status: Name,
     #[serde(default)]
+    status_code: u16,
+    #[serde(default)]
     errors: Vec<Entry>,
 }
 
@@ -82,9 +90,6 @@ struct Entry {
 }
 
 impl HealthCheck {
-    /// Without `details`, a server stops at its first error, so one that passes could hide one that lasts.
-    pub(crate) const REQUEST: &str = r#"{"details":true}"#;
-
     /// Decodes the reply of the server with this id. Fails, with the reason, if it says nothing about the replicas.
     pub(crate) fn read(json: impl Read, run: &Name) -> Result<Self, String> {
         let mut limited = json.take(BYTES_MAX);
@@ -98,20 +103,43 @@ impl HealthCheck {
         }
         let is_explained = |data: &Status| data.status.as_str() == "ok" || !data.errors.is_empty();
         let data = reply.data.filter(is_explained).ok_or("it answers with an error")?;
-        let mut complaints = BTreeMap::new();
+        let mut check = Self::default();
+        // What was asked about is not assigned to this server, or no longer.
+        if data.status_code == 404 {
+            return Ok(check);
+        }
         for Entry { account, stream, consumer, error } in data.errors {
             match (account, stream) {
                 (Some(account), Some(stream)) => {
                     let key = AssetKey { account, stream, consumer };
-                    complaints.extend(ReplicaHealthError::of(&error).map(|complaint| (key, complaint)));
+                    let Some(complaint) = ReplicaHealthError::of(&error) else { continue };
+                    if check.quotes.len() < QUOTES_MAX {
+                        check.quotes.insert(key.clone(), without_paths(&error));
+                    }
+                    check.complaints.insert(key, complaint);
                 }
                 // It does not know this account, and goes on with the others.
                 (Some(_), None) => {}
                 // It has a fault of its own, such as no meta leader, and then looks at no replica.
-                (None, _) => return Err(format!("it says \"{}\"", without_paths(&error))),
+                (None, _) => match error.strip_prefix(META_WRITE_ERROR) {
+                    Some(error) => check.meta_write_error = Some(without_paths(error)),
+                    None => return Err(format!("it says \"{}\"", without_paths(&error))),
+                },
             }
         }
-        Ok(Self { complaints })
+        Ok(check)
+    }
+
+    /// Adds the same server's reply about other replicas.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.complaints.extend(other.complaints);
+        self.quotes.extend(other.quotes.into_iter().take(QUOTES_MAX.saturating_sub(self.quotes.len())));
+        self.meta_write_error = self.meta_write_error.take().or(other.meta_write_error);
+    }
+
+    /// Returns why it says nothing about the replicas, if so.
+    pub(crate) fn gap(&self) -> Option<&'static str> {
+        self.meta_write_error.as_ref().map(|_| "it cannot write its meta log, and checks no replica")
     }
 
     /// Whether it has a complaint that may pass by itself.
@@ -166,7 +194,7 @@ fn is_path(text: &str) -> bool {
 }
 
 /// Returns the words for `wal_error` of `RAFTZ`, in which Go has encoded an error as `{"Err": 28, …}` or as `{}`.
-fn wal_error_in_words(error: &Value) -> Arc<str> {
+pub(super) fn wal_error_in_words(error: &Value) -> Arc<str> {
     let reason = errno_in_words(error).map(|reason| format!(": {reason}")).unwrap_or_default();
     format!("node write error{reason}").into()
 }
@@ -189,7 +217,25 @@ impl FaultReports {
 
     /// Returns the servers that were to check their replicas and did not, each with the reason.
     pub(crate) fn unchecked(&self) -> impl Iterator<Item = (PeerId, &str)> {
-        self.checks.iter().filter_map(|(server, check)| Some((*server, check.as_ref().err()?.as_str())))
+        self.checks.iter().filter_map(|(server, check)| {
+            Some((*server, check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.gap())?))
+        })
+    }
+
+    /// Returns the error of a server that cannot write its meta log. Before 2.14, only the Raft groups of its system
+    /// account show that, which the empty name stands for.
+    pub(crate) fn meta_write_error(&self, server: PeerId) -> Option<Arc<str>> {
+        let said = self.checks.get(&server).and_then(|check| check.as_ref().ok()?.meta_write_error.clone());
+        said.or_else(|| match self.nodes.get(&server)?.get("")?.get("_meta_") {
+            Some(error) => error.clone(),
+            None => Some("its Raft node has stopped".into()),
+        })
+    }
+
+    /// Returns the words with which a server's `HEALTHZ` fails for one of its replicas.
+    pub(crate) fn quote(&self, server: PeerId) -> Option<&str> {
+        let check = self.check_of(server)?;
+        check.quotes.iter().find(|(key, _)| check.complaints.contains_key(key)).map(|(_, words)| &**words)
     }
 
     /// Returns the fault of a server's replica, if a reply shows one.
@@ -227,7 +273,7 @@ impl FaultReports {
     }
 
     fn check_of(&self, server: PeerId) -> Option<&HealthCheck> {
-        self.checks.get(&server)?.as_ref().ok()
+        self.checks.get(&server)?.as_ref().ok().filter(|check| check.gap().is_none())
     }
 
     fn nodes_of(&self, server: PeerId, key: &AssetKey) -> Option<&RaftNodes> {
@@ -319,6 +365,28 @@ mod tests {
         assert!(HealthCheck::read(&of_another[..], &"N1".into()).is_err());
         let endless = br#"{"server":{"id":"N1"},"data":{"status":"ok","x":""#.chain(std::io::repeat(b'x'));
         assert_eq!(HealthCheck::read(endless, &"N1".into()).unwrap_err(), "its reply has more than 16 MiB");
+    }
+
+    #[test]
+    fn a_stream_that_is_not_assigned_is_no_complaint() {
+        let gone = json!({"status": "error", "status_code": 404, "errors": [about("S", "not found")]});
+        assert_eq!(read(&gone), Ok(HealthCheck::default()));
+    }
+
+    #[test]
+    fn a_failed_meta_log_shows_in_healthz_or_in_raftz_and_passes_no_replica() {
+        let [s1, s2, s3, s4] = ["s1", "s2", "s3", "s4"].map(PeerId::of_server);
+        let (mut faults, no_space) = (FaultReports::default(), json!({"Err": 28}));
+        let error = "JetStream meta layer write error: write /js/1.blk: file too large";
+        faults.add_check(s1, Ok(check(&[json!({"type": "JETSTREAM", "error": error})])));
+        faults.add_nodes(s2, "".into(), [("_meta_", Some(&no_space))].into_iter());
+        faults.add_nodes(s3, "".into(), [].into_iter());
+        faults.add_nodes(s4, "".into(), [("_meta_", None)].into_iter());
+        let errors = [s1, s2, s3, s4].map(|server| faults.meta_write_error(server).unwrap_or_default());
+        let wanted =
+            ["file too large", "node write error: no space left on device", "its Raft node has stopped", ""];
+        assert_eq!(errors.each_ref().map(|error| &**error), wanted);
+        assert!(!faults.has_passed(s1, &key("S")) && faults.unchecked().count() == 1);
     }
 
     #[test]

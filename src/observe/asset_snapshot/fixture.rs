@@ -138,7 +138,7 @@ impl FakeCluster {
                 let name = path.strip_prefix(name)?.strip_prefix('/')?;
                 let config = json!({"durable_name": (!name.starts_with("watch")).then_some(name),
                     "inactive_threshold": 5_000_000_000_u64, "max_deliver": -1, "filter_subject": null,
-                    "deliver_policy": "all"});
+                    "deliver_policy": "all", "mem_storage": false});
                 Some(json!({"name": name, "cluster": self.group(server, path, members), "config": config,
                     "delivered": {"consumer_seq": 1000, "stream_seq": 0}, "ack_floor": {"stream_seq": 0},
                     "num_pending": 0, "num_redelivered": 0}))

@@ -161,8 +161,10 @@ struct ConsumerConfig {
     inactive_threshold: i64,
     #[serde(default)]
     max_deliver: i64,
-    filter_subject: Option<IgnoredAny>,
-    filter_subjects: Option<IgnoredAny>,
+    filter_subject: Option<Box<str>>,
+    filter_subjects: Option<Vec<String>>,
+    #[serde(default)]
+    mem_storage: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -184,7 +186,8 @@ struct Cluster {
 #[derive(Deserialize)]
 pub(crate) struct RaftGroup {
     size: usize,
-    wal_error: Option<serde_json::Value>,
+    pub(super) leader: Option<IgnoredAny>,
+    pub(super) wal_error: Option<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -220,7 +223,7 @@ impl<D: DeserializeOwned> ApiReply<D> {
         self.server.id == *run
     }
 
-    fn into_data(self) -> Result<D, String> {
+    pub(super) fn into_data(self) -> Result<D, String> {
         let description = || self.error.map(|error| error.description).unwrap_or_default();
         self.data.ok_or_else(|| format!("it answers with an error ({})", description()))
     }
@@ -271,7 +274,13 @@ impl ConsumerProgress {
             self.waiting = Some((server, consumer.num_pending.saturating_add(consumer.num_ack_pending)));
         }
         if let Some(config) = &consumer.config {
-            self.is_filtered |= config.filter_subject.is_some() || config.filter_subjects.is_some();
+            let several = config.filter_subjects.as_ref().map(|subjects| subjects.join(" ").into());
+            self.filter = config.filter_subject.clone().or(several);
+            // Its floor stays 0 until the first acknowledgement, however late in the stream it has started.
+            if consumer.ack_floor.stream_seq == 0 && config.deliver_policy.as_str() != "all" {
+                let Position { consumer_seq, stream_seq } = consumer.delivered;
+                self.ack_floor = self.ack_floor.max(stream_seq.saturating_sub(consumer_seq));
+            }
             // With one delivery, a leader reports no redeliveries.
             self.gives_up |=
                 config.max_deliver == 1 || (config.max_deliver > 1 && consumer.num_redelivered > 0);
@@ -339,6 +348,7 @@ impl AssetSnapshot {
         let Stream { name, created, cluster, config, state, consumer_detail } = stream;
         let (server, key) = (target.peer, AssetKey { account, stream: name, consumer: None });
         let configured = config.as_ref().map_or(0, |config| config.num_replicas);
+        let is_in_memory = config.as_ref().is_some_and(|config| config.storage.as_str() == "memory");
         if let Some(config) = &config {
             for Origin { name, external } in config.mirror.iter().chain(config.sources.iter().flatten()) {
                 self.origins.insert((external.is_none().then(|| key.account.clone()), name.clone()));
@@ -359,6 +369,10 @@ impl AssetSnapshot {
             let position =
                 if delivered.consumer_seq > 0 || begins_at_the_end { delivered.stream_seq } else { 0 };
             asset.delivered = Some(asset.delivered.map_or(position, |other| other.min(position)));
+            // One that has as many replicas as its stream in memory is lost only with that stream.
+            let has_fewer = own.replicas.len() < cluster.replicas.len();
+            asset.config.in_memory |=
+                if is_in_memory { has_fewer } else { config.as_ref().is_some_and(|it| it.mem_storage) };
             let inherits = config.is_some_and(|config| [0, configured].contains(&config.num_replicas));
             if inherits && own.replicas.len() == cluster.replicas.len() {
                 asset.config.replicas = asset.config.replicas.max(configured);

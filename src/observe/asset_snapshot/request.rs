@@ -39,8 +39,10 @@ pub(crate) struct TargetServer {
     /// The id of the run that must answer. Other servers may match the name, too.
     pub(crate) run: Name,
     pub(crate) cluster: Name,
+    /// The key of its meta group.
+    pub(crate) group: Name,
     domain: Name,
-    version: Option<(u32, u32, u32)>,
+    pub(super) version: Option<(u32, u32, u32)>,
     /// Its numbers of streams and consumers in the epoch.
     pub(crate) totals: Option<(u64, u64)>,
 }
@@ -56,6 +58,7 @@ impl TargetServer {
                 name: peer.name.clone()?,
                 run: peer.server_id.clone(),
                 cluster: peer.cluster.clone(),
+                group: group.key.clone(),
                 domain: group.domain.clone(),
                 version: version.map(|(major, minor, patch, _)| (major, minor, patch)),
                 totals: Self::totals_of(peer),
@@ -119,11 +122,6 @@ impl TargetServer {
     pub(crate) fn health_request(&self, key: &AssetKey, is_replicated: bool) -> Option<String> {
         let harmless = if is_replicated { (2, 11, 5) } else { (2, 10, 25) };
         (self.version? >= harmless).then(|| json!({"account": key.account, "stream": key.stream}).to_string())
-    }
-
-    /// Whether its `HEALTHZ` about all streams changes nothing; see [`Self::health_request`].
-    pub(crate) fn has_harmless_health_check(&self) -> bool {
-        self.version >= Some((2, 11, 5))
     }
 
     /// Whether its `HEALTHZ` passes a leader that cannot write, which only `RAFTZ` then shows.

@@ -15,6 +15,8 @@ use crate::base::name::{Name, PeerId};
 
 /// The name of the meta group among the Raft groups.
 const META_GROUP: &str = "_meta_";
+/// The server's error follows these words in `HEALTHZ` (nats-server 2.14 and later, `server/monitor.go`).
+pub(crate) const META_WRITE_ERROR: &str = "JetStream meta layer write error: ";
 /// A contact longer ago than this counts as none: servers send "never" as the time since the year 1.
 const LAST_SEEN_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 

@@ -10,6 +10,9 @@ use super::fields::{Fields, Flaws};
 use super::shapes::{Bounded, Object};
 use crate::base::name::{Name, PeerId};
 
+/// How many connections a route has for all accounts that have none of their own, by default.
+const POOL_SIZE: usize = 3;
+
 /// A decoded reply to `STATSZ`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Statsz {
@@ -36,8 +39,8 @@ pub struct Statsz {
 pub struct RouteTo {
     /// The peer id of that server.
     pub peer: PeerId,
-    /// How many messages were received from it, summed over all connections of the route; `None` if not
-    /// reported.
+    /// How many messages were received from it, over the connection that carries the system account and
+    /// Raft; `None` if not reported.
     pub received: Option<u64>,
 }
 
@@ -107,13 +110,10 @@ impl StatszData<'_> {
         let routes = self.routes.unwrap_or_default();
         let named = || routes.entries.iter().filter(|Object(route)| !route.name.is_empty());
         let unreadable_routes = routes.entries.len() - named().count() + routes.unread;
-        // Each pooled connection has its own row, so names repeat.
-        let mut by_peer: BTreeMap<PeerId, Option<u64>> = BTreeMap::new();
-        for Object(route) in named() {
-            let received = route.received.as_ref().and_then(|Object(traffic)| traffic.msgs);
-            let sum = by_peer.entry(PeerId::of_server(&route.name)).or_insert(Some(0));
-            *sum = sum.zip(received).map(|(sum, received)| sum.saturating_add(received));
-        }
+        let connection = |Object(route): &Object<Route<'_>>| {
+            (PeerId::of_server(&route.name), route.received.as_ref().and_then(|Object(traffic)| traffic.msgs))
+        };
+        let connections: Vec<_> = named().map(connection).collect();
         let sent = self.gateways.unwrap_or_default();
         let named = sent.entries.iter().filter(|Object(gateway)| !gateway.name.is_empty());
         let mut gateways: Vec<Name> = named.map(|Object(gateway)| Name::new(&gateway.name)).collect();
@@ -122,7 +122,7 @@ impl StatszData<'_> {
         gateways.dedup();
         Statsz {
             server,
-            routes: by_peer.into_iter().map(|(peer, received)| RouteTo { peer, received }).collect(),
+            routes: system_routes(&connections),
             unreadable_routes: count(unreadable_routes),
             gateways,
             unreadable_gateways: count(unreadable_gateways),
@@ -132,8 +132,30 @@ impl StatszData<'_> {
     }
 }
 
+/// Returns one route for each peer, from the peer and the count of each connection.
+///
+/// Applications can keep the pool of a route busy while the system account's own connection delivers nothing, so the
+/// pool does not count. `STATSZ` names no accounts, but it lists the whole pool of one peer after the other, and then
+/// the connections of single accounts (nats-server 2.10 to 2.15, `server/route.go`, `forEachRoute`). If other accounts
+/// have one too, they cannot be told from that of the system account.
+fn system_routes(connections: &[(PeerId, Option<u64>)]) -> Vec<RouteTo> {
+    let mut by_peer: BTreeMap<PeerId, Vec<Option<u64>>> = BTreeMap::new();
+    connections.iter().for_each(|(peer, received)| by_peer.entry(*peer).or_default().push(*received));
+    let first_pool = connections.chunk_by(|one, next| one.0 == next.0).next().filter(|_| by_peer.len() > 1);
+    let pool = first_pool.map_or(POOL_SIZE, <[_]>::len);
+    // Without pooling, or before 2.10, everything shares one connection.
+    let pool = if by_peer.values().any(|counts| counts.len() > pool) { pool } else { 0 };
+    let route = |(peer, counts): (PeerId, Vec<Option<u64>>)| {
+        let received =
+            counts.into_iter().skip(pool).try_fold(0, |sum, count| Some(count?.saturating_add(sum)));
+        RouteTo { peer, received }
+    };
+    by_peer.into_iter().map(route).collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::observe::wire::decode_statsz;
 
     #[test]
@@ -145,6 +167,30 @@ mod tests {
         assert_eq!(statsz.routes.len(), 2);
         let alone = r#"{"server":{"name":"s1"},"statsz":{"active_servers":1}}"#;
         assert!(decode_statsz(alone.as_bytes()).unwrap().routes.is_empty());
+    }
+
+    #[test]
+    fn only_the_connection_of_the_system_account_counts() {
+        // Each letter is a connection to that server, and has received a power of ten by its place among those.
+        let received_from_a = |letters: &str| {
+            let rows = letters.char_indices().map(|(place, peer)| {
+                let earlier = u32::try_from(letters[..place].matches(peer).count()).unwrap();
+                (PeerId::of_server(&peer.to_string()), Some(10_u64.pow(earlier)))
+            });
+            let routes = system_routes(&rows.collect::<Vec<_>>());
+            routes.iter().find(|route| route.peer == PeerId::of_server("a")).unwrap().received
+        };
+        for (what, letters, received) in [
+            ("the default", "aaabbbab", 1_000),
+            ("in another order", "bbbaaaab", 1_000),
+            ("with one peer", "aaaa", 1_000),
+            ("a pool of one", "abba", 10),
+            ("another account with its own connection", "aaabbbabba", 11_000),
+            ("that of the system account is closed", "aaabbbb", 0),
+            ("no pooling", "ab", 1),
+        ] {
+            assert_eq!(received_from_a(letters), Some(received), "{what}");
+        }
     }
 
     #[test]

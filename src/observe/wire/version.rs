@@ -46,6 +46,12 @@ pub(crate) fn has_raftz(text: &str) -> bool {
     version(text).is_none_or(|(major, minor, patch, _)| (major, minor, patch) >= (2, 10, 26))
 }
 
+/// Whether a `HEALTHZ` about a stream that is being deleted can leave JetStream locked for good on a server of this
+/// version (nats-server `server/jetstream_cluster.go`, `isConsumerHealthy` returns without its unlock).
+pub(crate) fn healthz_can_deadlock(version: (u32, u32, u32)) -> bool {
+    matches!(version, (2, 11, 9..=17) | (2, 12, 0..=11) | (2, 14, 0..=2))
+}
+
 /// Whether only `RAFTZ` shows that a server of this version cannot write its meta log. From 2.14 on, `HEALTHZ`
 /// names the error and the Raft node stops (nats-server `server/raft.go`, `setWriteErrLocked`).
 pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {

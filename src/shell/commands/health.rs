@@ -1,5 +1,5 @@
-//! What the servers' own health checks add to `metawatch check`. They cost one round trip, and tell whether the
-//! far dearer list of streams is needed.
+//! What the servers' own health checks add to `metawatch check`. They tell whether the far dearer list
+//! of all consumers and configurations is needed.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use crate::observe::inventory::is_too_large;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Step};
 use crate::present::report::selection::ChosenGroups;
+use crate::shell::clock::Clock;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::health;
 
@@ -33,7 +34,10 @@ impl HealthChecks {
         }
         let groups = step.view.groups.iter().filter(|group| chosen.contains(group.key.as_str()));
         let targets: Vec<TargetServer> = groups.flat_map(TargetServer::all_of).collect();
-        let checks = health::of_each(&targets, |target| health::lasting(link, target, TIMEOUT));
+        let checks = async {
+            let answers = health::list_and_check(link, &targets, Clock::new(), TIMEOUT).await;
+            answers.into_iter().map(|answer| answer.check).collect()
+        };
         let checks = tokio::time::timeout(left.unwrap_or(Duration::MAX), checks).await;
         let checks =
             checks.unwrap_or_else(|_| vec![Err("the deadline came first".to_owned()); targets.len()]);
@@ -48,8 +52,9 @@ impl HealthChecks {
     pub(super) fn note_unchecked(&self, outcome: &mut EpochResult) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
-        let unchecked = with_streams
-            .filter_map(|(it, check)| Some((it.name.to_string(), check.as_ref().err()?.as_str())));
+        let unchecked = with_streams.filter_map(|(it, check)| {
+            Some((it.name.to_string(), check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.gap())?))
+        });
         for text in unchecked_in_words(unchecked) {
             outcome.remark(RemarkKind::Note, text);
         }

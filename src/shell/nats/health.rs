@@ -1,37 +1,53 @@
-//! Asks servers for their full health check, which is the cheap way to learn that a replica cannot write.
+//! Asks servers about the health of their replicas, which is the cheap way to learn that one cannot write.
+//! [`HealthPlan`] says what may be asked.
 
 use std::io::Read;
 use std::time::Duration;
 
-use async_nats::HeaderMap;
+use async_nats::{HeaderMap, Message};
 use flate2::read::GzDecoder;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::asset_snapshot::run_blocking;
+use super::collect::PING_JSZ;
 use super::connect::FailoverHandle;
 use super::request::OpenRequest;
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
 use crate::decide::impact::{HealthAnswer, HealthAnswers, HealthRound};
-use crate::observe::asset_snapshot::{ApiReply, AssetSnapshot, Gateways, HealthCheck, TargetServer};
+use crate::observe::asset_snapshot::{
+    ApiReply, AssetSnapshot, Gateways, HealthCheck, HealthPlan, ListDetail, TargetServer,
+};
 use crate::shell::clock::Clock;
 
 /// How many servers are asked at once. Their replies together must stay below `max_pending`.
 const AT_ONCE: usize = 16;
+/// How many requests a server gets at once. An epoch's `JSZ` waits behind them.
+const REQUESTS_AT_ONCE: usize = 8;
 /// A complaint that may pass by itself must be repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// A reply of up to this many bytes is not worth another thread.
 const SMALL: usize = 1 << 10;
 
-/// Adds the health checks of these servers to a snapshot.
+/// Which complaints of a server count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Complaints {
+    All,
+    /// Those that do not pass within a second.
+    Lasting,
+}
+
+/// Adds the health checks of these servers to a snapshot that has their lists.
 pub(crate) async fn add_to(
     link: &FailoverHandle,
     snapshot: &mut AssetSnapshot,
     targets: &[TargetServer],
+    complaints: Complaints,
     limit: Duration,
 ) {
-    let checks = of_each(targets, |target| check(link, target, limit)).await;
+    let checks = of_each(targets, |target| check(link, target, snapshot, complaints, limit)).await;
     for (target, check) in targets.iter().zip(checks) {
         snapshot.faults.add_check(target.peer, check);
     }
@@ -46,17 +62,47 @@ pub(super) async fn round(
     limit: Duration,
 ) -> HealthAnswers {
     let link = observing.beside("inventory").await.map_err(|failure| failure.to_string())?;
-    let link = &link.failover_handle();
-    let answers = of_each(&round.targets, |target| async move {
-        let began = clock.now();
-        let check = lasting(link, target, limit).await;
-        (target.run.clone(), HealthAnswer { check, took: clock.now().since(began) })
-    });
-    Ok(answers.await.into_iter().collect())
+    let answers = list_and_check(&link.failover_handle(), &round.targets, clock, limit).await;
+    Ok(round.targets.iter().map(|target| target.run.clone()).zip(answers).collect())
+}
+
+/// Lists the streams of these servers, without consumers or configurations, and asks about their health. Returns the
+/// answers in the same order.
+pub(crate) async fn list_and_check(
+    link: &FailoverHandle,
+    targets: &[TargetServer],
+    clock: Clock,
+    limit: Duration,
+) -> Vec<HealthAnswer> {
+    let mut answers = Vec::new();
+    for group in targets.chunk_by(|one, next| one.group == next.group) {
+        let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
+        for (target, list) in group.iter().zip(of_each(group, |target| list(link, target, limit)).await) {
+            failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
+            let (Some(list), target) = (list, target.clone()) else { continue };
+            snapshot = run_blocking(move || {
+                snapshot.add(&target, list);
+                snapshot
+            })
+            .await;
+        }
+        let snapshot = &snapshot;
+        let checks = of_each(group, |target| async move {
+            let began = clock.now();
+            (check(link, target, snapshot, Complaints::Lasting, limit).await, clock.now().since(began))
+        });
+        // Without its list, some of a server's accounts may not have been asked about.
+        let answer = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthAnswer {
+            check: check.and_then(|check| failure.map_or(Ok(check), Err)),
+            took,
+        };
+        answers.extend(checks.await.into_iter().zip(failures).map(answer));
+    }
+    answers
 }
 
 /// Asks all these servers, and returns the results in the same order.
-pub(crate) async fn of_each<'a, F: Future>(
+async fn of_each<'a, F: Future>(
     targets: &'a [TargetServer],
     ask: impl FnMut(&'a TargetServer) -> F,
 ) -> Vec<F::Output> {
@@ -64,37 +110,79 @@ pub(crate) async fn of_each<'a, F: Future>(
     stream::iter(asked).buffered(AT_ONCE).collect().await
 }
 
-/// Returns the health check of a server without the complaints that pass within a second.
-pub(crate) async fn lasting(
+async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let late = |_| Err(format!("no reply within {}", humantime::format_duration(limit)));
+    timeout(limit, asking).await.unwrap_or_else(late)
+}
+
+/// Returns `None` if the server has no streams, or is not asked for its health anyway.
+async fn list<D: DeserializeOwned + Send + 'static>(
     link: &FailoverHandle,
     target: &TargetServer,
     limit: Duration,
+) -> Option<Result<ApiReply<D>, String>> {
+    target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
+    let asking = async {
+        fits_the_way(link, target).await?;
+        ask_api(link, PING_JSZ, target.list_request(ListDetail::Streams), &target.run).await
+    };
+    Some(within(limit, asking).await)
+}
+
+async fn check(
+    link: &FailoverHandle,
+    target: &TargetServer,
+    snapshot: &AssetSnapshot,
+    complaints: Complaints,
+    limit: Duration,
 ) -> Result<HealthCheck, String> {
-    let first = check(link, target, limit).await?;
-    if !first.needs_repeating() {
+    let plan = HealthPlan::new(target, snapshot)?;
+    let first = within(limit, carry_out(link, target, &plan)).await?;
+    if complaints == Complaints::All || !first.needs_repeating() {
         return Ok(first);
     }
     sleep(REPEAT_AFTER).await;
-    Ok(match check(link, target, limit).await {
+    Ok(match within(limit, carry_out(link, target, &plan)).await {
         Ok(second) => second.confirmed_by(&first),
         Err(_) => first,
     })
 }
 
-async fn check(link: &FailoverHandle, target: &TargetServer, limit: Duration) -> Result<HealthCheck, String> {
-    if !target.has_harmless_health_check() {
-        return Err("servers before 2.11.5 are not asked for their health".to_owned());
+async fn carry_out(
+    link: &FailoverHandle,
+    target: &TargetServer,
+    plan: &HealthPlan,
+) -> Result<HealthCheck, String> {
+    fits_the_way(link, target).await?;
+    let mut check = healthz(link, target, HealthPlan::META_REQUEST.to_owned()).await?;
+    if check.meta_write_error.is_some() {
+        return Ok(check);
     }
+    let subject = Question::Raft.subject();
+    let payloads: Vec<String> =
+        plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
+    let raftz = stream::iter(payloads).map(|payload| ask_api(link, &subject, payload, &target.run));
+    let with_a_reason = plan.read_raftz(raftz.buffered(REQUESTS_AT_ONCE).try_collect().await?, &mut check)?;
+    let payloads = plan.account_requests().into_iter().chain(with_a_reason);
+    let mut parts =
+        stream::iter(payloads).map(|payload| healthz(link, target, payload)).buffered(REQUESTS_AT_ONCE);
+    while let Some(part) = parts.try_next().await? {
+        check.merge(part);
+    }
+    Ok(check)
+}
+
+async fn healthz(
+    link: &FailoverHandle,
+    target: &TargetServer,
+    payload: String,
+) -> Result<HealthCheck, String> {
     let (subject, run) = (Question::Health(target.run.clone()).subject(), target.run.clone());
     if !is_subject(&subject) {
         return Err("its id is not valid in a subject".to_owned());
     }
-    let asking = async {
-        fits_the_way(link, target).await?;
-        ask(link, subject, HealthCheck::REQUEST, move |json| HealthCheck::read(json, &run)).await
-    };
-    let late = |_| Err(format!("no reply within {}", humantime::format_duration(limit)));
-    timeout(limit, asking).await.unwrap_or_else(late)
+    let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
+    ask(link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode).await
 }
 
 /// A reply names every replica at worst, and a server closes a leaf link over which a message above its
@@ -107,7 +195,7 @@ async fn fits_the_way(link: &FailoverHandle, target: &TargetServer) -> Result<()
         return Ok(());
     }
     let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-    match ask(link, subject, "{}", |json| ApiReply::<Gateways>::read(json)).await {
+    match ask_api::<Gateways>(link, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
         Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
         Ok(_) | Err(_) => Err(format!(
             "a reply above max_payload ({}) would cut a leaf link",
@@ -116,34 +204,53 @@ async fn fits_the_way(link: &FailoverHandle, target: &TargetServer) -> Result<()
     }
 }
 
-/// Returns the first reply to a request, decoded.
+/// Returns the reply of the server with this id. Others of the same name may answer, too.
+async fn ask_api<D: DeserializeOwned + Send + 'static>(
+    link: &FailoverHandle,
+    subject: &str,
+    payload: String,
+    run: &Name,
+) -> Result<ApiReply<D>, String> {
+    let run = run.clone();
+    let decode = move |json: &mut dyn Read| Ok(Some(ApiReply::read(json)?).filter(|it| it.is_from(&run)));
+    ask(link, subject, subject, payload, decode).await
+}
+
+/// Returns the first reply that `decode` takes. `permission` is what a refusal names.
 async fn ask<T: Send + 'static>(
     link: &FailoverHandle,
-    subject: String,
-    payload: &'static str,
-    decode: impl FnOnce(&mut dyn Read) -> Result<T, String> + Send + 'static,
+    subject: &str,
+    permission: &str,
+    payload: String,
+    decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
 ) -> Result<T, String> {
     let (mut refusals, mut headers) = (link.refusals(), HeaderMap::new());
     headers.insert("Accept-Encoding", "gzip");
-    let request = OpenRequest { headers: Some(headers), ..OpenRequest::new(subject.clone(), payload) };
+    let request = OpenRequest { headers: Some(headers), ..OpenRequest::new(subject, payload) };
     let mut replies = request.send(&link.client).await?;
-    let reply = loop {
-        tokio::select! {
+    loop {
+        let reply = tokio::select! {
             biased;
-            reply = replies.next() => break reply.ok_or("nobody takes the request")?,
+            reply = replies.next() => reply.ok_or("nobody takes the request")?,
             Ok(refused) = refusals.recv() => if refused == subject {
-                return Err("no permission for $SYS.REQ.SERVER.*.HEALTHZ".to_owned());
+                return Err(format!("no permission for {permission}"));
+            } else {
+                continue;
             },
+        };
+        let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
+        let decode = move || unpack(&reply, decode);
+        if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {
+            return Ok(value);
         }
-    };
-    let is_small = reply.payload.len() <= SMALL;
-    let decode = move || {
-        let encoding = reply.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
-        if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
-            decode(&mut GzDecoder::new(&*reply.payload))
-        } else {
-            decode(&mut &*reply.payload)
-        }
-    };
-    if is_small { decode() } else { run_blocking(decode).await }
+    }
+}
+
+fn unpack<T>(reply: &Message, decode: impl Fn(&mut dyn Read) -> T) -> T {
+    let encoding = reply.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
+    if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
+        decode(&mut GzDecoder::new(&*reply.payload))
+    } else {
+        decode(&mut &*reply.payload)
+    }
 }

@@ -216,7 +216,8 @@ async fn check_health(
     targets: &[TargetServer],
     reply_timeout: Duration,
 ) {
-    if timeout(reply_timeout, health::add_to(link, snapshot, targets, reply_timeout * 2)).await.is_err() {
+    let asking = health::add_to(link, snapshot, targets, health::Complaints::Lasting, reply_timeout * 2);
+    if timeout(reply_timeout, asking).await.is_err() {
         let limit = humantime::format_duration(reply_timeout);
         snapshot
             .failures

@@ -10,7 +10,7 @@ use crate::base::name::{join_some, printable};
 use crate::base::stamp::{human_duration, parse_wall_ns};
 use crate::decide::check;
 use crate::observe::view::{GroupView, ServerView};
-use crate::observe::wire::REPLY_BYTES_MAX;
+use crate::observe::wire::{REPLY_BYTES_MAX, healthz_can_deadlock, version};
 use crate::pipeline::Step;
 use crate::publish::event::{self, GROUPS_NAMED_MAX};
 
@@ -146,6 +146,21 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     } else {
         item(Outcome::Ok, description)
     })
+}
+
+/// Reports the servers whose health check can hang them, and is therefore not asked.
+pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
+    let can_hang = |server: &&ServerView| {
+        version(server.version.as_str())
+            .is_some_and(|(major, minor, patch, _)| healthz_can_deadlock((major, minor, patch)))
+    };
+    let names =
+        join_some(servers.iter().filter(can_hang).map(|server| printable(server.name.as_str()).into_owned()));
+    let text = format!(
+        "a full health check can hang JetStream on {names}, so it is not asked, and some faults of consumers go unseen"
+    );
+    let next = "upgrade to nats-server 2.12.12, 2.14.3 or later; until then, let no other tool poll the full /healthz";
+    (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
 }
 
 fn servers_in_words(count: usize) -> String {

@@ -24,7 +24,7 @@ use crate::tools;
 use clients::Stream;
 use streams::Traffic;
 
-pub(crate) const VERSIONS: [&str; 3] = ["2.10.25", "2.12.8", "2.15.1"];
+pub(crate) const VERSIONS: [&str; 3] = ["2.10.29", "2.12.8", "2.15.3"];
 /// For how long the gate is asked before the stops, and after them.
 const CALM: [Duration; 2] = [Duration::from_secs(900), Duration::from_secs(90)];
 /// The checks that are right to fire when servers are stopped and killed.

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -11,7 +12,7 @@ use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, Layout, User};
 use crate::fixtures::BINARY;
-use crate::fixtures::commands::{ADMIN, ask, connect, eventually, next_event};
+use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually, next_event};
 use crate::support::skipped;
 
 /// Returns three servers, their application, and the servers of its stream `TRACKS`, the leader first.
@@ -111,6 +112,26 @@ async fn a_leader_that_hides_its_write_error_from_healthz_is_found_in_raftz() {
         (list["unavailable"][0]["reason"].to_string().contains("node write error: file too large"), list)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_server_whose_health_check_can_deadlock_is_asked_only_with_a_reason() {
+    let (mut cluster, app, servers) = with_a_stream(Layout::cluster(3).version(Some("2.12.8"))).await;
+    let (urls, admin) = (cluster.urls(), cluster.admin().await.unwrap());
+    let mut requests = admin.subscribe("$SYS.REQ.SERVER.*.HEALTHZ").await.unwrap();
+    admin.flush().await.unwrap();
+    expect_check(&urls, ADMIN, 0).await;
+    allowed(&urls, ADMIN, "s1").await;
+    requests.drain().await.unwrap();
+    let payloads: Vec<_> = requests.map(|request| request.payload).collect().await;
+    assert!(
+        !payloads.is_empty() && payloads.iter().all(|it| it.starts_with(br#"{"js-meta-only""#)),
+        "{payloads:?}"
+    );
+    if fail_writes(&mut cluster, &app, &servers[1..]).await.is_none() {
+        return skipped("failed writes, because there is no prlimit");
+    }
+    expect_check(&urls, ADMIN, 2).await;
 }
 
 #[tokio::test]

@@ -123,3 +123,29 @@ fn replicas_that_cannot_store_are_no_part_of_a_quorum_and_may_be_restarted_one_b
         assert_eq!(codes(&system), [0, 0, 0], "{why}");
     }
 }
+
+#[test]
+fn a_server_that_has_just_failed_to_write_its_meta_log_counts_in_no_quorum() {
+    let mut system = system(1);
+    system.domains[0].servers[0].failure = Some((Failure::BrokenDisk, ASKED - 100));
+    let answer = ask(&mut system.clone(), &stop("s2"));
+    let because = json!(["s1 cannot write (no space)"]);
+    assert_eq!((&answer["meta"][0]["because"], &answer["blocking"][0]["because"]), (&because, &because));
+    assert_eq!(ask(&mut system, &stop("s1"))["code"], 0);
+}
+
+#[test]
+fn a_former_leader_that_nobody_follows_may_stop() {
+    let mut system = System { entry: 0, ..system(1) };
+    system.domains[0].servers[2].failure = Some((Failure::BrokenDisk, ASKED - 30_000));
+    let codes = ["s1", "s2", "s3"].map(|name| ask(&mut system.clone(), &stop(name))["code"].take());
+    assert_eq!(codes, [2, 2, 0]);
+}
+
+#[test]
+fn a_failed_health_check_of_the_server_that_stops_is_quoted() {
+    let mut system = system(1);
+    system.domains[0].servers[0].cannot_write = true;
+    let notes = ask(&mut system, &stop("s1"))["notes"].to_string();
+    assert!(notes.contains("the health check of s1 fails") && notes.contains("no space"), "{notes}");
+}

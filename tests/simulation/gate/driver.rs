@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::system::{self, Stream, System, name};
+use super::system::{self, Failure, Stream, System, name};
 use crate::base::name::Name;
 use crate::decide::stop_gate::{
     EvidenceCollector, GateDecision, GateEvidence, GateRequest, StopRequest, WatcherAnswer,
@@ -95,7 +95,11 @@ fn check_health(system: &mut System, snapshot: &mut AssetSnapshot, target: &Targ
     let is_broken =
         |it: &&Stream| own.servers[server].cannot_write && !it.in_memory && it.members.contains(&server);
     let error = |stream: &Stream| json!({"type": "STREAM", "account": "APP", "stream": stream.name, "error": "stream write error: no space"});
-    let errors: Vec<Value> = own.streams.iter().filter(is_broken).map(error).collect();
+    let errors: Vec<Value> = if own.servers[server].has(Failure::BrokenDisk, system.now) {
+        vec![json!({"type": "JETSTREAM", "error": "JetStream meta layer write error: no space"})]
+    } else {
+        own.streams.iter().filter(is_broken).map(error).collect()
+    };
     reply["data"] = json!({"status": if errors.is_empty() { "ok" } else { "error" }, "errors": errors});
     snapshot.faults.add_check(target.peer, HealthCheck::read(reply.to_string().as_bytes(), &target.run));
 }

@@ -30,6 +30,8 @@ pub(super) enum Failure {
     /// It goes on answering, and the leader flags it.
     LameDuck,
     Restart,
+    /// It cannot write its meta log. It goes on answering, and names the leader of that time.
+    BrokenDisk,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -112,7 +114,7 @@ fn wall(time: u64) -> String {
 }
 
 impl Server {
-    fn has(&self, failure: Failure, time: u64) -> bool {
+    pub(super) fn has(&self, failure: Failure, time: u64) -> bool {
         self.failure.is_some_and(|(own, since)| own == failure && since <= time)
     }
 
@@ -122,7 +124,7 @@ impl Server {
     }
 
     pub(super) fn takes_part(&self, time: u64) -> bool {
-        self.answers(time) && !self.has(Failure::LameDuck, time)
+        self.answers(time) && !self.has(Failure::LameDuck, time) && !self.has(Failure::BrokenDisk, time)
     }
 
     /// Whether its streams in memory are empty after a restart.
@@ -153,15 +155,17 @@ impl Domain {
 
     /// Returns what a server reports of a Raft group.
     fn group(&self, server: usize, members: &[usize], time: u64) -> Value {
+        let broken = self.servers[server].failure.filter(|(failure, _)| *failure == Failure::BrokenDisk);
+        let broken = broken.map(|(_, since)| since).filter(|since| *since <= time);
         let row = |other: &usize| {
             let peer = &self.servers[*other];
-            let failed = peer.failure.map(|(_, since)| since).filter(|_| !peer.takes_part(time));
+            let failed = peer.failure.map(|(_, since)| since).filter(|_| !peer.takes_part(time)).or(broken);
             let silent = failed.or(self.cut_since(server, *other, time)).map_or(0, |since| time - since);
             json!({"name": name(*other), "peer": PeerId::of_server(&name(*other)), "current": silent < 10_000,
                 "offline": peer.has(Failure::LameDuck, time), "active": (silent + 300) * 1_000_000})
         };
         let rows: Vec<Value> = members.iter().filter(|other| **other != server).map(row).collect();
-        let leader = self.leader(members, time).map(name);
+        let leader = self.leader(members, broken.unwrap_or(time)).map(name);
         json!({"leader": leader, "peer": leader.as_deref().map(PeerId::of_server), "replicas": rows,
             "cluster_size": members.len()})
     }
@@ -314,6 +318,15 @@ impl System {
             json!({"check": "META_103", "group": "d0", "name": "_", "state": "firing", "severity": "critical",
                 "since": "", "peers": [PeerId::of_server(&name(server))]})
         };
-        self.crash_loop.into_iter().map(alert).collect()
+        // A write of a stream has failed first. That alert names no server once this one is offline.
+        let broken =
+            self.domains[0].servers.iter().position(|it| it.has(Failure::BrokenDisk, self.now - ELECTION));
+        let of_broken = broken.into_iter().flat_map(|server| {
+            [("META_107", None), ("META_001", Some(PeerId::of_server(&name(server))))].map(|(check, peer)| {
+                json!({"check": check, "group": "d0", "name": "_", "state": "firing", "severity": "critical",
+                    "since": "", "peer": peer})
+            })
+        });
+        self.crash_loop.into_iter().map(alert).chain(of_broken).collect()
     }
 }

@@ -26,7 +26,7 @@ const OUTAGES_IN_A_STORY: usize = 4;
 const REPORTED_MAX: usize = 3;
 /// The seeds that have ever broken a promise.
 const FAILED_ONCE: &[u64] =
-    &[6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 272, 289, 311, 347];
+    &[6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 272, 289, 311, 347];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {

@@ -1,5 +1,7 @@
 //! Why a replica can have fewer messages than another one, and lack nothing.
 
+use std::collections::BTreeMap;
+
 use super::Pair;
 use crate::observe::asset_snapshot::{ConsumerProgress, Retention};
 
@@ -47,12 +49,45 @@ impl Pair<'_> {
         match self.lists.before.config.retention {
             Retention::Limits => self.is_purged(shortfall, all).then_some(Explanation::Purged),
             Retention::Interest | Retention::WorkQueue => {
-                self.is_acknowledged(!all.contains(&0)).then_some(Explanation::Acknowledged)
+                let is_alone = !all.contains(&0);
+                (self.has_all_of_interest(is_alone) || self.is_acknowledged(is_alone))
+                    .then_some(Explanation::Acknowledged)
             }
         }
     }
 
-    /// `is_alone` tells that every other replica has more.
+    /// Whether a replica of an interest stream has all that the consumers wait for, while the other one also keeps
+    /// subjects that they do not want. Counts prove that only if no hole can hide behind unwanted messages: the replica
+    /// keeps none, or a third one has no more. A consumer's leader counts in its own store, so it is no witness for that.
+    fn has_all_of_interest(&self, is_alone: bool) -> bool {
+        let (before, (own, other)) = (self.lists.before, self.latest());
+        let (mut by_filter, mut has_counted_itself) = (BTreeMap::new(), false);
+        for reader in before.readers.values() {
+            if reader.filter.is_none() && reader.ack_floor < other.front() {
+                return false;
+            }
+            let Some((leader, waiting)) = reader.waiting else { return false };
+            has_counted_itself |= leader == self.peer;
+            // Consumers with the same filter wait for the same last messages.
+            let most = by_filter.entry(reader.filter.as_deref()).or_insert(0);
+            *most = waiting.max(*most);
+        }
+        let awaited = by_filter.into_values().fold(0, u64::saturating_add);
+        let (least, most) = self.held();
+        let keeps_no_more = least <= awaited && !has_counted_itself;
+        before.config.retention == Retention::Interest
+            && other.subjects > own.subjects
+            && most.saturating_add(most - least) >= awaited
+            && (keeps_no_more || !is_alone)
+    }
+
+    /// Returns the lowest and the highest count of the replica's messages.
+    fn held(&self) -> (u64, u64) {
+        let held = || self.counts.iter().map(|(own, _)| own.messages);
+        (held().min().unwrap_or(0), held().max().unwrap_or(0))
+    }
+
+    /// Whether the other replica keeps messages that are acknowledged. `is_alone` tells that every other one has more.
     fn is_acknowledged(&self, is_alone: bool) -> bool {
         let (config, readers) = (self.lists.before.config, || self.lists.before.readers.values());
         let ((first, _), (own, other)) = (self.earliest(), self.latest());
@@ -62,7 +97,7 @@ impl Pair<'_> {
         // store, and so misses what that lacks.
         let has_nothing = |reader: &&ConsumerProgress| {
             let is_idle = |(leader, waiting)| waiting == 0 && (leader != self.peer || gives_up);
-            reader.is_filtered && reader.waiting.is_some_and(is_idle)
+            reader.filter.is_some() && reader.waiting.is_some_and(is_idle)
         };
         let floors = readers().filter(|reader| !has_nothing(reader)).map(|reader| reader.ack_floor);
         let floor = floors.min().unwrap_or(u64::MAX);
@@ -72,7 +107,7 @@ impl Pair<'_> {
             return false;
         }
         // A work queue also keeps the messages that match the filter of no consumer.
-        let floor_covers_all = !is_work_queue || gives_up || readers().any(|reader| !reader.is_filtered);
+        let floor_covers_all = !is_work_queue || gives_up || readers().any(|reader| reader.filter.is_none());
         let has_swept = sweeps_anywhere || own.front() > other.front() || floor >= first.last;
         self.holds_what_is_awaited() && (!is_alone || (floor_covers_all && has_swept))
     }
@@ -86,8 +121,7 @@ impl Pair<'_> {
             Retention::WorkQueue => waiting.fold(0, u64::saturating_add),
             Retention::Interest | Retention::Limits => waiting.max().unwrap_or(0),
         };
-        let held = || self.counts.iter().map(|(own, _)| own.messages);
-        let (least, most) = (held().min().unwrap_or(0), held().max().unwrap_or(0));
+        let (least, most) = self.held();
         most.saturating_add(most - least) >= awaited
     }
 

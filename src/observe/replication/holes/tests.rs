@@ -104,7 +104,7 @@ fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], explanation:
 }
 
 #[test]
-fn only_acknowledgements_explanation_a_difference_in_a_queue() {
+fn only_acknowledgements_explain_a_difference_in_a_queue() {
     let acked = Some(Explanation::Acknowledged);
     let (drained, flowing): (Edit, Edit) = (|it| consumer(it, 702, 0), |it| consumer(it, 699, 1));
     let (unread, backlog): (Edit, Edit) = (|it| consumer(it, 0, 316), |it| consumer(it, 400, 302));
@@ -144,6 +144,42 @@ fn only_acknowledgements_explanation_a_difference_in_a_queue() {
     let above_the_floor = [[3, 702, 57], [3, 702, 42], [3, 702, 60]];
     expect("2.10 sweeps anywhere", &[interest, stalled, gives_up, old], above_the_floor, &[], acked);
     expect("later ones do not", &[interest, stalled, gives_up], above_the_floor, &[1, 2], None);
+}
+
+#[test]
+fn a_replica_of_an_interest_stream_lacks_only_what_a_consumer_waits_for() {
+    let (acked, backlog): (_, Edit) = (Some(Explanation::Acknowledged), |it| consumer(it, 0, 47));
+    let messages = |all: [u64; 3]| all.map(|messages| [5, 900, messages]);
+    let [on_s1, on_s2, on_s3]: [Edit; 3] = [
+        |it| it.change(1, "S", "/state/num_subjects", 2),
+        |it| it.change(2, "S", "/state/num_subjects", 2),
+        |it| it.change(3, "S", "/state/num_subjects", 2),
+    ];
+    let edits = [interest, filtered, backlog, on_s2];
+    expect("one keeps what expired readers left", &edits, messages([47, 191, 47]), &[], acked);
+    expect("two lack awaited messages", &edits, messages([40, 191, 40]), &[1, 3], None);
+    expect("they are of the awaited subject", &edits[..3], messages([47, 191, 47]), &[1, 3], None);
+    expect("a consumer wants all", &[interest, backlog, on_s2], messages([47, 191, 47]), &[1, 3], None);
+    let edits = [interest, filtered, backlog, on_s1, on_s2];
+    expect("two keep it", &edits, messages([191, 191, 47]), &[], acked);
+    expect("one lacks awaited messages", &edits, messages([191, 191, 46]), &[3], None);
+    expect("what nobody waits for could hide a hole", &edits, messages([191, 191, 183]), &[3], None);
+    let edits = [interest, filtered, backlog, on_s2, on_s3];
+    expect("the leader of the consumer counts what it has", &edits, messages([47, 191, 191]), &[1], None);
+    let another_filter: Edit = |world| {
+        world.assets.insert("S/d".to_owned(), vec![1, 2, 3]);
+        world.change_all("S", "/consumer_detail/1/config/filter_subject", "other");
+        world.change(1, "S", "/consumer_detail/1/num_pending", 40);
+    };
+    let edits = [interest, filtered, backlog, another_filter, on_s1];
+    expect("two filters add up", &edits, messages([87, 60, 60]), &[2, 3], None);
+    let begins_at_the_end: Edit = |world| {
+        world.change_all("S", "/consumer_detail/0/config/deliver_policy", "new");
+        world.change_all("S", "/consumer_detail/0/delivered", json!({"consumer_seq": 2, "stream_seq": 702}));
+    };
+    let dead_letters = [[600, 702, 6], [20, 702, 35], [20, 702, 35]];
+    expect("a new consumer has no floor yet", &[interest, begins_at_the_end], dead_letters, &[], acked);
+    expect("one that reads from the start has", &[interest], dead_letters, &[1], None);
 }
 
 #[test]

@@ -96,7 +96,10 @@ async fn publish(app: Application, stream: &'static str, traffic: Traffic, rate:
 fn message(traffic: Traffic, number: u64) -> (String, Option<Vec<(&'static str, &'static str)>>) {
     let (rollup, key) = (("Nats-Rollup", "sub"), format!("key.{}", number * 7 % 53));
     match (traffic, number) {
-        (Traffic::Kept, _) => ((if number % 10 == 3 { "rare" } else { "usual" }).to_owned(), None),
+        (Traffic::RareKept, _) if number % 10 != 3 => ("usual".to_owned(), Some(Vec::new())),
+        (Traffic::Kept | Traffic::RareKept, _) => {
+            ((if number % 10 == 3 { "rare" } else { "usual" }).to_owned(), None)
+        }
         (Traffic::Keys | Traffic::Ttls, _) if number.is_multiple_of(6) => (format!("new.{number}"), None),
         (Traffic::Keys, _) if number % 2 == 1 => ("hot".to_owned(), Some(Vec::new())),
         (Traffic::Keys, _) if number % 30 == 2 => (key, Some(vec![("KV-Operation", "PURGE"), rollup])),
@@ -130,7 +133,8 @@ async fn work(app: Application, consumer: String, worker: Worker, queue: Option<
     }
 }
 
-/// Creates a stream every 5 s, writes to it, and deletes it 4 s later. A client watches keys meanwhile.
+/// Creates a stream every 5 s, writes to it, and deletes it 4 s later. A client watches keys meanwhile, and
+/// readers come to two interest streams, read nothing and expire.
 pub(super) async fn come_and_go(app: Application) {
     let api = async |api: String, request: Value| {
         app.ask(&format!("$JS.API.{api}"), request.to_string(), TIMEOUT).await
@@ -144,6 +148,13 @@ pub(super) async fn come_and_go(app: Application) {
         api("CONSUMER.CREATE.KV_LATEST".to_owned(), json!({"stream_name": "KV_LATEST", "config": watch}))
             .await
             .ok();
+        for (stream, subject) in [("NOTICES", "NOTICES.usual"), ("EVENTS", "")] {
+            let reader = json!({"ack_policy": "explicit", "deliver_policy": "new", "filter_subject": subject,
+                "inactive_threshold": 4_000_000_000_u64});
+            api(format!("CONSUMER.CREATE.{stream}"), json!({"stream_name": stream, "config": reader}))
+                .await
+                .ok();
+        }
         for _ in 0..8 {
             app.0.publish(name.clone(), "x".into()).await.ok();
             sleep(Duration::from_millis(500)).await;

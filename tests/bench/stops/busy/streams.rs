@@ -1,4 +1,4 @@
-//! The streams of the busy system: 35 in three accounts, which take 150 messages a second.
+//! The streams of the busy system: 36 in three accounts, which take 160 messages a second.
 
 use serde_json::{Value, json};
 
@@ -29,6 +29,8 @@ const SECOND: u64 = 1_000_000_000;
 pub(super) enum Traffic {
     /// Messages that must be kept until they are delivered, or for ever. One in ten has the subject `rare`.
     Kept,
+    /// Like `Kept`, but only those on `rare` must be kept.
+    RareKept,
     /// Messages on 50 subjects, which may expire.
     Passing,
     /// A hot key, other keys that are also deleted and purged, and new keys that must be kept.
@@ -98,7 +100,7 @@ fn bucket(history: u64) -> Value {
 /// Returns the streams of an account. Servers of 2.10 ignore times to live and pauses. No interest stream is in
 /// memory, because there a restart makes real holes.
 pub(super) fn of(account: &str) -> Vec<Spec> {
-    use Traffic::{Copied, Kept, Keys, Objects, Once, Passing, Rollups, Sealed, Ttls};
+    use Traffic::{Copied, Kept, Keys, Objects, Once, Passing, RareKept, Rollups, Sealed, Ttls};
     use Worker::{Absent, Diligent, Failing};
     let (interest, queue) = (json!({"retention": "interest"}), json!({"retention": "workqueue"}));
     let mut sessions = bucket(1);
@@ -128,6 +130,11 @@ pub(super) fn of(account: &str) -> Vec<Spec> {
             Spec::new("METRICS", Passing, 4, json!({"max_age": 20 * SECOND})),
             Spec::new("MIRROR", Copied, 0, json!({"mirror": {"name": "ORDERS"}})),
             Spec::new("SEALED", Sealed, 0, json!({})),
+            Spec::new("NOTICES", RareKept, 10, json!({"retention": "interest"})).read_by(
+                "paused",
+                Absent,
+                Some("rare"),
+            ),
             Spec::new("LOG", Kept, 1, json!({"num_replicas": 1})),
         ]
         .into(),

@@ -1,0 +1,163 @@
+//! The one place that decides what a server is asked about the health of its replicas.
+//!
+//! A `HEALTHZ` without an account is never sent. It looks up every account that has ever had streams, and for each
+//! one that an operator has deleted, the server answers no `JSZ` for up to 1.9 s.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::faults::{HealthCheck, ReplicaHealthError, wal_error_in_words};
+use super::reply::RaftReply;
+use super::{AssetKey, AssetSnapshot, TargetServer};
+use crate::observe::wire::healthz_can_deadlock;
+
+/// About how many streams a server is asked in one check.
+const STREAMS_MAX: usize = 256;
+
+/// How a server of some version is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HealthMethod {
+    /// `HEALTHZ` about each account that has streams.
+    Accounts,
+    /// `RAFTZ` about each account, and `HEALTHZ` only about a stream that has lost a Raft node. `HEALTHZ` about a
+    /// stream that is deleted at that moment can hang this server for good.
+    RaftGroups,
+}
+
+/// The requests of one server's health check, after [`HealthPlan::META_REQUEST`].
+#[derive(Clone, Debug)]
+pub(crate) struct HealthPlan {
+    pub(crate) method: HealthMethod,
+    /// The Raft groups in which the server should have a node, by account. An account may have none.
+    raft_groups: BTreeMap<Arc<str>, Vec<(AssetKey, Box<str>)>>,
+}
+
+impl TargetServer {
+    /// Fails, with the reason, if `HEALTHZ` could change the server; see [`Self::health_request`].
+    pub(crate) fn health_method(&self) -> Result<HealthMethod, String> {
+        match self.version {
+            Some(version) if healthz_can_deadlock(version) => Ok(HealthMethod::RaftGroups),
+            Some(version) if version >= (2, 11, 5) => Ok(HealthMethod::Accounts),
+            Some(_) | None => Err("servers before 2.11.5 are not asked for their health".to_owned()),
+        }
+    }
+}
+
+impl HealthPlan {
+    /// The `HEALTHZ` that looks at the meta group, and at no stream.
+    pub(crate) const META_REQUEST: &str = r#"{"js-meta-only":true,"details":true}"#;
+
+    /// `snapshot` has the lists of the server's meta group. Other servers also list what this one has not created.
+    pub(crate) fn new(target: &TargetServer, snapshot: &AssetSnapshot) -> Result<Self, String> {
+        let mut plan = Self { method: target.health_method()?, raft_groups: BTreeMap::new() };
+        for (key, asset) in &snapshot.assets {
+            let is_member = asset.members().contains(&target.peer);
+            // Nobody lists a stream of one replica that its server has failed to load.
+            if is_member || plan.method == HealthMethod::Accounts {
+                let groups = plan.raft_groups.entry(key.account.clone()).or_default();
+                groups.extend(asset.raft_group.clone().filter(|_| is_member).map(|name| (key.clone(), name)));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Returns the payloads of `HEALTHZ` that need no reason. Without `details`, a server stops at its first error, so
+    /// one that passes could hide one that lasts.
+    pub(crate) fn account_requests(&self) -> Vec<String> {
+        let accounts = self.raft_groups.keys().filter(|_| self.method == HealthMethod::Accounts);
+        accounts.map(|account| json!({"account": account, "details": true}).to_string()).collect()
+    }
+
+    /// Returns the accounts to ask `RAFTZ` about.
+    pub(crate) fn raftz_accounts(&self) -> Vec<&str> {
+        let replicated = self.raft_groups.iter().filter(|(_, groups)| !groups.is_empty());
+        replicated
+            .filter(|_| self.method == HealthMethod::RaftGroups)
+            .map(|(account, _)| &**account)
+            .collect()
+    }
+
+    /// Adds what the replies about [`Self::raftz_accounts`] show to a check. Returns the payloads of `HEALTHZ` for
+    /// which they give a reason. A stream whose deletion has stopped a node is no longer assigned, and so not looked at.
+    pub(crate) fn read_raftz(
+        &self,
+        replies: Vec<RaftReply>,
+        check: &mut HealthCheck,
+    ) -> Result<Vec<String>, String> {
+        let mut streams = BTreeSet::new();
+        for (account, reply) in self.raftz_accounts().into_iter().zip(replies) {
+            let nodes: BTreeMap<_, _> = reply.into_data()?.into_values().flatten().collect();
+            for (key, name) in &self.raft_groups[account] {
+                let Some(node) = nodes.get(name) else {
+                    streams.insert(key.stream());
+                    continue;
+                };
+                let write_error = node.wal_error.as_ref().map(wal_error_in_words);
+                let leaderless = node.leader.is_none().then_some(ReplicaHealthError::Unhealthy);
+                let complaint = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
+                check.complaints.extend(complaint.map(|complaint| (key.clone(), complaint)));
+            }
+        }
+        let request = |key: AssetKey| json!({"account": key.account, "stream": key.stream, "details": true});
+        Ok(streams.into_iter().take(STREAMS_MAX).map(|key| request(key).to_string()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::rules::Rules;
+    use crate::observe::asset_snapshot::fixture::FakeCluster;
+    use crate::observe::view::{self, History};
+
+    /// Returns the plan for s1, which has not created `LOST`.
+    fn plan(version: &'static str) -> Result<HealthPlan, String> {
+        let all: &[u8] = &[1, 2, 3];
+        let assets = [("FULL", all), ("LOST", all), ("ONE", &[1]), ("VOTING", all), ("WELL", all)];
+        let (mut world, mut history) =
+            (FakeCluster { version, ..FakeCluster::new(3, &assets) }, History::default());
+        world.change(1, "LOST", "", ());
+        let epoch = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let targets = TargetServer::all_of(&view::merge(&epoch, &mut history, &Rules::default()).groups[0]);
+        let s1 = targets.iter().find(|target| target.name.as_str() == "s1").unwrap();
+        HealthPlan::new(s1, &world.snapshot(AssetSnapshot::new(world.now), &targets))
+    }
+
+    #[test]
+    fn only_listed_accounts_are_asked_about_and_none_where_that_can_hang_the_server() {
+        for version in ["2.11.5", "2.11.8", "2.12.12", "2.14.3", "2.15.3"] {
+            let plan = plan(version).unwrap();
+            assert_eq!(plan.account_requests(), [r#"{"account":"AKEY","details":true}"#], "{version}");
+            assert!(plan.raftz_accounts().is_empty(), "{version}");
+        }
+        for version in ["2.11.9", "2.11.17", "2.12.0", "2.12.11", "2.14.0-RC.1", "2.14.2"] {
+            let plan = plan(version).unwrap();
+            assert_eq!(
+                (plan.account_requests().len(), plan.raftz_accounts()),
+                (0, vec!["AKEY"]),
+                "{version}"
+            );
+        }
+        assert!(["2.10.29", "2.11.4", "unknown"].into_iter().all(|version| plan(version).is_err()));
+    }
+
+    #[test]
+    fn only_a_missing_raft_node_is_a_reason_to_ask_about_a_stream() {
+        let nodes = json!({
+            "FULL": {"size": 3, "leader": "x", "wal_error": {"Err": 28}},
+            "VOTING": {"size": 3},
+            "WELL": {"size": 3, "leader": "x"},
+        });
+        let reply = json!({"server": {"id": "N1"}, "data": {"AKEY": nodes}}).to_string();
+        let mut check = HealthCheck::default();
+        let asked =
+            plan("2.12.8").unwrap().read_raftz(vec![RaftReply::read(reply.as_bytes()).unwrap()], &mut check);
+        assert_eq!(asked.unwrap(), [r#"{"account":"AKEY","details":true,"stream":"LOST"}"#]);
+        let complaints: Vec<_> =
+            check.complaints.iter().map(|(key, it)| (&*key.stream, it.clone())).collect();
+        let full = ReplicaHealthError::WriteError("node write error: no space left on device".into());
+        assert_eq!(complaints, [("FULL", full), ("VOTING", ReplicaHealthError::Unhealthy)]);
+    }
+}
