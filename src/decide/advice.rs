@@ -81,8 +81,16 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
 fn restart(condition: &str) -> Advice {
     say(format!(
         "{condition}, restart it at a quiet time, once all others have caught up; that empties its \
-         one-replica memory streams, and can harm interest streams in memory (`metawatch explain interest`)"
+         one-replica memory streams, so first read `metawatch explain restart`"
     ))
+}
+
+/// Advises how a server that may have been removed from the group can come back.
+fn rejoin(who: &str) -> String {
+    format!(
+        "do not restart {who} yet: after a removal, that deletes the last copy of its one-replica streams. Follow \
+         `metawatch explain rejoin`"
+    )
 }
 
 fn list() -> Advice {

@@ -53,7 +53,7 @@ fn closed_port() -> String {
 fn metawatch_accepts_the_commands_that_it_suggests() {
     let (commands, server) = (suggested(), closed_port());
     assert!(
-        commands.contains("metawatch ok-to-stop --any") && commands.contains("metawatch explain interest")
+        commands.contains("metawatch ok-to-stop --any") && commands.contains("metawatch explain restart")
     );
     for command in commands.iter().filter_map(|command| command.strip_prefix("metawatch ")) {
         let words: Vec<&str> = command.split(' ').collect();

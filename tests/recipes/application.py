@@ -14,7 +14,7 @@ from typing import Any
 import nats
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from servers import Failed, Servers, until
+from servers import MAX_FILE, Failed, Servers, until
 
 # The last three have interest retention, and differ in what the operator does for them during a recipe: nothing,
 # stop their publishers, or switch them to limits retention.
@@ -23,6 +23,9 @@ RETENTION = {"LIMITS": "limits", "KV": "limits", "QUEUE": "workqueue"}
 # Messages a second. A replica of an interest stream skips messages only for a moment, so those get more.
 RATES = {"INTEREST": 25, "SWITCHED": 25}
 RATE = 5
+# These idle streams of one replica on s3 bring the account to 40 % of its limit.
+ARCHIVES = tuple(f"ARCHIVE{number}" for number in range(8))
+ARCHIVED = 10
 
 
 @dataclass
@@ -31,6 +34,8 @@ class Stream:
     storage: str
     replicas: int
     is_paused: bool = False
+    # How many messages were refused for lack of room.
+    refused: int = 0
     config: dict[str, Any] = field(default_factory=dict)
     acknowledged: dict[str, set[int]] = field(default_factory=lambda: {"now": set(), "later": set()})
     received: set[int] = field(default_factory=set)
@@ -90,6 +95,14 @@ class Application:
             self.tasks.append(asyncio.create_task(self.write(stream)))
             await self.read(stream, "now")
 
+    async def fill_archives(self) -> None:
+        message = b"x" * (MAX_FILE * 40 // 100 // len(ARCHIVES) // ARCHIVED)
+        for name in ARCHIVES:
+            await self.insist(f"STREAM.CREATE.{name}", {"name": name, "placement": {"tags": ["s3"]}})
+            await self.insist(f"STREAM.UPDATE.{name}", {"name": name})
+            for _ in range(ARCHIVED):
+                await self.client.request(name, message, 10)
+
     async def create(self, stream: Stream) -> None:
         config: dict[str, object] = {
             "name": stream.name,
@@ -129,6 +142,7 @@ class Application:
                 reply = await self.client.request(f"{stream.prefix}.{part}.{number}", b"message", 2)
                 if "error" not in json.loads(reply.data):
                     stream.acknowledged[part].add(number)
+                stream.refused += b"resource" in reply.data
 
     async def read(self, stream: Stream, consumer: str) -> None:
         async def take(message: Msg) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -9,8 +10,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from application import Application, Stream
-from servers import TIMEOUT, Servers, until
+from application import ARCHIVED, ARCHIVES, Application, Stream
+from servers import TIMEOUT, Failed, Servers, until
 
 ALL = ("s1", "s2", "s3")
 
@@ -33,9 +34,30 @@ class Operator:
 
     async def edit(self, streams: list[Stream], change: str) -> None:
         for stream in streams:
-            bucket = stream.name.removeprefix("KV_")
-            command = f"kv edit {bucket}" if stream.kind == "KV" else f"stream edit {stream.name} --force"
-            await self.servers.insist(f"nats {command} {change}")
+            await self.edit_one(stream.name, change)
+
+    async def edit_one(self, name: str, change: str) -> None:
+        command = f"kv edit {name[3:]}" if name.startswith("KV_") else f"stream edit {name} --force"
+        await self.servers.insist(f"nats {command} {change}")
+
+    async def move_off_s3(self, name: str) -> None:
+        async def has_another_leader() -> bool:
+            leader = (await self.application.insist(f"STREAM.INFO.{name}"))["cluster"].get("leader")
+            if leader == "s3":
+                await self.servers.attempt(f"nats stream cluster step-down {name}", "app")
+            return leader not in (None, "s3")
+
+        await self.edit_one(name, "--replicas 3")
+        await self.gate("s3")
+        await until(f"another server leads {name}", has_another_leader)
+        await self.edit_one(name, "--replicas 1")
+
+    async def expect_archives(self, flags: str = "") -> None:
+        for name in ARCHIVES:
+            command = f"nats {flags} stream info {name} --json"
+            await self.servers.insist(command)
+            if json.loads(await self.servers.run(command, "app"))["state"]["messages"] != ARCHIVED:
+                raise Failed(f"{name} has lost messages")
 
     @contextlib.asynccontextmanager
     async def protecting_interest_streams(self) -> AsyncIterator[None]:
@@ -135,15 +157,16 @@ async def remove_a_dead_peer(operator: Operator) -> None:
 
 
 async def retire(operator: Operator) -> None:
+    await operator.application.fill_archives()
     await operator.add_server()
     async with operator.protecting_interest_streams():
-        await operator.edit(operator.streams(replicas=1), "--replicas 3")
+        for name in (*ARCHIVES, *(stream.name for stream in operator.streams(replicas=1))):
+            await operator.move_off_s3(name)
         await operator.gate("s3 --strict")
         await operator.servers.stop("s3")
         await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
         await operator.gate("--any")
-        await operator.edit(operator.streams(replicas=1), "--replicas 1")
-        await operator.gate("--any")
+    await operator.expect_archives()
 
 
 async def evacuate(operator: Operator) -> None:
@@ -151,6 +174,7 @@ async def evacuate(operator: Operator) -> None:
         ask = """nats request '$SYS.REQ.SERVER.PING.JSZ' '{"server_name":"s3"}' --raw"""
         return '"streams":0,' in (await operator.servers.attempt(ask))[1]
 
+    await operator.application.fill_archives()
     await operator.add_server()
     async with operator.protecting_interest_streams():
         await operator.servers.run("nats server cluster evacuate s3 --force")
@@ -159,6 +183,7 @@ async def evacuate(operator: Operator) -> None:
         await operator.servers.stop("s3")
         await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
         await operator.gate("--any")
+    await operator.expect_archives()
 
 
 async def step_down(operator: Operator) -> None:
@@ -167,12 +192,17 @@ async def step_down(operator: Operator) -> None:
 
 
 async def rejoin_after_a_removal(operator: Operator) -> None:
-    await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+    servers = operator.servers
+    await operator.application.fill_archives()
+    await servers.insist("nats server cluster peer-remove s3 --force", "admin")
     await operator.application.writes_again()
     async with operator.protecting_interest_streams():
-        await operator.servers.stop("s3", signal.SIGTERM)
-        await operator.servers.start("s3")
+        await servers.stop("s3", signal.SIGTERM)
+        saved = (servers.store("s3") / "jetstream").rename(servers.folder / "saved")
+        await servers.start("s3")
         await operator.gate("--any", 300 + TIMEOUT)
+    shutil.copytree(saved, servers.store("single") / "jetstream")
+    await operator.expect_archives(f"--server {await servers.start_alone('single')}")
 
 
 async def bring_back_a_quorum(operator: Operator) -> None:

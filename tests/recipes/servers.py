@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 TIMEOUT = 120
+MAX_FILE = 100_000_000
 
 CONFIGURATION = """
 server_name: {server_name}
@@ -18,9 +19,9 @@ pid_file: "{folder}/{name}.pid"
 lame_duck_grace_period: 1s
 lame_duck_duration: 30s
 jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G }}
-cluster {{ name: trial, listen: "127.0.0.1:{route}", routes: [{routes}] }}
+{cluster}
 accounts {{
-  APP {{ jetstream: enabled, users: [ {{ user: app, password: app }} ] }}
+  APP {{ jetstream {{ max_file: {max_file} }}, users: [ {{ user: app, password: app }} ] }}
   SYS {{ users: [ {{ user: admin, password: admin }} ] }}
 }}
 system_account: SYS
@@ -57,14 +58,27 @@ class Servers:
     def store(self, name: str) -> Path:
         return self.folder / name
 
+    def configuration(self, name: str, server_name: str, cluster: str) -> str:
+        port = self.ports[name][0]
+        return CONFIGURATION.format(
+            name=name, server_name=server_name, folder=self.folder, port=port, cluster=cluster, max_file=MAX_FILE
+        )
+
+    async def start_alone(self, name: str) -> str:
+        """Starts a server outside the cluster, and returns its address."""
+        self.ports[name] = (free_port(), 0)
+        file = self.folder / f"{name}.conf"
+        file.write_text(self.configuration(name, name, ""))
+        self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", f"{file}.log")
+        return f"nats://127.0.0.1:{self.ports[name][0]}"
+
     async def start(self, name: str, server_name: str | None = None) -> None:
         routes = ", ".join(f'"nats://127.0.0.1:{self.ports[other][1]}"' for other in ("s1", "s2", "s3"))
-        port, route = self.ports[name]
+        route = self.ports[name][1]
         file = self.folder / f"{name}.conf"
         file.write_text(
-            CONFIGURATION.format(
-                name=name, server_name=server_name or name, folder=self.folder, port=port, route=route, routes=routes
-            )
+            self.configuration(name, server_name or name, f'cluster {{ name: trial, listen: "127.0.0.1:{route}", '
+                               f"routes: [{routes}] }}")
         )
         log = self.folder / f"{name}.log"
         self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", log)

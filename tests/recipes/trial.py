@@ -67,6 +67,9 @@ async def judge(admin: Client, application: Application, recipe: Recipe) -> tupl
             found.append(f"{stream.lost()} of {total} lost, the worst replica lacks {short[stream.name]}")
         is_warned_of = stream.kind in ("INTEREST", "PAUSED") or bool(recipe.gives_up and recipe.gives_up in stream.name)
         passed &= is_warned_of or not found
+        if stream.refused:
+            passed = False
+            found.append(f"{stream.refused} messages refused for lack of room")
         lines += [f"{stream.name}: {finding}" for finding in found]
     return passed, lines
 

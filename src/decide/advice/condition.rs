@@ -1,6 +1,6 @@
 //! Advice on a member or a group that works, but not well.
 
-use super::{Advice, raft, restart, run, say};
+use super::{Advice, raft, rejoin, restart, run, say};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 
@@ -32,7 +32,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::SizeDecreased => vec![
             say("if the removal was planned, do nothing: this alert ends by itself"),
-            say("if not, start the server again with the same name: it rejoins 5 minutes after its removal"),
+            say(format!("if not, {}", rejoin("the server"))),
         ],
         CauseKind::PendingHigh => vec![
             say("look for clients that request stream or consumer info all the time, or create and delete \
@@ -67,9 +67,8 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             storage(),
             say("delete data that is not needed, or let streams keep less (max_bytes, max_age)"),
             say(format!(
-                "or give {shown} more space: install a larger disk or set a higher max_file_store, and restart \
-                 the server, which empties its one-replica memory streams, and can harm interest streams in memory \
-                 (`metawatch explain interest`)"
+                "or give {shown} more space: install a larger disk and set a higher max_file_store; the restart \
+                 empties its one-replica memory streams, so first read `metawatch explain restart`"
             )),
         ],
         _ => return None,

@@ -40,7 +40,10 @@ impl GroupCase<'_> {
     pub(super) fn bring_back(&self, nobody: &str, back: impl Fn(&str) -> String) -> Vec<Advice> {
         let off = join_some(self.off.iter().cloned());
         let restart = (!off.is_empty()).then(|| {
-            say(format!("restart {off} with JetStream enabled; after a removal it stays off until a restart"))
+            say(format!(
+                "restart {off} with JetStream enabled; if it was removed, copy its store first, because the restart \
+                 can delete its streams"
+            ))
         });
         let missing = join_some(self.missing.iter().cloned());
         let missing = if missing.is_empty() && off.is_empty() { nobody.to_owned() } else { missing };
@@ -129,8 +132,11 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             remove_nobody(),
         ],
         CauseKind::RemovalNotAgreed => {
-            let start =
-                |who: &str| format!("start {who} again with the same names: the removals had no effect");
+            let start = |who: &str| {
+                format!(
+                    "copy the stores of {who}, in case a removal still takes effect; then start them again"
+                )
+            };
             let back = case.bring_back("the servers that were removed", start);
             back.into_iter().chain([remove_nobody(), rescue()]).collect()
         }
@@ -173,8 +179,8 @@ fn for_a_hidden_leader() -> Vec<Advice> {
 fn for_a_lone_leader() -> Vec<Advice> {
     vec![
         say(
-            "start or restart the servers that were removed: they rejoin, and with a second member JetStream \
-             works again",
+            "bring back the servers that were removed, and JetStream works again; follow `metawatch explain rejoin`, \
+             because a plain restart deletes their streams",
         ),
         // Measured on 2.12.8: it makes decisions alone, but its Raft starts only when it has a route
         // (`server/raft.go`, `run`).

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use super::condition::for_condition;
-use super::{Advice, list, raft, restart, run, say, shell_quoted, single_quoted};
+use super::{Advice, list, raft, rejoin, restart, run, say, shell_quoted, single_quoted};
 use crate::base::name::printable;
 use crate::decide::check::CauseKind;
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -71,10 +71,8 @@ impl PeerAdviceInput<'_> {
     }
 
     fn restart_after_removal(&self) -> Advice {
-        say(format!(
-            "restart {}: its removal switched its JetStream off; after the restart it rejoins the group",
-            self.shown()
-        ))
+        let shown = self.shown();
+        say(format!("the removal of {shown} has switched its JetStream off; {}", rejoin("it")))
     }
 
     fn configure(&self) -> Advice {

@@ -106,7 +106,8 @@ fn for_stopped_replicas() -> Vec<Advice> {
         ask("list the streams, with the error of each server", "impact"),
         say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
         say(
-            "then restart those servers, one at a time: a replica stays stopped even when there is room again",
+            "then restart those servers, one at a time: a replica stays stopped even when there is room again; that \
+             empties their one-replica memory streams",
         ),
     ]
 }

@@ -47,8 +47,8 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
              the stream first, so back up its new messages before that",
         ),
         say(
-            "give streams that must survive a server three replicas; for an interest stream, read `metawatch \
-             explain interest` first",
+            "give streams that must survive a server three replicas; that triples their size in the account, so \
+             first read `metawatch explain scale`",
         ),
     ]
 }
@@ -59,8 +59,8 @@ pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
         say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age)"),
         say(format!(
-            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica, and \
-             can harm interest streams in memory (`metawatch explain interest`)"
+            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica, so \
+             first read `metawatch explain restart`"
         )),
     ]
 }

@@ -177,7 +177,7 @@ fn who_was_removed_and_runs_with_jetstream_off_is_to_be_restarted() {
         let case = GroupCase { missing: missing.clone(), off: off.clone(), ..GroupCase::default() };
         let advice = for_group(cause, &case);
         let says = |what| advice.iter().any(|advice| advice.action.starts_with(what));
-        assert!(says("restart s3") && (says("start s2") || says("bring back s2")), "{advice:?}");
+        assert!(says("restart s3") && (says("copy the stores of s2") || says("bring back s2")), "{advice:?}");
         let all_off = for_group(cause, &GroupCase { off: off.clone(), ..GroupCase::default() });
         assert!(all_off.iter().all(|advice| !advice.action.contains("the missing servers")), "{all_off:?}");
     }
