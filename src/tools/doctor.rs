@@ -155,18 +155,33 @@ impl DoctorReport {
     }
 }
 
-/// Returns `all is well`, or the number of items for each kind of problem.
+/// Returns what the items establish, and what they cannot show.
 fn summary(items: &[Item]) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
-    let parts =
+    let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);
+    let problems =
         [(Outcome::Failed, "failed"), (Outcome::Warning, "could be better"), (Outcome::Unknown, "not known")];
-    let parts: Vec<String> = parts
+    let problems = problems
         .into_iter()
-        .map(|(outcome, words)| (count(outcome), words))
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, words)| format!("{count} {words}"))
-        .collect();
-    if parts.is_empty() { "all is well".to_owned() } else { parts.join(", ") }
+        .filter(|(outcome, _)| count(*outcome) > 0)
+        .map(|(outcome, words)| format!("{} {words}", count(outcome)))
+        .reduce(|all, part| all + ", " + &part);
+    let limits = [
+        (has("watchers", Outcome::Note), "no watcher is active, so no alert is sent"),
+        (
+            has("group", Outcome::Note) || has("group", Outcome::Warning),
+            "the servers have a problem: run metawatch check",
+        ),
+        (has("test", Outcome::Ok), "doctor cannot see your pager: look whether the test alert has arrived"),
+        (
+            count(Outcome::Failed) == 0 && !has("test", Outcome::Ok),
+            "the way to your pager is not tested: add --test-alert",
+        ),
+    ];
+    let limits = limits.into_iter().filter(|(applies, _)| *applies);
+    limits.fold(problems.unwrap_or_else(|| "the setup is in order".to_owned()), |all, (_, words)| {
+        all + "; " + words
+    })
 }
 
 #[cfg(test)]

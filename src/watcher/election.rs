@@ -315,6 +315,12 @@ impl Election {
         self.claims.leader(self.timing, self.interval, now).map(|claim| claim.message.name.as_str())
     }
 
+    /// Returns the server to which another active watcher is connected. Sidecars differ in that, and share a name.
+    pub(crate) fn active_server(&self, now: Stamp) -> Option<&str> {
+        let claim = self.claims.leader(self.timing, self.interval, now)?;
+        Some(claim.message.server.as_str()).filter(|server| !server.is_empty())
+    }
+
     /// Whether another watcher is active, sees the servers, and has sent its last message on time.
     pub(crate) fn active_sees_servers(&self, now: Stamp) -> bool {
         let claim = self.claims.leader(self.timing, self.interval, now);

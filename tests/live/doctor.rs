@@ -423,7 +423,12 @@ async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_
 
     let mut critical = cluster.client("app").await.unwrap().subscribe("metawatch.critical.>").await.unwrap();
     let said = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
-    assert!(said.contains("permission  subscribe _METAWATCH.>") && !said.contains("may not"), "{said}");
+    assert!(
+        said.matches(" permission ").count() == 1
+            && said.contains(" are granted")
+            && !said.contains("may not"),
+        "{said}"
+    );
     for state in [State::Firing, State::Resolved] {
         let event = watch.expect("the test", |event| event.state == state).await.event;
         assert!(event.summary.starts_with("TEST: ") && event.system == system, "{event:?}");

@@ -35,7 +35,7 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     let mut items = Vec::new();
     let mut broken = None;
     let mut tell = |item: Item| {
-        if format == DoctorFormat::Text && broken.is_none() {
+        if format == DoctorFormat::Text && broken.is_none() && !text::is_counted(&item) {
             broken = out.write(&text::lines(&item, style)).and_then(|()| out.flush()).err();
         }
         items.push(item);
@@ -58,7 +58,8 @@ pub(super) fn examine(args: &DoctorArgs, invocation: &Invocation<'_>, out: &mut 
     let report = DoctorReport::new(items);
     let end = match format {
         DoctorFormat::Text => {
-            remedies(&report, &config, &options, &examined.unwrap_or_default().users)?
+            text::granted(&report, style)
+                + &remedies(&report, &config, &options, &examined.unwrap_or_default().users)?
                 + &text::end(&report, style)
         }
         DoctorFormat::Json => json::document(&report, out.is_terminal())?,

@@ -281,8 +281,27 @@ fn an_item_stands_in_80_columns_with_the_permission_as_it_is_written() {
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
     let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);
-    assert_eq!((report.code, report.summary.as_str()), (1, "1 could be better"));
-    assert_eq!(end(&DoctorReport::new(Vec::new()), Style::new(false)), "\nall is well\n");
+    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 could be better")));
+}
+
+#[test]
+fn the_last_lines_say_what_is_established_and_what_cannot_be_seen() {
+    let (in_order, untested) =
+        ("the setup is in order", "the way to your pager is not tested: add --test-alert");
+    let unseen = "doctor cannot see your pager: look whether the test alert has arrived";
+    for (topic, outcome, code, last) in [
+        ("watchers", Outcome::Ok, 0, &[in_order, untested][..]),
+        ("watchers", Outcome::Note, 0, &[in_order, "no watcher is active, so no alert is sent", untested]),
+        ("group", Outcome::Note, 0, &[in_order, "the servers have a problem: run metawatch check", untested]),
+        ("test", Outcome::Ok, 0, &[in_order, unseen]),
+        ("connection", Outcome::Failed, 1, &["1 failed"]),
+    ] {
+        let report = DoctorReport::new(vec![Item::new(topic, outcome, "x")]);
+        assert_eq!(
+            (report.code, end(&report, Style::new(false))),
+            (code, format!("\n{}\n", last.join("\n")))
+        );
+    }
 }
 
 #[test]

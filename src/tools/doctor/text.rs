@@ -34,7 +34,23 @@ pub fn lines(item: &Item, style: Style) -> String {
 /// Returns what follows the last item.
 pub fn end(report: &DoctorReport, style: Style) -> String {
     let tone = if report.code == 0 { Tone::Good } else { Tone::Strong };
-    format!("\n{}\n", style.paint(tone, &report.summary))
+    let mut parts = report.summary.split("; ");
+    let first = format!("\n{}\n", style.paint(tone, parts.next().unwrap_or_default()));
+    parts.fold(first, |text, part| text + part + "\n")
+}
+
+/// Whether text only counts this item, with [`granted`].
+pub(crate) fn is_counted(item: &Item) -> bool {
+    item.topic == "right" && item.outcome == Outcome::Ok
+}
+
+/// Returns one line for all permissions that the users have.
+pub(crate) fn granted(report: &DoctorReport, style: Style) -> String {
+    let all = report.items.iter().filter(|item| item.topic == "right").count();
+    match report.items.iter().filter(|item| is_counted(item)).count() {
+        0 => String::new(),
+        count => lines(&Item::new("right", Outcome::Ok, format!("{count} of {all} are granted")), style),
+    }
 }
 
 /// Returns all permissions that a watcher needs, for a user of whose present ones nothing is known.

@@ -54,13 +54,16 @@ impl Watchers {
                     self.speaking.remove(&message.instance);
                     self.troubled.remove(&message.instance);
                 } else if self.speaking.len() < HEARD_MAX {
+                    // Sidecars share a name, and differ in their server.
+                    let PeerMessage { name, server, .. } = &message;
+                    let name = if server.is_empty() { name.clone() } else { format!("{name} at {server}") };
                     // One that is joining has not looked yet.
                     if !message.sees_servers && message.role != Role::Joining {
                         let trouble =
                             if message.unfit { WatcherProblem::Unfit } else { WatcherProblem::Blind };
-                        self.troubled.insert(message.instance.clone(), (message.name.clone(), trouble));
+                        self.troubled.insert(message.instance.clone(), (name.clone(), trouble));
                     }
-                    self.speaking.insert(message.instance, (message.name, message.role));
+                    self.speaking.insert(message.instance, (name, message.role));
                 }
             }
             Ok(_) | Err(_) => {

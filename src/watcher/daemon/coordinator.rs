@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 
 use super::Daemon;
 use super::effect::{Line, LinkNews};
+use crate::base::name::printable;
 use crate::base::stamp::Stamp;
 use crate::observe::view::{HistoryTimes, SavedHistory};
 use crate::pipeline::Pipeline;
@@ -323,7 +324,9 @@ impl Coordinator {
                 Some(Line::info(format!("of {watchers} watchers this one is active; the others stand by")))
             }
             Role::Standby | Role::Reserve if !was_silent && before != Role::Candidate => {
-                Some(Line::info(format!("the watcher {active} is active; this one stands by")))
+                let at = self.election.active_server(now).map(|server| format!(" at {}", printable(server)));
+                let at = at.unwrap_or_default();
+                Some(Line::info(format!("the watcher {active}{at} is active; this one stands by")))
             }
             Role::Reserve => Some(Line::debug("this watcher is a reserve: others take over before it")),
             // A frozen server or a lost connection has log lines of its own.
