@@ -21,16 +21,16 @@ jobs:
       image: rust:1-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 24
       - name: Install Python with pip, and systemd-analyze
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -34,7 +34,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: metawatch }
       containers:
         - name: metawatch
-          image: metawatch:0.4.0
+          image: metawatch:0.5.0
           args: [run]
           env:
             - name: METAWATCH_CONNECTION_NAME
