@@ -20,7 +20,7 @@ use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_questions::HealthQuestions;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::paged::WatcherExplanations;
+use crate::decide::paged::{self, WatcherExplanations};
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
@@ -67,7 +67,7 @@ pub struct Pipeline {
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
     pub(crate) gates: LastGateReports,
-    /// For `view --watch`: the alerts of a running watcher, whose causes the next epoch takes over.
+    /// For commands: the alerts of a running watcher, whose causes the next epoch takes over.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
     impact_updates: PublishedImpacts,
     /// Whether the last answer may change what the next epoch shows.
@@ -332,6 +332,7 @@ impl Pipeline {
     pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
+        paged::add_missing_members(&self.watcher_alerts, &mut self.history);
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         let (mut findings, mut check_results) = self.judge(&view);
         let paged =

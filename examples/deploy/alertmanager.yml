@@ -1,8 +1,9 @@
 # Routes for the alerts of `metawatch forward` and of metawatch.rules.yml: critical ones page within seconds, warnings
-# page nobody. Put your own receiver under `pager`.
+# page nobody. Put your own receiver under `pager`. Under `notice`, put one that reaches the same people without waking
+# them, such as their chat.
 #
-# If your Alertmanager has a configuration already, keep it: copy the one entry of `routes` to the top of your own
-# `routes`, name your receiver in it, and run `amtool check-config` before you reload. It matches no other alerts.
+# If your Alertmanager has a configuration already, keep it: copy the two entries of `routes` to the top of your own
+# `routes`, name your receivers in them, and run `amtool check-config` before you reload. They match no other alerts.
 #
 # If you use both `forward` and the rules, add this to prometheus.yml. Without it, an offline peer is two incidents,
 # because `forward` labels it with its name and the rules with its id.
@@ -30,9 +31,20 @@ route:
           group_by: [system, group, peer]
         - matchers: ['alertname=~"META_006|MetawatchQuorumLost"']
           group_by: [system, group]
+    # A loss of messages shows only after the page about its server has ended.
+    - matchers: ['alertname="META_109"']
+      receiver: notice
+      group_by: [system, group]
+      group_wait: 1s
+      repeat_interval: 24h
 
 receivers:
   - name: nobody
   - name: pager
     webhook_configs:
       - url: http://127.0.0.1:5001/
+  - name: notice
+    webhook_configs:
+      - url: http://127.0.0.1:5001/
+        # The end of this alert does not mean that the messages are back.
+        send_resolved: false

@@ -104,7 +104,7 @@ pub fn prometheus_page(report: &CheckReport) -> String {
 /// Returns the table. If there are more than a few groups, each gets one line.
 pub fn table_report(step: &Step, shown: Shown, style: Style) -> String {
     assessed(step, &AlertTable::default(), |assessment| {
-        table::render(assessment, &table::problems(assessment), shown, style)
+        table::render(assessment, &table::problems(assessment), shown, style, None)
     })
 }
 
@@ -118,5 +118,5 @@ pub fn metrics_page(numbers: Option<&Numbers>, version: &str, format: Format) ->
 
 /// Returns what the leader's list says about a peer, and how the peer answered.
 pub fn peer_state(peer: &PeerView) -> String {
-    words::state_of(peer, true)
+    words::state_of(peer, true, false)
 }

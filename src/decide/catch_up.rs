@@ -5,10 +5,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::asset_words::counted;
+use super::asset_words::{counted, some_names};
 use crate::base::name::printable;
 use crate::base::stamp::{between, human_duration, millis};
-use crate::observe::inventory::{Inventory, Placement};
+use crate::observe::inventory::{Inventory, MessageLoss, Placement};
 use crate::observe::view::PeerView;
 
 /// A catch-up without progress for this long is stalled.
@@ -36,6 +36,9 @@ pub(crate) struct CatchUp {
     /// Whether a stream on it has lost messages, which META_109 names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lost_messages: bool,
+    /// Those streams in a few words, as in `APP/LOGS and 2 more`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_streams: Option<String>,
 }
 
 impl CatchUp {
@@ -44,8 +47,14 @@ impl CatchUp {
         Self { peer, state: "caught_up".to_owned(), percent: 100, ..Self::default() }
     }
 
-    /// Returns the state of an answering peer; `None` if it has nothing to catch up.
-    pub(crate) fn pending(peer: &PeerView, inventory: &Inventory) -> Option<Self> {
+    /// Returns the state of an answering peer; `None` if it has nothing to catch up. It has the losses that were found
+    /// at `since_ns` or later, and `names` allows it to name their streams.
+    pub(crate) fn pending(
+        peer: &PeerView,
+        inventory: &Inventory,
+        since_ns: i64,
+        names: bool,
+    ) -> Option<Self> {
         let unknown = Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
         let Some(host) = inventory.measured(peer) else {
             let has_some = |it: &Placement| it.members.contains(&peer.id);
@@ -53,8 +62,14 @@ impl CatchUp {
         };
         let lacking = inventory.placements.iter().filter(|it| it.condition.is_lacking(peer.id));
         let lacking = Some(lacking.map(|it| it.totals().0).sum()).filter(|streams| *streams > 0);
-        let lost_messages = inventory.losses.iter().any(|loss| loss.runs.contains(&peer.server_id));
-        let found = Self { lacking, lost_messages, ..unknown };
+        let is_its = |loss: &&MessageLoss| loss.found_ns >= since_ns && loss.runs.contains(&peer.server_id);
+        let losses = || inventory.losses.iter().filter(is_its);
+        let count = losses().fold(0_u64, |count, loss| count.saturating_add(loss.streams));
+        let first = losses().flat_map(|loss| &loss.named).next().filter(|_| names);
+        let streams = first.map_or_else(|| counted(count, "stream"), |first| some_names(&first.label, count));
+        let lost_messages = count > 0;
+        let found =
+            Self { lacking, lost_messages, lost_streams: lost_messages.then_some(streams), ..unknown };
         let Some(backlog) = &host.backlog else {
             return (lacking.is_some() || lost_messages || inventory.in_doubt.contains(&peer.id))
                 .then_some(found);
@@ -76,6 +91,17 @@ impl CatchUp {
         self.stalled_ms >= millis(STALLED_AFTER)
     }
 
+    /// Whether nothing is left to catch up, but messages are lost.
+    pub(crate) fn is_only_a_loss(&self) -> bool {
+        self.lost_messages && self.streams == 0 && self.lacking.is_none()
+    }
+
+    /// Returns the loss as a sentence. It does not name the peer, which may only have been given an empty stream.
+    pub(crate) fn loss_in_words(&self) -> Option<String> {
+        let streams = printable(self.lost_streams.as_deref().unwrap_or("a stream"));
+        self.lost_messages.then(|| format!("{streams} lost messages"))
+    }
+
     /// Returns the state as a sentence.
     pub(crate) fn words(&self) -> String {
         let peer = printable(&self.peer);
@@ -91,11 +117,12 @@ impl CatchUp {
             }
             _ => None,
         };
-        let lost = self.lost_messages.then(|| "has lost messages".to_owned());
         let lacking =
             self.lacking.map(|streams| format!("has no whole replica of {}", counted(streams, "stream")));
-        let words =
-            [lost, lacking, progress].into_iter().flatten().reduce(|all, part| all + ", and " + &part);
-        format!("{peer} {}", words.as_deref().unwrap_or("may still be catching up"))
+        let own = lacking.into_iter().chain(progress).reduce(|all, part| all + ", and " + &part);
+        let parts = self.loss_in_words().into_iter().chain(own.map(|words| format!("{peer} {words}")));
+        parts
+            .reduce(|all, part| all + ", and " + &part)
+            .unwrap_or_else(|| format!("{peer} may still be catching up"))
     }
 }

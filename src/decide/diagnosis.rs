@@ -466,7 +466,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         return match raft.peers.get(&id) {
             None if leads => Some(format!("does not list {name}")),
             Some(peer) if leads && peer.last_seen.is_none() => {
-                Some(format!("has not heard from {name} in this term"))
+                Some(format!("has not heard from {name} since it was elected"))
             }
             Some(peer) => peer.last_seen.map(|seen| format!("last saw {name} {} ago", human_duration(seen))),
             None => None,
@@ -477,7 +477,7 @@ fn contacts(raft: &Raft, about: Option<PeerId>, group: &GroupView) -> Option<Str
         match peer.last_seen {
             Some(seen) if seen > SEEN_LATELY => Some(format!("{name} {} ago", human_duration(seen))),
             // A follower reports contacts only for its leader, so a missing one is no loss.
-            None if leads => Some(format!("{name} never in this term")),
+            None if leads => Some(format!("{name} before its election")),
             Some(_) | None => None,
         }
     });

@@ -143,7 +143,7 @@ pub(crate) fn replicas_of(reports: &AssetReports, identity: &Identity) -> Replic
         return ReplicaProgress::Unknown;
     };
     match report.catch_up.get(&peer) {
-        Some(CatchUp { lost_messages: true, streams: 0, lacking: None, .. }) => ReplicaProgress::Lost,
+        Some(catch_up) if catch_up.is_only_a_loss() => ReplicaProgress::Lost,
         Some(_) => ReplicaProgress::Pending,
         None if report.online.contains(&peer) => ReplicaProgress::InSync,
         None => ReplicaProgress::Unknown,
@@ -196,13 +196,20 @@ impl AssetReport {
             ..AssetImpact::default()
         };
         let answering = members().filter(|peer| peer.answer == Answer::Member && online.contains(&peer.id));
-        let catch_up =
-            answering.filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory)?))).collect();
+        let catch_up = answering
+            .filter_map(|peer| Some((peer.id, CatchUp::pending(peer, inventory, i64::MIN, names)?)))
+            .collect();
         let flawed = inventory.placements.iter().flat_map(|placement| placement.condition.flaws.keys());
         let labels = flawed.map(|peer| (*peer, group.label_of(*peer))).collect();
         let mut report = Self { impact, catch_up, online, inventory: inventory.clone(), labels, names };
         report.impact = report.counted();
         report
+    }
+
+    /// Returns what a peer has to catch up after an outage. A loss from before that belongs to another one.
+    pub(crate) fn catch_up_after(&self, peer: &PeerView, outage_began: Stamp) -> Option<CatchUp> {
+        self.catch_up.get(&peer.id)?;
+        CatchUp::pending(peer, &self.inventory, outage_began.wall_ns(), self.names)
     }
 
     /// Returns the impact with its numbers and its worst assets.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::advice::Advice;
 use super::alert::State;
-use super::check::{self, Cause, Finding, Severity};
+use super::check::{self, Cause, CauseKind, Finding, Severity};
 use crate::base::code;
 use crate::base::name::{PeerId, printable};
 use crate::observe::view::{Answer, GroupView};
@@ -55,6 +55,11 @@ impl OpenAlert {
         self.state == State::Firing && self.severity == Severity::Critical
     }
 
+    pub(crate) fn is_planned_stop(&self) -> bool {
+        let is_stop = self.explanation.cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Stopping);
+        self.check == code::META_001 && self.state == State::Firing && is_stop
+    }
+
     /// Whether a finding of the same group has the same check and the same peer.
     pub(crate) fn is_about(&self, finding: &Finding) -> bool {
         finding.check == self.check && finding.peer.as_ref().map(PeerId::as_str) == self.peer.as_deref()
@@ -75,6 +80,11 @@ impl OpenAlert {
     fn peers(&self) -> BTreeSet<PeerId> {
         self.peer.iter().chain(&self.explanation.peers).filter_map(|id| PeerId::parse(id)).collect()
     }
+}
+
+/// Whether these alerts page for the lost quorum of a group.
+pub(crate) fn has_lost_quorum(alerts: &[OpenAlert], group: &str) -> bool {
+    alerts.iter().any(|alert| alert.check == code::META_006 && alert.is_critical() && alert.group == group)
 }
 
 /// Returns the alerts that forbid these members of a group to stop. None forbids the stop that would mend it.

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 
 use super::alert::Identity;
 use super::check::{
-    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, ProbableCause, Subject, Verdict, offline,
+    self, CauseKind, CheckResult, CheckResults, Finding, Grounds, ProbableCause, Severity, Subject, Verdict,
+    offline,
 };
-use super::open_alert::{AlertExplanation, OpenAlert};
+use super::open_alert::{AlertExplanation, OpenAlert, has_lost_quorum};
 use crate::base::code;
+use crate::base::name::PeerId;
 use crate::base::rules::{Basis, Rules};
 use crate::base::stamp::{Stamp, parse_wall_ns};
-use crate::observe::view::{Answer, ClusterView, GroupView};
+use crate::observe::view::{Answer, ClusterView, GroupView, History};
 
 /// The explanations that have taken the place of a command's own.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +24,7 @@ pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 impl WatcherExplanations {
     pub(crate) const NONE: &Self = &Self(BTreeMap::new());
 
-    /// Gives each finding that a critical alert of the watcher is about the cause of that alert.
+    /// Gives each finding that a firing alert of the watcher is about the cause of that alert.
     pub(crate) fn adopt(
         alerts: &[OpenAlert],
         view: &ClusterView,
@@ -31,7 +33,7 @@ impl WatcherExplanations {
         check_results: &mut CheckResults,
     ) -> Self {
         let mut paged = Self::default();
-        for alert in alerts.iter().filter(|alert| alert.is_critical()) {
+        for alert in alerts.iter().filter(|alert| alert.is_critical() || alert.is_planned_stop()) {
             let Some(group) = view.group(&alert.group.as_str().into()) else { continue };
             let Some(index) = check::position(findings, &group.key, |it| alert.is_about(it)) else {
                 continue;
@@ -49,6 +51,16 @@ impl WatcherExplanations {
     /// Returns how the watcher explains a finding, if the finding has taken that over.
     pub(crate) fn of(&self, finding: &Finding) -> Option<&AlertExplanation> {
         self.0.get(&Identity::of(finding))
+    }
+}
+
+/// Adds the peers that a watcher misses in a lost quorum, so that a command that starts then shows them too.
+pub(crate) fn add_missing_members(alerts: &[OpenAlert], history: &mut History) {
+    for alert in alerts.iter().filter(|it| it.check == code::META_001 && has_lost_quorum(alerts, &it.group)) {
+        let Some(id) = alert.peer.as_deref().and_then(PeerId::parse) else { continue };
+        // An alert about a peer without a known name carries the id as its name.
+        let name = (alert.name != id.as_str()).then(|| alert.name.as_str().into());
+        history.add_member(&alert.group.as_str().into(), id, name);
     }
 }
 
@@ -92,7 +104,9 @@ fn explained_by(
         own.probable_cause.filter(|_| is_same_kind).unwrap_or(ProbableCause::Plain(cause.kind));
     let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
     own.explain(probable_cause, cause.because);
-    (own.finding.verdict, own.finding.severity, own.occurrence) = (Verdict::Fault, alert.severity, None);
+    // A command gives no grace.
+    let severity = if alert.is_planned_stop() { Severity::Critical } else { alert.severity };
+    (own.finding.verdict, own.finding.severity, own.occurrence) = (Verdict::Fault, severity, None);
     own.problem.change(|problem| {
         problem.grounds = problem.grounds.or(Some(Grounds::Observed));
         problem.since = since.or(problem.since);

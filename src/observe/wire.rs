@@ -29,7 +29,7 @@ pub use statsz::{RouteTo, Statsz};
 pub use template::{Changes, Template, Templates};
 pub use version::{Version, decides_alone, version};
 pub(crate) use version::{
-    answers_in_lame_duck_mode, has_raftz, healthz_can_deadlock, hides_write_error_from_healthz,
+    answers_in_lame_duck_mode, has_raftz, has_rescue, healthz_can_deadlock, hides_write_error_from_healthz,
 };
 
 use serde::{Deserialize, Serialize};

@@ -77,13 +77,9 @@ impl AssetOverview {
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);
-            let behind = one.catch_up.iter().map(|Progress { numbers, summary }| {
-                if numbers.lost_messages {
-                    ("lost", Some(format!("{summary}; `metawatch impact` names the streams")))
-                } else {
-                    ("behind", Some(summary.clone()))
-                }
-            });
+            // META_109 tells a loss.
+            let behind = one.catch_up.iter().filter(|it| !it.numbers.is_only_a_loss());
+            let behind = behind.map(|it| ("behind", Some(it.summary.clone())));
             affected.chain(behind).filter_map(move |(label, text)| Some((label, format!("{group}{}", text?))))
         });
         sentences.take(LINES_MAX)

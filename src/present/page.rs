@@ -3,7 +3,7 @@
 //! The script inserts all data as text, never as markup. Without scripts, the page shows the same as a
 //! terminal and reloads itself.
 
-use crate::present::report::words::{VERDICTS, WITNESSES};
+use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
 use std::collections::BTreeMap;
@@ -59,7 +59,8 @@ pub(super) fn around(document: &str, text: &str, version: &str) -> String {
 fn words() -> String {
     let verdicts = BTreeMap::from(VERDICTS.map(|(verdict, text)| (verdict.to_string(), text)));
     let witnesses = BTreeMap::from(WITNESSES.map(|(witness, text)| (witness.to_string(), text)));
-    serde_json::json!({ "verdicts": verdicts, "witnesses": witnesses }).to_string()
+    serde_json::json!({ "verdicts": verdicts, "witnesses": witnesses, "withoutLeader": WITHOUT_LEADER })
+        .to_string()
 }
 
 /// Inserts each part into its place in one pass, so that placeholders inside a part are not replaced.

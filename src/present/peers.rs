@@ -1,8 +1,9 @@
 //! The peers of a group as a table, for `view` with and without `--watch`.
 
 use crate::base::name::printable;
+use crate::decide::check::Verdict;
 use crate::present::report::style::{Tone, width};
-use crate::present::report::words::{VERDICTS, WITNESSES, for_people};
+use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES, for_people};
 use crate::present::status::PeerStatus;
 use crate::present::text::line::{Line, Span, filled};
 
@@ -46,6 +47,9 @@ fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 fn verdict(peer: &PeerStatus) -> String {
+    if peer.verdict == Verdict::Unknown && peer.state == WITHOUT_LEADER.0 {
+        return WITHOUT_LEADER.1.to_owned();
+    }
     let cause = peer.cause.map_or_else(String::new, |cause| format!(" ({cause})").replace('_', " "));
     format!("{}{cause}", for_people(&VERDICTS, &peer.verdict.to_string()))
 }

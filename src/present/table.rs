@@ -7,7 +7,7 @@ use super::peers;
 use super::report::words::no_answer;
 use super::report::{CheckReport, FindingReport, lines};
 use super::status::{PeerStatus, group_status};
-use super::text::style::{Cell, Style, Tone, ago, columns};
+use super::text::style::{Cell, Style, Tone, ago, columns, folded};
 use crate::base::name::{join_some, printable, thousands};
 pub use crate::compat::present::table_report as report;
 use crate::decide::check::Finding;
@@ -66,12 +66,14 @@ pub(crate) fn document(assessment: &Assessment<'_>, report: CheckReport, shown: 
     ViewDocument { snapshot, status, summary, findings, warnings, notes }
 }
 
-/// Returns the table. If there are more than a few groups, each gets one line.
+/// Returns the table. If there are more than a few groups, each gets one line. With the width of a `screen`, it
+/// leaves out columns and wraps lines to fit.
 pub(crate) fn render(
     assessment: &Assessment<'_>,
     report: &CheckReport,
     shown: Shown,
     style: Style,
+    screen: Option<usize>,
 ) -> String {
     let mut groups = assessment.ranked();
     groups.retain(|group| shown.includes(group, report));
@@ -79,21 +81,29 @@ pub(crate) fn render(
         0 if assessment.groups.is_empty() => "no meta group\n\n".to_owned(),
         0 => "no meta group has a problem\n\n".to_owned(),
         count if count <= event::GROUPS_NAMED_MAX => {
-            groups.iter().map(|group| group_table(group, report, shown, style) + "\n").collect()
+            groups.iter().map(|group| group_table(group, report, shown, style, screen) + "\n").collect()
         }
         _ => overview(&groups, assessment, style),
     };
     let (status, summary) = (style.paint(report.status, report.status.as_str()), printable(&report.summary));
     let (view, assets) = (&assessment.step.view, assessment.assets.lines());
-    format!("{status}  {summary}\n{assets}\n{body}{}{}", outsiders(view, style), trouble(view, style))
+    let text =
+        format!("{status}  {summary}\n{assets}\n{body}{}{}", outsiders(view, style), trouble(view, style));
+    screen.map_or_else(|| text.clone(), |columns| folded(&text, columns))
 }
 
-fn group_table(group: &GroupAssessment<'_>, report: &CheckReport, shown: Shown, style: Style) -> String {
+fn group_table(
+    group: &GroupAssessment<'_>,
+    report: &CheckReport,
+    shown: Shown,
+    style: Style,
+    screen: Option<usize>,
+) -> String {
     let mut text = format!("{}\n  {}\n", style.paint(Tone::Strong, &heading(group.view)), numbers(group));
     let all = group_status(group, usize::MAX, 0).peers;
     let listed: Vec<&PeerStatus> =
         all.iter().filter(|peer| shown == Shown::All || !peer.verdict.is_well()).collect();
-    text.extend(peers::table(&listed, None, true).iter().map(|line| lines::of_screen(line, style)));
+    text.extend(peers::table(&listed, screen, true).iter().map(|line| lines::of_screen(line, style)));
     if listed.len() < all.len() {
         text.push_str(&format!("  {} peers are healthy\n", all.len() - listed.len()));
     }
@@ -170,12 +180,16 @@ fn numbers(group: &GroupAssessment<'_>) -> String {
         _ => "",
     };
     let rescue = if group.rescue { ", quorum lowered by an operator (rescue)" } else { "" };
-    let [size, online, quorum] = [group.size, impact.online, group.quorum].map(known);
-    let (left, answering) = (known(impact.failures_left), group.answering);
-    format!(
-        "{size} peers, {online} online, quorum {quorum}, failures left: {left}, {answering} of {size} \
-         {asked}{complete}{rescue}"
-    )
+    let [size, quorum] = [group.size, group.quorum].map(known);
+    let answering = format!("{} of {size} {asked}", group.answering);
+    let counts = match (impact.online, impact.failures_left) {
+        (Some(online), Some(left @ 0..)) => {
+            format!("{online} of {size} online, quorum {quorum}, failures left: {left}, {answering}")
+        }
+        (Some(online), _) => format!("{online} of {size} online, quorum {quorum}, {answering}"),
+        (None, _) => format!("{answering}, quorum {quorum}"),
+    };
+    format!("{counts}{complete}{rescue}")
 }
 
 fn outsiders(view: &ClusterView, style: Style) -> String {

@@ -57,7 +57,7 @@ fn every_output_has_the_impact_right_after_its_verdict() {
     for page in [
         nagios::render(report),
         text::render(report, plain),
-        table::render(&assessment, &table::problems(&assessment), Shown::All, plain),
+        table::render(&assessment, &table::problems(&assessment), Shown::All, plain, None),
     ] {
         let lines: Vec<&str> = page.lines().collect();
         assert!(lines[0].starts_with("CRITICAL") && lines[2].starts_with("  down    APP/R1"), "{page}");

@@ -36,7 +36,7 @@ pub use heartbeat::Heartbeat;
 pub use heartbeat::fit::fit_heartbeat;
 pub use snapshot::Snapshot;
 pub use summary::{GROUPS_NAMED_MAX, WORST_NAMED_MAX, more_unwell, peers_online, sums, well, without_a_list};
-pub(crate) use summary::{group_headline, peers_online_briefly};
+pub(crate) use summary::{failures_survived, group_headline, peers_online_briefly};
 pub use truncate::{Fit, fit_to, header_bytes};
 
 /// The beginning of the type of every alert event. The word of the check follows.

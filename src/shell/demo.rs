@@ -52,14 +52,13 @@ pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
     demo.say(0, &format!("\n{}", style.paint(Tone::Strong, "What next")))?;
     for (words, does) in [
         ("demo --keep", "the same cluster, to try things on"),
-        ("check --help", "one verdict on your own system"),
-        ("run --help", "watch it, and publish alerts"),
+        ("check -h", "one verdict on your own system"),
     ] {
         let line = format!("  {this} {words:<12}  {does}");
         let fits = width(&line) <= WIDTH;
         demo.tell(&if fits { format!("{line}\n") } else { format!("  {this} {words}\n      {does}\n") })?;
     }
-    Ok(())
+    demo.tell("  \"Your first page\" in the manual takes you from your cluster to a pager.\n")
 }
 
 /// Returns how to call this program from the current folder.
@@ -298,8 +297,7 @@ fn summary_of(heartbeat: &Heartbeat) -> String {
     let numbers =
         heartbeat.groups.first().and_then(|group| Some((group.online?, group.size?, group.failures_left?)));
     let Some((online, size, left)) = numbers else { return printable(&heartbeat.summary).into_owned() };
-    let failures = if left == 1 { "failure" } else { "failures" };
-    format!("{online} of {size} meta peers online, {left} {failures} left before the JetStream API stops")
+    format!("{online} of {size} meta peers online, {}", crate::publish::event::failures_survived(left))
 }
 
 async fn subscribe(urls: &str, cluster: &mut Cluster) -> Result<(Client, Subscriber), Failure> {

@@ -9,12 +9,14 @@ use crate::base::stamp::Stamp;
 pub use crate::compat::shell::one_shot::observe_unless;
 pub use crate::compat::shell::one_shot::{Shortcut, observe};
 use crate::decide::alert::AlertTable;
+use crate::decide::open_alert::{OpenAlert, has_lost_quorum};
 use crate::observe::epoch::EpochData;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
 use crate::present::report::settled::{More, Settled, certain_within};
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::ask_watcher::open_alerts;
 use crate::shell::nats::collect::{CollectorOptions, Transport, Trouble};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Retry, connect};
@@ -70,14 +72,18 @@ pub(crate) struct ObservationResult {
 }
 
 /// Connects, looks at the cluster, and disconnects; after `deadline`, with what it has seen so far. Fails if
-/// that is nothing.
+/// that is nothing. With `watcher_prefix`, it does not wait for a leader if a running watcher knows that the quorum
+/// is lost.
 pub(crate) async fn observe_within(
     config: &ConnectConfig,
     settings: Settings,
     how: ObserveUntil<'_>,
     deadline: Option<Duration>,
+    watcher_prefix: Option<&str>,
 ) -> Result<ObservationResult, Failure> {
-    let mut observer = OneShotObserver::new(config, settings, how, deadline);
+    let watcher_prefix = watcher_prefix.map(str::to_owned);
+    let mut observer =
+        OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
     let done = tokio::time::timeout(observer.deadline, observer.take(|_, _| false)).await;
     let seen = observer.end(done.ok())?;
     Ok(ObservationResult {
@@ -106,6 +112,8 @@ pub(crate) struct OneShotObserver<'a> {
     server: Option<ServerAddr>,
     link: Option<FailoverHandle>,
     epochs: u32,
+    /// Where to ask a watcher about a group without a leader, until that is done.
+    watcher_prefix: Option<String>,
 }
 
 impl<'a> OneShotObserver<'a> {
@@ -131,6 +139,7 @@ impl<'a> OneShotObserver<'a> {
             server: None,
             link: None,
             epochs: 0,
+            watcher_prefix: None,
         }
     }
 
@@ -244,7 +253,17 @@ impl<'a> OneShotObserver<'a> {
                 has_health_news = self.pipeline.has_learned();
             }
             let checks_routes = self.epochs == 1 && self.pipeline.check_routes_next();
-            match settled.wants_more(step, gathered.opened, gathered.closed, self.epochs) {
+            let more = settled.wants_more(step, gathered.opened, gathered.closed, self.epochs);
+            if let Some(prefix) = self.watcher_prefix.take_if(|_| more == More::ForALeader)
+                && let Some(link) = &self.link
+                && let Ok(alerts) = open_alerts(link, &prefix).await
+                && is_explained(step, &alerts)
+            {
+                self.pipeline.watcher_alerts = alerts;
+                continue;
+            }
+            match more {
+                More::ForALeader if is_explained(step, &self.pipeline.watcher_alerts) => break,
                 More::No if checks_routes || has_health_news => continue,
                 More::No => break,
                 more @ (More::ForALeader | More::ForCertainty) if !reported => {
@@ -260,6 +279,13 @@ impl<'a> OneShotObserver<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether each group is well, or has lost its quorum according to a watcher.
+fn is_explained(step: &Step, alerts: &[OpenAlert]) -> bool {
+    step.findings
+        .iter()
+        .all(|finding| finding.verdict.is_well() || has_lost_quorum(alerts, finding.group.as_str()))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The output of `metawatch ok-to-stop`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -115,7 +116,8 @@ impl<'a> StopReport<'a> {
             let way_on = "Give these three replicas if there is room for that, or accept the loss:\n--ignore ACCOUNT/STREAM.";
             lines.push(format!("\n{way_on}"));
         }
-        for (title, entries) in self.evidence() {
+        lines.extend(self.checked());
+        for (title, entries) in self.caveats() {
             lines.extend((!entries.is_empty()).then(|| format!("\n{title}:\n  {}", entries.join("\n  "))));
         }
         if self.verdict == Safety::Safe {
@@ -124,18 +126,25 @@ impl<'a> StopReport<'a> {
         lines.join("\n") + "\n"
     }
 
-    /// Returns what the answer rests on, what it lacks, and the notes.
-    fn evidence(&self) -> [(&str, Vec<String>); 3] {
-        let GateDecision { checked, not_checked, differing, notes, .. } = self.decision;
-        let age = |ms| human_duration(Duration::from_millis(ms));
-        let checked = checked.iter().map(|it| format!("{} ({} ago)", topic(it.what), age(it.age_ms)));
+    /// Returns how much the answer rests on, and the age of the oldest part.
+    fn checked(&self) -> Option<String> {
+        let GateDecision { checked, not_checked, .. } = self.decision;
+        let age = human_duration(Duration::from_millis(checked.iter().map(|it| it.age_ms).max()?));
+        let kinds: BTreeSet<&str> = checked.iter().map(|it| topic(it.what)).collect();
+        let lacking: BTreeSet<&str> = not_checked.iter().map(|it| topic(it.what)).collect();
+        let (whole, all) = (kinds.difference(&lacking).count(), kinds.union(&lacking).count());
+        Some(format!("\nChecked: {whole} of {all} kinds of evidence, at most {age} old."))
+    }
+
+    /// Returns what the answer lacks, and the notes.
+    fn caveats(&self) -> [(&str, Vec<String>); 2] {
+        let GateDecision { not_checked, differing, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
         let differences = differing.iter().take(NAMED_MAX).map(|it| {
             let name = labelled(&it.asset, (self.decision.meta.len() > 1).then_some(&it.group));
             format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
         });
         [
-            ("Checked", checked.collect()),
             ("Not checked", not_checked.collect()),
             ("Notes", notes.iter().cloned().chain(differences).collect()),
         ]
@@ -148,7 +157,13 @@ impl<'a> StopReport<'a> {
             (true, None) => "; it is in memory and LOSES ITS MESSAGES",
             (true, Some(_)) => "; it is in memory and LOSES ITS POSITION",
         };
-        format!("{name}: {}{loss}", left(quorum))
+        match asset.replicas {
+            1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),
+            2 if quorum.because.is_empty() && !quorum.holds() => {
+                format!("{name}: it needs both of its replicas{loss}")
+            }
+            _ => format!("{name}: {}{loss}", left(quorum)),
+        }
     }
 }
 

@@ -194,7 +194,11 @@ fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
     let of_rules = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let checks = metawatch::check::CHECKS.iter();
     let ours = of_rules.chain(checks.map(|check| check.code)).chain(["MetawatchQuiet"]);
-    let others = [("META_001", "warning", "nobody"), ("DiskFull", "critical", "nobody")];
+    let others = [
+        ("META_109", "warning", "notice"),
+        ("META_001", "warning", "nobody"),
+        ("DiskFull", "critical", "nobody"),
+    ];
     for (name, severity, receiver) in ours.map(|name| (name, "critical", "pager")).chain(others) {
         let mut amtool = Command::new("amtool");
         amtool.args(["config", "routes", "test", "--config.file", "examples/deploy/alertmanager.yml"]);

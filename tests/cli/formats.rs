@@ -137,7 +137,7 @@ fn the_table_shows_groups_peers_outsiders_and_trouble() {
     replies.push(json!({"server": server("odd"), "error": {"code": 400, "description": "bad payload"}}));
     let words = [
         "meta group default, cluster c1, led by s1",
-        "3 peers, 3 online, quorum 2, failures left: 1",
+        "3 of 3 online, quorum 2, failures left: 1",
         "s1    k2My6qdB  c1       leader   –        –    online",
         "s3    3ahZoO2Q  c1       current  500ms    0    online\n    s1 lists it as online; s2 lists it as offline",
         "servers outside of the meta groups",

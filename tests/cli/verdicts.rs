@@ -18,7 +18,7 @@ fn every_verdict_has_its_exit_code_and_says_why() {
     let refused = [json!({"server": server("s1"), "error": {"code": 400, "description": "bad payload"}})];
     let incomplete = [member("s1", Some("s1"), 3, &[row("s2", json!({}))]), member("s2", Some("s1"), 3, &[])];
     let cases = [
-        (0, lines(&healthy()), "OK metawatch 3 of 3 meta peers online, 1 failure left"),
+        (0, lines(&healthy()), "OK metawatch 3 of 3 meta peers online, the JetStream API survives 1 failure"),
         (0, timeline(), "OK metawatch 3 of 3 meta peers online"),
         (
             1,

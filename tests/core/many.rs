@@ -193,7 +193,7 @@ fn a_heartbeat_lists_a_lost_quorum_before_everything_else_and_counts_what_it_lea
     let report = CheckReport::new(&step, 5, watch.pipeline.alert_table());
     assert_eq!(report.findings[0].check, "META_006");
     let line = nagios::page(&report).lines().next().expect("a line").to_owned();
-    let start = "CRITICAL metawatch meta group default has lost its quorum, the JetStream API does not work (and 25 more problems) | ";
+    let start = "CRITICAL metawatch meta group default has lost its quorum, the JetStream API does not work (25 peers missing) | ";
     assert!(line.starts_with(start), "{line}");
     assert!(report.findings[1].summary.starts_with("s02 is offline"), "{line}");
 

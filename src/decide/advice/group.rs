@@ -116,6 +116,13 @@ fn rescue() -> Advice {
     )
 }
 
+impl Advice {
+    /// Whether it lowers the quorum. The command may have got the flags of a login.
+    pub(crate) fn is_rescue(&self) -> bool {
+        self.command.as_ref().is_some_and(|command| command.ends_with(" server cluster rescue"))
+    }
+}
+
 /// Returns the advice for a group that cannot work.
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, members are missing")]
 pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
@@ -143,7 +150,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::PartlyCutOff => {
             // The others may well have a quorum, which a rescue would split.
             let mut back = for_group(CauseKind::TooFewMembers, case);
-            back.retain(|advice| *advice != rescue());
+            back.retain(|advice| !advice.is_rescue());
             check_own_routes().into_iter().chain(back).collect()
         }
         CauseKind::LeaderAlone => for_a_lone_leader(),

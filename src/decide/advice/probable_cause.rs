@@ -12,6 +12,7 @@ use crate::base::name::Name;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
+use crate::observe::wire::has_rescue;
 
 /// What is known besides the check result itself.
 #[derive(Clone, Copy)]
@@ -28,6 +29,14 @@ pub(crate) struct AdviceContext<'a> {
 
 /// Returns what to do about a fault or a suspicion.
 pub(crate) fn for_check_result(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<Advice> {
+    let mut versions = around.group.peers.iter().filter_map(|peer| peer.load.as_ref());
+    let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
+    let mut steps = on_any_version(check_result, around);
+    steps.retain(|step| can_rescue || !step.is_rescue());
+    steps
+}
+
+fn on_any_version(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<Advice> {
     let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
     let peer = check_result.peer.and_then(|id| around.group.peer(id));
     let name = peer.map(PeerView::label).unwrap_or_default();

@@ -171,7 +171,7 @@ fn a_leaderless_group_is_told_what_fits_its_case() {
 }
 
 #[test]
-fn who_was_removed_and_runs_with_jetstream_off_is_to_be_restarted() {
+fn who_was_removed_and_runs_with_jetstream_off_is_brought_back_with_care() {
     let (missing, off) = (vec!["s2".to_owned()], vec!["s3".to_owned()]);
     for cause in [CauseKind::TooFewMembers, CauseKind::RemovalNotAgreed] {
         let case = GroupCase { missing: missing.clone(), off: off.clone(), ..GroupCase::default() };
@@ -184,7 +184,7 @@ fn who_was_removed_and_runs_with_jetstream_off_is_to_be_restarted() {
     let diagnosis = diagnosed(DiagnosisKind::NotEnabled);
     for diagnosis in [&[][..], &diagnosis] {
         let advice = for_peer(CauseKind::JetstreamDisabled, &PeerCase { removed: true, diagnosis, ..case() });
-        assert!(advice[0].action.starts_with("restart s3"), "{advice:?}");
+        assert!(advice[0].action.ends_with("`metawatch explain rejoin`"), "{advice:?}");
     }
 }
 

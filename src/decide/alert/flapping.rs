@@ -20,6 +20,11 @@ impl Alert {
         self.severity() == Severity::Critical && self.quorum_incident().is_none()
     }
 
+    /// Returns since when its subject was well, if it was resolved only after that had lasted.
+    pub(crate) fn settled_since(&self) -> Option<Stamp> {
+        self.well_since.filter(|_| !self.is_open() && self.has_settled(self.last_event_at))
+    }
+
     pub(super) fn has_settled(&self, now: Stamp) -> bool {
         self.well_since.is_some_and(|since| now.since(since) >= WELL_MIN)
     }

@@ -98,7 +98,11 @@ impl Alert {
             // A leader that is cut off calls itself well, while it is offline for the majority.
             Verdict::Clear if finding.lacks_quorum && finding.peer.is_some() && self.has_own_page() => None,
             Verdict::Clear if finding.is_flapping && !self.has_settled(now) => None,
-            Verdict::Clear | Verdict::Gone => self.resolve(verdict),
+            Verdict::Clear | Verdict::Gone => {
+                // Any other alert has stayed open for want of evidence, so its outage ends only now.
+                self.well_since.take_if(|_| !finding.is_flapping);
+                self.resolve(verdict)
+            }
             Verdict::Suspect => self.suspect(finding, now),
             Verdict::Fault => self.fire(finding, now),
         }

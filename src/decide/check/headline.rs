@@ -26,7 +26,7 @@ fn cause_in_brackets(cause: Option<&Cause>) -> String {
         Some(CauseKind::CrashedOrUnreachable) => "crashed or unreachable",
         Some(CauseKind::JetstreamDisabled) => "JetStream disabled",
         Some(CauseKind::FrozenOrPartitioned) => "frozen or partitioned",
-        Some(CauseKind::DownBeforeTerm) => "stopped or down since before this leader's term",
+        Some(CauseKind::DownBeforeTerm) => "stopped or down since before the last election",
         Some(CauseKind::DamagedId) => "no server can have this id",
         Some(CauseKind::Replaced) => "perhaps replaced",
         // The most useful detail here is how long it has been gone.

@@ -35,7 +35,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
                 && (other.verdict == Verdict::Fault || is_back())
         };
         let answers = peer.answer == Answer::Member && !findings.iter().any(is_offline);
-        let finding = match CatchUp::pending(peer, inventory).filter(|_| answers && peer.member) {
+        // Losses are left to META_109.
+        let finding = match CatchUp::pending(peer, inventory, i64::MAX, false)
+            .filter(|_| answers && peer.member)
+        {
             _ if findings.iter().any(is_gone) => finding.with(Verdict::Gone),
             Some(catch_up) if catch_up.is_stalled() => {
                 let because = "their own last sequences stay below those of the other replicas".to_owned();

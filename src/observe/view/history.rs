@@ -257,6 +257,15 @@ impl History {
         unseen || strangers
     }
 
+    /// Takes in a member that a running watcher knows. Without a leader, no server may list those that are down.
+    pub(crate) fn add_member(&mut self, key: &Name, id: PeerId, name: Option<Name>) {
+        let Some(group) = self.groups.get_mut(key) else { return };
+        group.settled = false;
+        group.members.insert(id);
+        let peer = group.peers.entry(id).or_default();
+        peer.name = peer.name.take().or(name);
+    }
+
     /// Takes in what a server says about its own health. Returns whether this may change what the next epoch
     /// shows.
     pub(crate) fn apply_health_report(&mut self, server: &Server, report: HealthReport) -> bool {

@@ -41,6 +41,11 @@ pub(crate) fn answers_in_lame_duck_mode(text: &str) -> bool {
     })
 }
 
+/// Whether an operator can lower the quorum on a server of this version.
+pub(crate) fn has_rescue(text: &str) -> bool {
+    version(text).is_none_or(|(major, minor, ..)| (major, minor) >= (2, 15))
+}
+
 /// Whether a server of this version answers `RAFTZ`.
 pub(crate) fn has_raftz(text: &str) -> bool {
     version(text).is_none_or(|(major, minor, patch, _)| (major, minor, patch) >= (2, 10, 26))

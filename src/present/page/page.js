@@ -25,6 +25,7 @@
   const words = text => String(text).replaceAll('_', ' ');
   const forPeople = JSON.parse(byId('words').textContent);
   const verdict = word => forPeople.verdicts[word] || words(word);
+  const [leaderless, noLeader] = forPeople.withoutLeader;
   const witness = word => forPeople.witnesses[word] || words(word);
   const known = value => (value === null || value === undefined ? '?' : String(value));
   const plural = (count, one) => `${count} ${one}${count === 1 ? '' : 's'}`;
@@ -133,7 +134,7 @@
     return [...one.advice, ...runbook].map(step);
   };
   const about = one => el('div', { class: 'soft small' }, age(one.since, 'for '), ` · ${one.check}`,
-    status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · came back ${plural(one.flaps, 'time')}`,
+    status.counts.groups > 1 && ` · group ${one.group}`, one.flaps > 0 && ` · ${one.flaps + 1} outages in a row`,
     ` · incident ${one.incident}`);
   const isCritical = one => one.state === 'firing' && one.severity === 'critical';
   // The title of the page names the worst incident, so its card begins with what to do.
@@ -178,9 +179,11 @@
         el('p', { class: 'soft small' }, prose(`The list of streams is ${ago(impact.age_ms)} old. \`metawatch impact\` names all that are affected.`)))];
     const progress = one => el('label', {}, one.summary,
       el('progress', { max: 100, value: one.state !== 'unknown' && String(one.percent) }));
-    const cards = (status.assets || []).filter(one => one.summary || one.catch_up.length).map(one => el('article', { class: 'card' },
+    // META_109 tells a loss.
+    const behind = one => one.catch_up.filter(peer => !peer.lost_messages || peer.streams > 0 || peer.lacking > 0);
+    const cards = (status.assets || []).filter(one => one.summary || behind(one).length).map(one => el('article', { class: 'card' },
       status.counts.groups > 1 && el('h3', {}, 'Meta group ', el('span', { class: 'name' }, one.group)),
-      one.summary && hurt(one), one.catch_up.map(progress)));
+      one.summary && hurt(one), behind(one).map(progress)));
     return cards.length ? [el('h2', {}, 'Streams and consumers'), cards] : [];
   };
 
@@ -195,7 +198,7 @@
       el('td', {}, one.state),
       el('td', { class: 'num', 'data-label': 'Contact' }, one.contact),
       el('td', { class: 'num', 'data-label': 'Lag' }, one.lag === null ? '–' : one.lag),
-      el('td', { class: 'verdict' }, pill(verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, words(one.cause))),
+      el('td', { class: 'verdict' }, pill(one.verdict === 'unknown' && one.state === leaderless ? noLeader : verdict(one.verdict), kind), one.cause && el('span', { class: 'cause' }, words(one.cause))),
       el('td', { class: 'wide' }, against && el('div', { class: 'said' }, against),
         lines.length > 0 && details(`peer ${group.group} ${one.id}`, 'what each server says', el('div', { class: 'said' }, lines))));
   };
@@ -238,10 +241,10 @@
   let chosen = 0;
   const date = at => new Date(at).toLocaleString([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
   const gravity = record => (record.fired && record.severity === 'critical' ? 'critical' : 'warning');
-  // Each time that an incident was open has its own times, cause and severity.
+  // Each time that an incident was open has its own times, cause, severity and impact.
   const periods = record => record.periods.map((period, place) => {
     const next = record.periods[place + 1];
-    const own = period.summary === undefined ? {} : { cause: undefined, impact: period.described_by === record.described_by && record.impact };
+    const own = period.summary === undefined ? {} : { cause: undefined, impact: undefined };
     return { ...record, ...own, ended: undefined, ...period, ...(next && { end_unknown: true, updated: next.since }) };
   });
   // One whose end nobody saw is drawn up to the last event.
@@ -271,7 +274,6 @@
     const lasted = record.ended ? `lasted ${ago(end(record) - Date.parse(record.since))}` : 'its end is not known';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
-      record.flap > 0 && 'soon after the last time',
       ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
     return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),

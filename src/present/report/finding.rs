@@ -131,6 +131,24 @@ impl FindingReport {
         Status::of_verdict(self.verdict, self.severity, self.held)
     }
 
+    pub(super) fn is_lost_quorum(&self) -> bool {
+        self.check == code::META_006 && self.verdict == Verdict::Fault
+    }
+
+    /// Whether it only says that a peer is missing from a lost quorum among `all`. A peer that runs needs steps of its own.
+    pub(super) fn is_part_of_lost_quorum(&self, all: &[Self]) -> bool {
+        use CauseKind::{
+            Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown,
+        };
+        let is_silent = self.cause.as_ref().is_none_or(|cause| {
+            [Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, Stopping, Unknown]
+                .contains(&cause.kind)
+        });
+        self.check == code::META_001
+            && is_silent
+            && all.iter().any(|it| it.is_lost_quorum() && it.group == self.group)
+    }
+
     /// Whether it reports a problem.
     pub fn is_bad(&self) -> bool {
         self.status() >= Status::Warning

@@ -47,7 +47,7 @@ pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
 }
 
 impl CheckReport {
-    /// Adds a watcher's critical alerts, and its warnings about silent groups and routes, if the assessed look has not
+    /// Adds a watcher's critical alerts, and its warnings about silent groups, routes and lost messages, if the assessed look has not
     /// found them itself. The `rules` of the look
     /// hold: its choice of checks, its basis and its limits.
     pub(crate) fn with_alerts(
@@ -78,9 +78,10 @@ impl CheckReport {
 }
 
 fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Option<FindingReport> {
-    // One look does not know a group that never answers it, and is too short to see a route stand still.
-    let takes_time =
-        alert.state == State::Firing && [code::META_101, code::META_104].contains(&alert.check.as_str());
+    // One look does not know a group that never answers it, or what a stream held before. It is too short to see a
+    // route stand still.
+    let takes_time = alert.state == State::Firing
+        && [code::META_101, code::META_104, code::META_109].contains(&alert.check.as_str());
     let check = check::by_code(&alert.check)
         .filter(|check| (alert.is_critical() || takes_time) && check.is_chosen(rules))?;
     let group = assessment.group(&alert.group.as_str().into());
@@ -174,11 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_about_a_group_or_a_route_that_one_look_cannot_see_is_mentioned() {
+    fn a_warning_about_a_group_a_route_or_a_loss_that_one_look_cannot_see_is_mentioned() {
         for (check, group, status) in [
             ("META_101", "edge", Status::Warning),
             ("META_101", "default", Status::Ok),
             ("META_104", "default", Status::Warning),
+            ("META_109", "default", Status::Warning),
         ] {
             let report = report_of(group, Rules::default(), check, None, "warning");
             assert_eq!(

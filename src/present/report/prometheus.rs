@@ -169,7 +169,7 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
     each(page.gauge("metawatch_meta_peer_current", current), &|peer| {
         number(of_row(peer, 1, |row| Some(u64::from(row.current))))
     });
-    let active = "How long ago the leader heard from the peer; NaN: not known, or not in this term.";
+    let active = "How long ago the leader heard from the peer; NaN: not known, or not since its election.";
     each(page.gauge("metawatch_meta_peer_active_seconds", active), &|peer| {
         let ago = of_row(peer, Duration::ZERO, Row::last_contact);
         number(ago.map(|ago| format!("{}.{:09}", ago.as_secs(), ago.subsec_nanos())))

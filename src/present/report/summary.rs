@@ -1,7 +1,8 @@
 //! The first line of a report: one short sentence. The findings and their reasons follow below it.
 
 use super::finding::FindingReport;
-use crate::base::name::{shortened, thousands};
+use crate::base::name::shortened;
+use crate::decide::asset_words::counted;
 use crate::decide::check::Verdict;
 use crate::present::assessment::{AssessedFinding, Assessment, GroupAssessment, Status, reasons};
 use crate::publish::event;
@@ -44,10 +45,12 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
             None => step.view.warnings.first()?.clone(),
         },
     };
-    let more = match worst.count() {
-        0 => String::new(),
-        1 => " (and 1 more problem)".to_owned(),
-        more => format!(" (and {} more problems)", thousands(more as u64)),
+    let (parts, others): (Vec<_>, Vec<_>) =
+        worst.partition(|finding| finding.is_part_of_lost_quorum(findings));
+    let more = match (others.len() as u64, parts.len() as u64) {
+        (0, 0) => String::new(),
+        (0, parts) => format!(" ({} missing)", counted(parts, "peer")),
+        (others, _) => format!(" (and {})", counted(others, "more problem")),
     };
     Some(shortened(&text, SUMMARY_MAX - more.len()) + &more)
 }

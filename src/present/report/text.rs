@@ -1,46 +1,38 @@
 //! The output of `metawatch check` for people: the verdict, the reasons and what to do next.
 
 use super::style::{Style, Tone};
-use super::{FINDINGS_MAX, Report};
-use crate::base::name::printable;
+use super::{FINDINGS_MAX, FindingReport, Report};
+use crate::base::name::{join_some, printable};
 pub use crate::compat::present::text_page as page;
+use crate::decide::advice::Advice;
 use crate::publish::event::runbook_command;
 
 /// Returns the report.
 pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style) -> String {
     let status = style.paint(report.status, report.status.as_str());
     let mut text = format!("{status}  {}\n{}", printable(&report.summary), assets.lines());
-    for finding in report.bad().take(FINDINGS_MAX) {
+    let (parts, blocks): (Vec<_>, Vec<_>) =
+        report.bad().partition(|finding| finding.is_part_of_lost_quorum(&report.findings));
+    for finding in blocks.iter().take(FINDINGS_MAX) {
         let group =
             if report.groups.len() > 1 { format!(" {}", printable(&finding.group)) } else { String::new() };
         let head = format!("\n{}{group}  {}", finding.check, printable(&finding.summary));
-        text.push_str(&style.paint(Tone::Strong, &head));
-        text.push('\n');
-        if let Some(cause) = &finding.cause {
-            for because in &cause.because {
-                text.push_str(&format!("  because  {}\n", printable(because)));
-            }
-        }
-        for diagnosis in &finding.diagnosis {
-            let says = format!("{}: {} ({})", diagnosis.server, diagnosis.says, diagnosis.asked);
-            text.push_str(&format!("  says     {}\n", printable(&says)));
-        }
-        for advice in &finding.advice {
-            text.push_str(&format!("  next     {}\n", printable(&advice.action)));
-            if let Some(command) = &advice.command {
-                text.push_str(&format!("             {}\n", style.paint(Tone::Strong, &printable(command))));
-            }
-        }
-        let runbook = runbook_command(finding.check, finding.cause.as_ref(), &finding.advice);
-        text.extend(runbook.map(|command| format!("  runbook  {command}\n")));
+        text += &(style.paint(Tone::Strong, &head) + "\n");
+        text += &reasons(finding, &parts);
+        text += &steps(finding, style);
     }
-    if let Some(more) = report.bad().count().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
+    if let more @ 1.. = blocks.len().saturating_sub(FINDINGS_MAX) {
         text.push_str(&format!(
             "\nand {more} more findings: see --format json, or one group with --group NAME\n"
         ));
     }
+    // Its block says that there is no leader, and how many servers answer.
+    let is_one_lost_quorum =
+        report.groups.len() == 1 && blocks.iter().any(|finding| finding.is_lost_quorum());
+    let is_only_that = is_one_lost_quorum && report.unknown.len() == 1;
+    let unknown: Vec<_> = report.other_reasons().filter(|_| !is_only_that).collect();
     let remarks = report.warnings.len() + report.notes.len();
-    if remarks > 0 || report.other_reasons().next().is_some() {
+    if remarks > 0 || !unknown.is_empty() {
         text.push('\n');
     }
     for warning in &report.warnings {
@@ -49,14 +41,40 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style)
     for note in &report.notes {
         text.push_str(&format!("{}  {}\n", style.paint(Tone::Strong, "note"), printable(note)));
     }
-    for reason in report.other_reasons() {
+    for reason in unknown {
         text.push_str(&format!("{}  {}\n", style.paint(Tone::Unknown, "not known"), printable(reason)));
     }
-    if let Some(epoch) = &report.epoch {
-        let epochs =
-            if report.epochs == 1 { "1 epoch".to_owned() } else { format!("{} epochs", report.epochs) };
-        let line = format!("{} of {} servers answered, {epochs}", epoch.heard, epoch.expected);
+    if let Some(epoch) = report.epoch.as_ref().filter(|_| !is_one_lost_quorum) {
+        let line = format!("{} of {} servers answered", epoch.heard, epoch.expected);
         text.push_str(&format!("\n{}\n", style.paint(Tone::Faint, &line)));
     }
+    text
+}
+
+/// Returns why a finding holds. The summary of a lost quorum has its reasons, so that names its `parts` instead.
+fn reasons(finding: &FindingReport, parts: &[&FindingReport]) -> String {
+    let mut lines = Vec::new();
+    if finding.is_lost_quorum() {
+        let own = parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
+        lines.extend(Some(join_some(own)).filter(|parts| !parts.is_empty()).map(|parts| ("because", parts)));
+    } else {
+        lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
+    }
+    let says =
+        finding.diagnosis.iter().map(|it| ("says", format!("{}: {} ({})", it.server, it.says, it.asked)));
+    lines.into_iter().chain(says).map(|(label, line)| format!("  {label:<9}{}\n", printable(&line))).collect()
+}
+
+/// Returns what to do. The last resort in a lost quorum is left to the runbook, which has its warnings.
+fn steps(finding: &FindingReport, style: Style) -> String {
+    let mut text = String::new();
+    for Advice { action, command } in finding.advice.iter().filter(|advice| !advice.is_rescue()) {
+        text += &format!("  next     {}\n", printable(action));
+        if let Some(command) = command {
+            text += &format!("             {}\n", style.paint(Tone::Strong, &printable(command)));
+        }
+    }
+    let runbook = runbook_command(finding.check, finding.cause.as_ref(), &finding.advice);
+    text.extend(runbook.map(|command| format!("  runbook  {command}\n")));
     text
 }

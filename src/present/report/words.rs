@@ -50,10 +50,15 @@ pub fn no_answer(named: &[String], expected: u64, heard: u64) -> String {
     format!("no answer: {}{more}", named.join(", "))
 }
 
+/// The state of a member that answers while its group has no leader, and what people read in place of its verdict.
+pub(crate) const WITHOUT_LEADER: (&str, &str) = ("runs without a leader", "no leader");
+
 /// Returns what the leader's list says about a peer, and how the peer answered.
-pub(crate) fn state_of(peer: &PeerView, was_asked: bool) -> String {
+pub(crate) fn state_of(peer: &PeerView, was_asked: bool, is_leaderless: bool) -> String {
     let listed = match &peer.row {
         _ if peer.leader => "leader",
+        None if is_leaderless && peer.answer == Answer::Member => WITHOUT_LEADER.0,
+        None if is_leaderless => "",
         Some(row) if row.offline => "offline",
         Some(row) if row.current => "current",
         Some(_) => "not current",
@@ -68,14 +73,14 @@ pub(crate) fn state_of(peer: &PeerView, was_asked: bool) -> String {
         Answer::Member => "",
     };
     let announced = peer.symptoms.announced.map_or_else(String::new, |(_, kind)| format!(", {kind}"));
-    format!("{listed}{answer}{announced}")
+    format!("{listed}{answer}{announced}").trim_start_matches(", ").to_owned()
 }
 
 /// Returns how long ago the leader heard the peer, according to its list.
 pub fn contact(peer: &PeerView) -> String {
     match (&peer.row, peer.contact) {
         (None, _) => "–".to_owned(),
-        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "never".to_owned(),
+        (Some(row), Contact::Away(_)) if row.active_ns == 0 => "not heard".to_owned(),
         (Some(row), _) => match u64::try_from(row.active_ns) {
             Ok(0) => "–".to_owned(),
             Ok(active) => ago(Duration::from_nanos(active)),

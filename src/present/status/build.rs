@@ -228,6 +228,8 @@ fn peer_status(
     reporters: usize,
 ) -> PeerStatus {
     let evidence = event::evidence(peer, judged.map(|judged| judged.finding));
+    let is_leaderless =
+        group.view.authority.is_none() && group.view.claimants.is_empty() && !group.view.followed;
     let opinions = peer.opinions.iter().take(reporters);
     let more = (peer.opinions.len() + peer.more_opinions).saturating_sub(reporters);
     PeerStatus {
@@ -237,7 +239,7 @@ fn peer_status(
         leader: peer.leader,
         verdict: judged.map_or(Verdict::Unknown, |judged| judged.verdict),
         cause: judged.and_then(|judged| judged.finding.cause()),
-        state: words::state_of(peer, !reasons::was_not_asked(group.epoch, peer)),
+        state: words::state_of(peer, !reasons::was_not_asked(group.epoch, peer), is_leaderless),
         contact: words::contact(peer),
         active_ns: peer.row.as_ref().map(|row| row.active_ns),
         lag: peer.row.as_ref().map(|row| row.lag),

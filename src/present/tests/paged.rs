@@ -6,14 +6,17 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::base::stamp::Stamp;
+use crate::decide::advice::Advice;
+use crate::decide::check::{Cause, CauseKind, Severity};
 use crate::decide::diagnosis::Replies;
 use crate::decide::open_alert::OpenAlert;
 use crate::observe::epoch::{Epoch, EpochInput};
 use crate::pipeline::{EpochResult, Pipeline};
 use crate::present::assessment::Assessment;
+use crate::present::assets::AssetOverview;
 use crate::present::report::selection::ChosenGroups;
-use crate::present::report::style::Style;
-use crate::present::report::{CheckReport, open_alerts};
+use crate::present::report::style::{Style, folded};
+use crate::present::report::{CheckReport, Report, open_alerts, text};
 use crate::present::table::{self, Shown};
 use crate::simulation::player::{BEGIN_NS, Script};
 use crate::support::pipeline;
@@ -83,8 +86,12 @@ struct System {
 impl System {
     /// Plays these lines of a scenario, each for so many seconds.
     fn after(lines: &[(u32, &str)]) -> Self {
+        Self::on("2.14", lines)
+    }
+
+    fn on(version: &str, lines: &[(u32, &str)]) -> Self {
         let mut script = Script::default();
-        assert!(script.header("group s1 s2 s3 leader s1 version 2.14"));
+        assert!(script.header(&format!("group s1 s2 s3 leader s1 version {version}")));
         let mut system = Self { script, watcher: Observer::new(), now: Stamp::new(0, BEGIN_NS) };
         for (seconds, clauses) in [(3, "all well")].iter().chain(lines) {
             clauses.split("; ").for_each(|clause| system.script.apply(clause).unwrap());
@@ -139,7 +146,7 @@ fn check_and_view_tell_what_the_watcher_has_paged() {
 
         let assessment = command.assessment();
         let report = table::problems(&assessment);
-        let view = table::render(&assessment, &report, Shown::All, Style::new(false));
+        let view = table::render(&assessment, &report, Shown::All, Style::new(false), None);
         let document = json!(table::document(&assessment, report, Shown::All)).to_string();
         assert!(view.contains(words) && document.contains(cause), "{view}");
         assert!(cause == "too_few_members" || !document.contains("crashed"), "{document}");
@@ -147,6 +154,53 @@ fn check_and_view_tell_what_the_watcher_has_paged() {
         let screen = system.command(true);
         assert_eq!((screen.title(), screen.story()), (system.watcher.title(), system.watcher.story()));
     }
+}
+
+#[test]
+fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_screen() {
+    let mut system = System::after(TWO_CRASHES);
+    let mut command = Observer::new();
+    for _ in 0..2 {
+        system.poll();
+        command.poll(&system.script, system.now);
+        command.pipeline.watcher_alerts = system.alerts();
+    }
+    let (assessment, style) = (command.assessment(), Style::new(false));
+    let check = CheckReport::brief(&assessment, 2);
+    let text = folded(&text::render(Report { check: &check, assets: AssetOverview::NONE }, style), 80);
+    assert!(text.starts_with("CRITICAL  meta group default has lost its quorum"), "{text}");
+    assert!(text.lines().count() <= 21 && text.matches("\nMETA_").count() == 1, "{text}");
+    assert!(text.contains("s2 is offline (crashed)") && !text.contains("more problem"), "{text}");
+
+    let view = table::render(&assessment, &table::problems(&assessment), Shown::All, style, Some(80));
+    let row =
+        |name: &str| view.lines().find(|line| line.starts_with(&format!("  {name} "))).unwrap_or_default();
+    assert!(row("s1").contains("runs without a leader") && !row("s1").contains("unknown"), "{view}");
+    assert!(["s2", "s3"].iter().all(|name| row(name).ends_with("offline (crashed)")), "{view}");
+    assert!(view.lines().all(|line| line.chars().count() <= 80), "{view}");
+}
+
+#[test]
+fn only_servers_that_have_a_rescue_are_offered_one() {
+    for (version, is_offered) in [("2.12", false), ("2.14", false), ("2.15", true)] {
+        let advice = System::on(version, TWO_CRASHES).alerts().remove(0).explanation.advice;
+        assert!(
+            advice.len() > 2 && advice.iter().any(Advice::is_rescue) == is_offered,
+            "{version}: {advice:?}"
+        );
+    }
+}
+
+#[test]
+fn a_command_tells_a_planned_stop_as_a_stop() {
+    let mut system = System::after(FROZEN);
+    let mut command = system.command(false);
+    let mut alerts = system.alerts();
+    alerts[0].severity = Severity::Warning;
+    alerts[0].explanation.cause = Some(Cause { kind: CauseKind::Stopping, because: Vec::new() });
+    command.adopt(&alerts);
+    let story = command.story();
+    assert_eq!((&story[0], &story[3]["kind"]), (&json!("CRITICAL"), &json!("stopping")), "{story:#}");
 }
 
 #[test]

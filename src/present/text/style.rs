@@ -91,22 +91,36 @@ fn wrapped_after(text: &str, first: usize, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut room = first;
     let mut used = 0;
-    for word in text.split(' ') {
-        let wide = width(&without_codes(word));
+    for word in words(text) {
+        let wide = width(&without_codes(&word));
         match lines.last_mut() {
             Some(line) if used + 1 + wide <= room => {
                 line.push(' ');
-                line.push_str(word);
+                line.push_str(&word);
                 used += 1 + wide;
             }
             _ => {
                 room = if lines.is_empty() { first } else { columns };
-                lines.push(word.to_owned());
+                lines.push(word);
                 used = wide;
             }
         }
     }
     lines
+}
+
+/// Splits a text at its blanks, but keeps a number with its unit.
+fn words(text: &str) -> Vec<String> {
+    let mut words: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        let is_unit =
+            ["ms", "s", "min", "h", "d", "%"].contains(&word.trim_end_matches([',', '.', ';', ':', ')']));
+        match words.last_mut().filter(|last| is_unit && last.ends_with(|it: char| it.is_ascii_digit())) {
+            Some(number) => *number += &format!(" {word}"),
+            None => words.push(word.to_owned()),
+        }
+    }
+    words
 }
 
 /// A line with this indentation is a command. It is never wrapped, so that it can be copied.
@@ -222,6 +236,7 @@ mod tests {
         );
         assert_eq!(wrapped("a longestword b", 5), ["a", "longestword", "b"]);
         assert_eq!(wrapped("", 5), [""]);
+        assert_eq!(wrapped("down for 13 s, now", 11), ["down for", "13 s, now"]);
     }
 
     #[test]

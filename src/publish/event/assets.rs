@@ -18,7 +18,7 @@ impl Details {
         let Some(report) = reports.get(&identity.group).filter(|_| applies) else { return Self::default() };
         let catch_up = peer.filter(|_| *reason == Reason::Recovered).and_then(|peer| {
             let done = || peer.name.as_ref().map(|name| CatchUp::done(name.as_str().to_owned()));
-            report.catch_up.get(&peer.id).cloned().or_else(done)
+            report.catch_up_after(peer, alert.since).or_else(done)
         });
         let recovered_at = alert.recovered_at().map(|at| at.to_string());
         Self { impact: Some(report.impact.clone()), catch_up, recovered_at, ..Self::default() }

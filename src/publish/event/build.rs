@@ -9,6 +9,7 @@ use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
     NOTES_MAX, Outgoing, explain_command, summary,
 };
+use crate::base::code;
 use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext};
@@ -77,6 +78,7 @@ pub(crate) fn build(
         details.local_impact.clone_from(&details.impact);
     }
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
+    details.well_since = alert.settled_since().map(|since| since.to_string());
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
     let cause = reported.and_then(|finding| finding.probable_cause).map(ProbableCause::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
@@ -165,26 +167,27 @@ fn words_of(
 
 /// Returns the summary, and puts the same in full into the details.
 fn summarize(
-    Transition { alert, .. }: &Transition,
+    Transition { alert, reason, .. }: &Transition,
     EventText { mut headline, peers, mut description }: EventText,
     system: &str,
     peer: Option<&PeerView>,
     details: &mut Details,
 ) -> String {
     description += &summary::diagnosis(&alert.diagnosis);
-    // A suspicion does not claim an outage.
-    let impact = details.impact.as_ref().filter(|_| alert.is_open() && alert.fired);
+    // A suspicion does not claim an outage. A quorum can return while streams stay down.
+    let is_quorum_back = alert.identity.check == code::META_006 && *reason == Reason::Recovered;
+    let impact = details.impact.as_ref().filter(|_| (alert.is_open() && alert.fired) || is_quorum_back);
     let is_local = details.local_impact.is_some();
     let side = if is_local { "from here, " } else { "" };
     description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {side}{words}")));
     if let Some(catch_up) = details.catch_up.as_ref().filter(|catch_up| catch_up.state != "caught_up") {
         description += &format!("; {}", catch_up.words());
-        headline += match () {
-            () if catch_up.lost_messages => ", but has lost messages",
-            () if catch_up.lacking.is_some() => ", but lacks replicas",
-            () if catch_up.state == "unknown" => ", and may be behind",
-            () => ", but is behind",
-        };
+        match catch_up.loss_in_words() {
+            Some(loss) => headline += &format!(", but {loss}"),
+            None if catch_up.lacking.is_some() => headline += ", but has not copied all its streams",
+            None if catch_up.state == "unknown" => headline += ", and may be behind",
+            None => headline += ", but is behind",
+        }
     }
     details.description = Some(description);
     let (headline, server) = (&printable(&headline), peer.map(PeerView::label));

@@ -42,6 +42,9 @@ pub(crate) struct Details {
     /// Only in the second `resolved` event, which says that the replicas of a peer have caught up: the time of the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovered_at: Option<String>,
+    /// Only in the end of an alert that stayed open in case its fault came back: when the outage ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) well_since: Option<String>,
 }
 
 impl Details {

@@ -70,7 +70,7 @@ pub(super) fn of_peer(
     impact: Impact,
     now: Stamp,
 ) -> EventText {
-    let duration = human_duration(now.since(alert.since));
+    let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     let headline = match alert.state {
         State::Firing => {
             let usual = finding.filter(|finding| finding.problem.words.is_none());
@@ -132,7 +132,7 @@ pub(super) fn of_group(
             description: group_fault(check, group, finding, diagnosis),
         };
     }
-    let duration = human_duration(now.since(alert.since));
+    let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     let leader =
         group.authority.as_ref().map_or_else(String::new, |leader| format!(", led by {}", leader.name));
     // Of these checks, only META_006 shows that the group did not work, and only if it has fired.
@@ -442,11 +442,18 @@ fn numbers(group: &GroupView, impact: Impact) -> (String, Option<String>) {
     }
     let left = match failures_left {
         ..0 => format!("quorum of {quorum} is lost and the JetStream API does not work"),
-        0 => "the next failure stops the JetStream API".to_owned(),
-        1 => "1 failure left before the JetStream API stops".to_owned(),
-        left => format!("{left} failures left before the JetStream API stops"),
+        left => failures_survived(left),
     };
     (online, Some(left))
+}
+
+/// Returns how many more peers may fail, as a sentence.
+pub(crate) fn failures_survived(failures_left: i64) -> String {
+    match failures_left {
+        ..=0 => "the next failure stops the JetStream API".to_owned(),
+        1 => "the JetStream API survives 1 failure".to_owned(),
+        left => format!("the JetStream API survives {left} failures"),
+    }
 }
 
 fn why_suspected(finding: &CheckResult) -> &'static str {

@@ -123,6 +123,9 @@ pub(crate) struct OutagePeriod {
     /// Absent in the only period of an incident.
     #[serde(flatten)]
     worst: Option<Description>,
+    /// Its largest impact, without names. Absent in the only period of an incident, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    impact: Option<AssetImpact>,
 }
 
 impl OutagePeriod {
@@ -143,11 +146,11 @@ impl IncidentRecord {
             ActiveIncident::reported_by(event);
         let json = serde_json::to_value(outgoing.document()).unwrap_or_default();
         // The impact in an end is what other faults leave.
-        let Details { impact, recovered_at, .. } = outgoing.details();
+        let Details { impact, recovered_at, well_since, .. } = outgoing.details();
         let impact = impact.filter(|_| state != State::Resolved);
         let word = |value: &Value| value.as_str().map(str::to_owned);
-        let ended =
-            (state == State::Resolved).then(|| recovered_at.unwrap_or_else(|| event.timestamp.clone()));
+        let ended = (state == State::Resolved)
+            .then(|| well_since.or(recovered_at).unwrap_or_else(|| event.timestamp.clone()));
         let cause = event.cause.as_ref().map(|cause| cause.kind);
         let runs_again = check == code::META_001 && cause == Some(CauseKind::Restarted);
         let answering = event.group.answering.filter(|_| check == code::META_006);
@@ -182,6 +185,7 @@ impl IncidentRecord {
                 silent_since: last_heard.or_else(|| Some(event.timestamp.clone())),
                 ended: ended.clone().or_else(|| runs_again.then(|| event.timestamp.clone())),
                 worst: None,
+                impact: None,
             }],
             since,
             ended,
@@ -218,6 +222,7 @@ impl IncidentRecord {
                 silent_since: None,
                 ended: None,
                 worst: None,
+                impact: None,
             }],
             since,
             ended: None,
@@ -254,17 +259,7 @@ impl IncidentRecord {
         }
         newer.since = newer.since.min(older.since);
         newer.duration_ms = duration_ms(&newer.since, newer.ended.as_deref());
-        newer.impact = newer.impact.into_iter().chain(older.impact).max_by_key(|impact| {
-            let AssetImpact { streams, consumers, complete, age_ms, .. } = *impact;
-            (
-                streams.unavailable,
-                consumers.unavailable,
-                streams.no_margin,
-                consumers.no_margin,
-                complete,
-                age_ms,
-            )
-        });
+        newer.impact = larger(newer.impact, older.impact);
         newer.merged = newer.merged.union(&older.merged).take(LIST_MAX).cloned().collect();
         // A watcher that did not hear of its end may have continued it.
         if let Some(last) = newer.periods.last_mut().filter(|last| last.returned_seq.is_none()) {
@@ -304,6 +299,11 @@ impl IncidentRecord {
         self.periods.iter().map(|period| (period, period.worst.as_ref().unwrap_or(&self.worst)))
     }
 
+    /// Returns the largest impact in one of its periods.
+    pub(crate) fn impact_of<'a>(&'a self, period: &'a OutagePeriod) -> Option<&'a AssetImpact> {
+        if period.worst.is_some() { period.impact.as_ref() } else { self.impact.as_ref() }
+    }
+
     /// Returns how many outages it had; at least that many if the oldest ones are not kept.
     pub(crate) fn outages(&self) -> u64 {
         let further = self.periods.windows(2).filter(|pair| pair[0].flap == pair[1].flap).count();
@@ -321,11 +321,17 @@ impl IncidentRecord {
 }
 
 fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePeriod> {
-    let mut all: Vec<_> = one.described_periods().chain(other.described_periods()).collect();
+    let with_impact = |record: &IncidentRecord, period: &OutagePeriod| OutagePeriod {
+        impact: record.impact_of(period).cloned(),
+        ..period.clone()
+    };
+    let all = [one, other].into_iter().flat_map(|record| {
+        record.described_periods().map(move |(period, worst)| (with_impact(record, period), worst))
+    });
+    let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(period, _)| (period.flap, period.first_seq));
     let mut joined: Vec<(OutagePeriod, &Description)> = Vec::new();
-    for (period, worst) in all {
-        let mut period = period.clone();
+    for (mut period, worst) in all {
         let silent_since = period.silent_since.take();
         match joined.last_mut().filter(|(last, _)| last.flap == period.flap) {
             Some((last, _)) if worst.shows_a_fault() && last.has_returned_before(&period) => {
@@ -336,6 +342,7 @@ fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePer
                 if last.returned_seq.is_none() && (last.ended.is_none() || period.returned_seq.is_some()) {
                     (last.ended, last.returned_seq) = (period.ended, period.returned_seq);
                 }
+                last.impact = larger(period.impact, last.impact.take());
                 *known = std::cmp::max_by_key(*known, worst, |worst| worst.weight());
             }
             None => joined.push((period, worst)),
@@ -343,7 +350,18 @@ fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePer
     }
     let count = joined.len();
     let last = joined.into_iter().skip(count.saturating_sub(LIST_MAX));
-    last.map(|(period, worst)| OutagePeriod { worst: (count > 1).then(|| worst.clone()), ..period }).collect()
+    last.map(|(period, worst)| match count {
+        1 => OutagePeriod { worst: None, impact: None, ..period },
+        _ => OutagePeriod { worst: Some(worst.clone()), ..period },
+    })
+    .collect()
+}
+
+fn larger(one: Option<AssetImpact>, other: Option<AssetImpact>) -> Option<AssetImpact> {
+    one.into_iter().chain(other).max_by_key(|impact| {
+        let AssetImpact { streams, consumers, complete, age_ms, .. } = *impact;
+        (streams.unavailable, consumers.unavailable, streams.no_margin, consumers.no_margin, complete, age_ms)
+    })
 }
 
 fn duration_ms(since: &str, ended: Option<&str>) -> Option<u64> {

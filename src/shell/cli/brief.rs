@@ -75,7 +75,7 @@ Options:
 
 Examples:
   metawatch run --context system
-  metawatch run --context system --system prod --listen 7778 --planned-grace 2m
+  metawatch run --context system --system prod --listen 7778 --planned-grace 5m
 
 The login must be a user of the system account.
 For other logins, TLS, thresholds and all other flags: metawatch run --help";

@@ -98,7 +98,7 @@ fn check_report(
         (asked, health) = (alerts.unwrap_or(Err(NoAnswer::TimedOut)), checks.unwrap_or_default());
     };
     let (mut observation, connection) =
-        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, ask)?;
+        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
     selection::select_groups(&mut observation.outcome, groups)?;
     let alerts = adopt_causes(&mut observation.outcome, asked, groups, &rules(&flags.rules));
     let is_ok = Assessment::new(&observation.outcome, &observation.alerts).status == Status::Ok

@@ -9,8 +9,9 @@ use super::invocation::Invocation;
 use super::runtime::block_on;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
+use crate::decide::asset_words::counted;
 use crate::present::report::json;
-use crate::publish::event::LIST_MAX;
+use crate::present::report::style::folded;
 use crate::publish::history::{
     Description, HistoryQuery, HistoryReply, IncidentRecord, InvalidTime, since_ns,
 };
@@ -62,7 +63,8 @@ pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out)
         LineFormat::Text if excerpt.incidents.is_empty() && excerpt.left_out == 0 => {
             "no incident is recorded\n".to_owned()
         }
-        LineFormat::Text => excerpt.incidents.iter().map(paragraph).collect(),
+        LineFormat::Text if out.is_terminal() => folded(&outages(&excerpt.incidents), out.columns()),
+        LineFormat::Text => outages(&excerpt.incidents),
     };
     out.write(&text).map(|()| 0)
 }
@@ -106,12 +108,18 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
     Err(Failure::new(FailureKind::NoReply, format!("cannot get the history on {subject}: {why}"), hint))
 }
 
-fn paragraph(record: &IncidentRecord) -> String {
+/// Returns a paragraph for each outage, in order of time. An incident can have several.
+fn outages(incidents: &[IncidentRecord]) -> String {
+    let mut all: Vec<(&str, Vec<String>)> = incidents.iter().flat_map(paragraphs).collect();
+    all.sort_by_key(|(since, _)| *since);
+    all.iter().flat_map(|(_, lines)| lines).map(|line| printable(line).into_owned() + "\n").collect()
+}
+
+/// Returns the start and the lines of each outage of an incident.
+fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String>)> {
     let subject = if record.peer.is_some() { record.name.clone() } else { format!("group {}", record.group) };
-    let mut lines = Vec::new();
-    let mut periods = record.described_periods().peekable();
-    while let Some((period, worst)) = periods.next() {
-        let is_last = periods.peek().is_none();
+    record.described_periods().enumerate().map(move |(place, (period, worst))| {
+        let is_last = place + 1 == record.periods.len();
         let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
             Some(lasted) if is_last && record.is_open() => format!("{lasted}, its alert is still open"),
             Some(lasted) if is_last && record.ended.is_some() => format!("{lasted}, {}", record.reason),
@@ -120,22 +128,20 @@ fn paragraph(record: &IncidentRecord) -> String {
             None => "end not seen".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
-        let cause = worst.cause.as_deref().unwrap_or("cause unknown").replace('_', " ");
-        let again = if lines.is_empty() { "" } else { " again" };
-        lines.push(format!(
-            "{since} UTC  {:9}  {}  {subject}{again}  {cause}  {lasted}",
-            severity(worst),
-            record.check
-        ));
-        lines.push(format!("    {}", worst.summary));
-    }
-    let impact = record.impact.as_ref().and_then(|impact| impact.words());
-    lines.extend(impact.map(|impact| format!("    at worst, {impact}")));
-    if record.outages() > 1 {
-        let at_least = if record.periods.len() < LIST_MAX { "" } else { "at least " };
-        lines.push(format!("    it happened {at_least}{} times in a row", record.outages()));
-    }
-    lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
+        let cause = worst.cause.as_ref().map(|cause| format!("; {}", cause.replace('_', " ")));
+        let impact =
+            record.impact_of(period).and_then(|impact| Some(format!("; at worst, {}", impact.words()?)));
+        let mut lines = vec![
+            format!("{since} UTC  {:9}  {}  {subject}", severity(worst), record.check),
+            format!("    {}", worst.summary),
+            format!("    {lasted}{}{}", cause.unwrap_or_default(), impact.unwrap_or_default()),
+        ];
+        let forgotten = record.outages().saturating_sub(record.periods.len() as u64);
+        if place == 0 && forgotten > 0 {
+            lines.push(format!("    not kept: at least {} before it", counted(forgotten, "outage")));
+        }
+        (period.since.as_str(), lines)
+    })
 }
 
 fn severity(worst: &Description) -> &'static str {
@@ -144,30 +150,49 @@ fn severity(worst: &Description) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    #[test]
-    fn each_period_has_its_own_time_duration_and_cause() {
-        let period = |flap: u32, severity: &str, cause: &str| {
-            json!({
-                "flap": flap, "since": format!("2026-01-31T22:0{flap}:00Z"), "ended": format!("2026-01-31T22:0{flap}:12Z"),
-                "described_by": flap, "severity": severity, "fired": true, "cause": cause, "summary": "s1 is offline",
-            })
-        };
-        let mut record = period(0, "critical", "crashed");
-        let more = json!({
-            "incident": "a", "check": "META_001", "group": "default", "peer": "k2My6qdB", "name": "s1", "flaps": 1,
-            "seq": 4, "updated": "", "state": "resolved", "reason": "recovered",
-            "periods": [record, period(1, "warning", "stopping")],
+    fn period(minute: u32, severity: &str, cause: Option<&str>, unavailable: u64) -> Value {
+        let counts = |unavailable| json!({"unavailable": unavailable, "no_margin": 0});
+        json!({
+            "flap": minute / 2, "since": format!("2026-01-31T22:0{minute}:00Z"), "ended": format!("2026-01-31T22:0{minute}:12Z"),
+            "described_by": 1, "severity": severity, "fired": true, "cause": cause, "summary": "it is offline",
+            "impact": {"streams": counts(unavailable), "consumers": counts(0), "complete": true, "age_ms": 0},
+        })
+    }
+
+    fn record(name: &str, periods: &[Value]) -> IncidentRecord {
+        let mut record = json!({
+            "incident": name, "check": "META_001", "group": "default", "peer": "k2My6qdB", "name": name,
+            "flaps": periods.len() - 1, "seq": 4, "updated": "", "state": "resolved", "reason": "recovered",
+            "periods": periods,
         });
-        record.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
+        record.as_object_mut().expect("an object").extend(periods[0].as_object().expect("an object").clone());
+        serde_json::from_value(record).expect("a record")
+    }
+
+    #[test]
+    fn each_outage_stands_at_its_own_time_with_its_own_cause_and_impact() {
+        let twice = record(
+            "s1",
+            &[period(0, "critical", Some("crashed"), 5), period(2, "warning", Some("stopping"), 1)],
+        );
+        let lines = [
+            "2026-01-31 22:00:00 UTC  critical   META_001  s1",
+            "    it is offline",
+            "    12 s; crashed; at worst, 5 streams unavailable",
+            "2026-01-31 22:01:00 UTC  critical   META_001  s2",
+            "    it is offline",
+            "    12 s, recovered",
+            "2026-01-31 22:02:00 UTC  warning    META_001  s1",
+            "    it is offline",
+            "    12 s, recovered; stopping; at worst, 1 stream unavailable",
+        ];
         assert_eq!(
-            paragraph(&serde_json::from_value(record).expect("a record")),
-            "2026-01-31 22:00:00 UTC  critical   META_001  s1  crashed  12 s\n    s1 is offline\n\
-             2026-01-31 22:01:00 UTC  warning    META_001  s1 again  stopping  12 s, recovered\n    s1 is offline\n    \
-             it happened 2 times in a row\n"
+            outages(&[twice, record("s2", &[period(1, "critical", None, 0)])]),
+            lines.join("\n") + "\n"
         );
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
         let ObservationResult { seen: FullObservation { mut outcome, alerts, .. }, connection, .. } =
-            one_shot::observe_within(&config, settings, how, None).await?;
+            one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         selection::select_groups(&mut outcome, &flags.group)?;
         let step = outcome.step;
         if is_too_large(&step.view) {

@@ -142,6 +142,7 @@ pub(super) fn observe_and_then(
     flags: &RuleFlags,
     invocation: &Invocation<'_>,
     depth: PollDepth,
+    prefix: &str,
     then: impl AsyncFnOnce(&FailoverHandle, &Step),
 ) -> Result<(FullObservation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
@@ -160,7 +161,7 @@ pub(super) fn observe_and_then(
         PollDepth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
     let ObservationResult { mut seen, pipeline, connection, .. } = block_on(async {
-        let looked = one_shot::observe_within(&config, settings, how, deadline).await?;
+        let looked = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
         if let Some(link) = &looked.link {
             then(link, &looked.seen.outcome.step).await;
         }

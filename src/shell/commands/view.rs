@@ -41,7 +41,7 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let mut asked = Ok(Vec::new());
     let ask = async |link: &FailoverHandle, _: &Step| asked = open_alerts(link, args.assets.prefix()).await;
     let (mut seen, connection) =
-        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, ask)?;
+        observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
     selection::select_groups(&mut seen.outcome, groups)?;
     let alerts = adopt_causes(&mut seen.outcome, asked, groups, &rules);
@@ -51,7 +51,10 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };
     match flags.format {
-        ViewFormat::Table => out.write(&table::render(&assessment, &report, shown, out.style())),
+        ViewFormat::Table => {
+            let screen = out.is_terminal().then(|| out.columns());
+            out.write(&table::render(&assessment, &report, shown, out.style(), screen))
+        }
         ViewFormat::Json => {
             let base = table::document(&assessment, report, shown);
             let document = json::document(&Extended { base, more: &assets }, out.is_terminal())?;

@@ -148,7 +148,13 @@ impl Trial {
     /// Returns the broken promises.
     fn broken(&self) -> Vec<String> {
         let history = promises::history(&self.story, &self.blackouts);
-        let verdicts = [promises::pages(self), promises::impact(self), promises::crash_loop(self), history];
+        let verdicts = [
+            promises::pages(self),
+            promises::impact(self),
+            promises::crash_loop(self),
+            history,
+            promises::postmortem(self),
+        ];
         verdicts.into_iter().filter_map(Result::err).collect()
     }
 

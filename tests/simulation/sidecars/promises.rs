@@ -11,6 +11,7 @@ use metawatch::event::Outgoing;
 use super::node::stamp;
 use super::outages::{GRACE, Outage, Trial};
 use super::story::Story;
+use crate::base::stamp::parse_wall_ns;
 use crate::decide::impact::ImpactCounts;
 use crate::publish::history::HistoryQuery;
 
@@ -85,17 +86,20 @@ pub(super) fn pages_end(story: &Story) -> Verdict {
     })
 }
 
+/// Returns the streams that an outage affects, and whether an inventory must have all of them.
+fn true_impact(trial: &Trial, outage: &Outage) -> (ImpactCounts, bool) {
+    let streams = trial.story.streams.iter();
+    let held = streams.filter(|it| it.members.contains(&outage.server) && it.created <= outage.time.start);
+    let count =
+        |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.members.len())).count() as u64;
+    let is_listed = held.clone().all(|it| it.created == 0 || it.created + LISTED_WITHIN < outage.time.start);
+    (ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) }, is_listed)
+}
+
 /// An impact that is called complete is true, and a lasting outage gets one.
 pub(super) fn impact(trial: &Trial) -> Verdict {
     for outage in &trial.outages {
-        let streams = trial.story.streams.iter();
-        let held =
-            streams.filter(|it| it.members.contains(&outage.server) && it.created <= outage.time.start);
-        let count =
-            |sizes: Range<usize>| held.clone().filter(|it| sizes.contains(&it.members.len())).count() as u64;
-        let truth = ImpactCounts { unavailable: count(1..3), no_margin: count(3..4) };
-        let is_listed =
-            held.clone().all(|it| it.created == 0 || it.created + LISTED_WITHIN < outage.time.start);
+        let (truth, is_listed) = true_impact(trial, outage);
         let mut events = events_of(trial, outage);
         events.retain(|(at, outgoing)| outage.time.contains(at) && outgoing.event.state == State::Firing);
         for (at, outgoing) in events {
@@ -116,6 +120,58 @@ pub(super) fn crash_loop(trial: &Trial) -> Verdict {
     let told = told.map(|(at, ..)| *at);
     let is_right = told.zip(third).map_or(told == third, |(told, third)| told >= third);
     ensure(is_right, || format!("crash loop: told at {told:?}, and the third crash ended at {third:?}"))
+}
+
+/// Each outage that has fired stands in the history once, with its start, its end, its cause and its worst impact. No
+/// stream loses anything in these trials, so its last event tells no loss.
+pub(super) fn postmortem(trial: &Trial) -> Verdict {
+    let Some(node) = trial.story.nodes.iter().find(|node| node.running) else { return Ok(()) };
+    let now = stamp(trial.story.now, node.skew);
+    let history = node.daemon.history(&HistoryQuery::default(), usize::MAX, now).unwrap();
+    let millis = |text: &str| (parse_wall_ns(text).unwrap() - stamp(0, 0).wall_ns()) / 1_000_000;
+    let is_near =
+        |text: &str, truth: i64| (truth - SKEW..=truth + SKEW + GAP + DETECTION).contains(&millis(text));
+    let nearest = |text: &str| {
+        trial.outages.iter().map(|it| it.time.start).min_by_key(|start| start.abs_diff(millis(text)))
+    };
+    for outage in &trial.outages {
+        let events = events_of(trial, outage);
+        let has_fired =
+            |(at, it): &(i64, &Outgoing)| outage.time.contains(at) && it.event.state == State::Firing;
+        let is_interrupted =
+            |it: &Range<i64>| it.start <= outage.time.end + DETECTION && outage.time.start <= it.end + GAP;
+        if !events.iter().any(has_fired) || trial.blackouts.iter().any(is_interrupted) {
+            continue;
+        }
+        let records =
+            history.incidents.iter().filter(|it| it.check == "META_001" && it.name == outage.server);
+        let periods =
+            records.flat_map(|it| it.described_periods().map(move |(period, worst)| (it, period, worst)));
+        let own: Vec<_> =
+            periods.filter(|(_, period, _)| nearest(&period.since) == Some(outage.time.start)).collect();
+        let [(record, period, worst)] = own[..] else {
+            return Err(format!("postmortem: {outage:?} is in the history {} times", own.len()));
+        };
+        let (truth, is_listed) = true_impact(trial, outage);
+        let impact = record.impact_of(period).filter(|it| it.complete).map(|it| it.streams);
+        let catch_up = events.last().and_then(|(_, last)| last.details().catch_up);
+        let facts = [
+            ("start", is_near(&period.since, outage.time.start)),
+            ("end", period.ended.as_ref().is_some_and(|ended| is_near(ended, outage.time.end))),
+            (
+                "cause",
+                (worst.cause.as_deref() == Some("stopping")) == outage.is_announced && worst.cause.is_some(),
+            ),
+            ("impact", impact.map_or(!is_listed, |impact| impact == truth)),
+            ("loss", catch_up.is_none_or(|it| !it.lost_messages)),
+        ];
+        for (fact, is_true) in facts {
+            ensure(is_true, || {
+                format!("postmortem: the {fact} of {outage:?} is wrong in {period:?} {worst:?}")
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Every watcher lists each incident once, up to its last event. Only an event whose write a blackout cut short

@@ -119,9 +119,9 @@ pub(super) fn lame_duck(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn before_term(examined: &ExaminedPeer<'_>) -> Option<String> {
     say(if examined.peer.known_to_leader {
-        "the leader knows it, but has not heard from it in this term: it was stopped or went down before"
+        "the leader knows it, but has not heard from it since its election: it was stopped or went down before"
     } else {
-        "the leader has not heard from it in this term, and knows no name for its id"
+        "the leader has not heard from it since its election, and knows no name for its id"
     })
 }
 
@@ -144,7 +144,7 @@ fn last_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn contact_lost(examined: &ExaminedPeer<'_>) -> Option<String> {
     let is_away = matches!(examined.peer.contact, Contact::Away(_));
-    let never = say("the leader has not heard from it in this term").filter(|_| is_away);
+    let never = say("the leader has not heard from it since its election").filter(|_| is_away);
     last_contact(examined).or(never).filter(|_| examined.has(LeaderLostContact))
 }
 

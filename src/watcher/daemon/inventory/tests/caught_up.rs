@@ -56,7 +56,7 @@ fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
     first.world.dead.clear();
     first.world.change(3, "R3", "/state/messages", 0);
     let end = first.run(5).pop().unwrap();
-    assert!(end["summary"].as_str().unwrap().contains(", but lacks replicas"), "{end:#}");
+    assert!(end["summary"].as_str().unwrap().contains(", but has not copied all its streams"), "{end:#}");
     let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
     let mut next = Watcher::new(FakeCluster { now: first.world.now, ..world() });
     next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.world.now);
@@ -92,7 +92,19 @@ fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
     watcher.world.store(3, "R1", [1, 4, 4]);
     let events = watcher.run(120);
     let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
-    assert!(last["summary"].as_str().unwrap().contains(", but has lost messages"), "{last:#}");
+    assert!(last["summary"].as_str().unwrap().contains(", but APP/R1 lost messages"), "{last:#}");
+
+    // The same run of the server is frozen and continued, which loses nothing.
+    watcher.world.dead.insert(3);
+    watcher.run(20);
+    watcher.world.dead.clear();
+    let end = watcher.run(60).into_iter().rfind(|it| it["check"] == "META_001").expect("an end");
+    assert_eq!(
+        (&end["state"], &end["catch_up"]["state"]),
+        (&json!("resolved"), &json!("caught_up")),
+        "{end:#}"
+    );
+    assert!(!end["summary"].as_str().unwrap().contains("lost"), "{end:#}");
 }
 
 #[test]
