@@ -121,6 +121,8 @@ pub(super) struct ConsumerProgress {
     pub(super) filter: Option<Box<str>>,
     /// Whether messages may have exhausted its `max_deliver`.
     pub(super) gives_up: bool,
+    /// Whether it is durable, or has acknowledged a message.
+    pub(super) is_established: bool,
 }
 
 /// When a stream gives up a message. The last two are called queues here.

@@ -186,6 +186,8 @@ fn after_a_single_fault_the_gate_opens_for_its_cure() {
         let dice = &mut Dice(Random::new(seed));
         let mut system = System { watcher: Watcher::Answers, ..healthy(seed, dice) };
         let domain = &mut system.domains[0];
+        // Such a stream has no quorum after the fault, so nothing shows that the copy which stays is whole.
+        domain.streams.retain(|stream| !stream.in_memory || stream.members.len() != 2);
         // The last member leads. The followers of a leader that is behind them count as lagging.
         let faulty = dice.pick(&domain.streams[0].members[..if seed % 7 == 5 { 2 } else { 3 }]);
         let (server, stream) = (&mut domain.servers[faulty], &mut domain.streams[0]);

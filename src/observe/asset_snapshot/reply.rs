@@ -270,6 +270,8 @@ impl ConsumerConfig {
 impl ConsumerProgress {
     fn add(&mut self, server: PeerId, consumer: &Consumer) {
         self.ack_floor = self.ack_floor.max(consumer.ack_floor.stream_seq);
+        self.is_established |= consumer.ack_floor.stream_seq > 0
+            || consumer.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
             self.waiting = Some((server, consumer.num_pending.saturating_add(consumer.num_ack_pending)));
         }

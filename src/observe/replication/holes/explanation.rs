@@ -50,35 +50,47 @@ impl Pair<'_> {
             Retention::Limits => self.is_purged(shortfall, all).then_some(Explanation::Purged),
             Retention::Interest | Retention::WorkQueue => {
                 let is_alone = !all.contains(&0);
-                (self.has_all_of_interest(is_alone) || self.is_acknowledged(is_alone))
+                (self.has_all_of_interest(shortfall, is_alone) || self.is_acknowledged(is_alone))
                     .then_some(Explanation::Acknowledged)
             }
         }
     }
 
-    /// Whether a replica of an interest stream has all that the consumers wait for, while the other one also keeps
-    /// subjects that they do not want. Counts prove that only if no hole can hide behind unwanted messages: the replica
-    /// keeps none, or a third one has no more. A consumer's leader counts in its own store, so it is no witness for that.
-    fn has_all_of_interest(&self, is_alone: bool) -> bool {
-        let (before, (own, other)) = (self.lists.before, self.latest());
+    /// Returns the consumers whose messages a replica must have. Each server creates and expires an ephemeral one at
+    /// its own time, so the replicas of an interest stream differ around every reader that only comes and goes.
+    fn readers(&self) -> impl Iterator<Item = &ConsumerProgress> {
+        let before = self.lists.before;
+        let is_selective = before.config.retention == Retention::Interest
+            && before.readers.values().any(|reader| reader.is_established);
+        before.readers.values().filter(move |reader| reader.is_established || !is_selective)
+    }
+
+    /// Whether a replica of an interest stream has all that the consumers wait for, and the rest is unwanted. A
+    /// consumer's leader counts in its own store and misses a hole there, so something else must show unwanted
+    /// messages: the replica keeps as many itself, or the other one has further subjects.
+    fn has_all_of_interest(&self, shortfall: u64, is_alone: bool) -> bool {
+        let (_, other) = self.latest();
         let (mut by_filter, mut has_counted_itself) = (BTreeMap::new(), false);
-        for reader in before.readers.values() {
+        for reader in self.readers() {
             if reader.filter.is_none() && reader.ack_floor < other.front() {
                 return false;
             }
             let Some((leader, waiting)) = reader.waiting else { return false };
-            has_counted_itself |= leader == self.peer;
+            // A replica that has messages for a filter of one subject lacks none of the consumer's subjects.
+            let has_its_subject =
+                waiting > 0 && reader.filter.as_ref().is_some_and(|filter| !filter.contains(['*', '>', ' ']));
+            has_counted_itself |= leader == self.peer && !has_its_subject;
             // Consumers with the same filter wait for the same last messages.
             let most = by_filter.entry(reader.filter.as_deref()).or_insert(0);
             *most = waiting.max(*most);
         }
         let awaited = by_filter.into_values().fold(0, u64::saturating_add);
         let (least, most) = self.held();
-        let keeps_no_more = least <= awaited && !has_counted_itself;
-        before.config.retention == Retention::Interest
-            && other.subjects > own.subjects
+        let keeps_unwanted = self.earliest().0.messages >= awaited.saturating_add(shortfall);
+        let lacks_only_subjects = self.counts.iter().any(|(own, other)| other.subjects > own.subjects)
             && most.saturating_add(most - least) >= awaited
-            && (keeps_no_more || !is_alone)
+            && !(is_alone && has_counted_itself);
+        self.lists.before.config.retention == Retention::Interest && (keeps_unwanted || lacks_only_subjects)
     }
 
     /// Returns the lowest and the highest count of the replica's messages.
@@ -89,7 +101,7 @@ impl Pair<'_> {
 
     /// Whether the other replica keeps messages that are acknowledged. `is_alone` tells that every other one has more.
     fn is_acknowledged(&self, is_alone: bool) -> bool {
-        let (config, readers) = (self.lists.before.config, || self.lists.before.readers.values());
+        let (config, readers) = (self.lists.before.config, || self.readers());
         let ((first, _), (own, other)) = (self.earliest(), self.latest());
         let is_work_queue = config.retention == Retention::WorkQueue;
         let gives_up = readers().any(|reader| reader.gives_up);
@@ -115,7 +127,7 @@ impl Pair<'_> {
     /// Whether the replica has as many messages as the consumers wait for, within the swing of its count.
     fn holds_what_is_awaited(&self) -> bool {
         let before = self.lists.before;
-        let waiting = before.readers.values().filter_map(|reader| reader.waiting).map(|(_, waiting)| waiting);
+        let waiting = self.readers().filter_map(|reader| reader.waiting).map(|(_, waiting)| waiting);
         let awaited = match before.config.retention {
             // No two consumers of a work queue get the same message.
             Retention::WorkQueue => waiting.fold(0, u64::saturating_add),

@@ -163,9 +163,14 @@ fn a_replica_of_an_interest_stream_lacks_only_what_a_consumer_waits_for() {
     let edits = [interest, filtered, backlog, on_s1, on_s2];
     expect("two keep it", &edits, messages([191, 191, 47]), &[], acked);
     expect("one lacks awaited messages", &edits, messages([191, 191, 46]), &[3], None);
-    expect("what nobody waits for could hide a hole", &edits, messages([191, 191, 183]), &[3], None);
+    expect("each keeps other unwanted ones", &edits, messages([191, 191, 183]), &[], acked);
+    let one_subject = [interest, filtered, backlog];
+    expect("a few unwanted ones hide no large hole", &one_subject, messages([191, 191, 60]), &[3], None);
     let edits = [interest, filtered, backlog, on_s2, on_s3];
-    expect("the leader of the consumer counts what it has", &edits, messages([47, 191, 191]), &[1], None);
+    expect("the leader of the consumer has its one subject", &edits, messages([47, 191, 191]), &[], acked);
+    let wildcard: Edit = |it| it.change_all("S", "/consumer_detail/0/config/filter_subject", "rare.*");
+    let edits = [interest, wildcard, backlog, on_s2, on_s3];
+    expect("it may lack another one that is awaited", &edits, messages([47, 191, 191]), &[1], None);
     let another_filter: Edit = |world| {
         world.assets.insert("S/d".to_owned(), vec![1, 2, 3]);
         world.change_all("S", "/consumer_detail/1/config/filter_subject", "other");
@@ -173,6 +178,14 @@ fn a_replica_of_an_interest_stream_lacks_only_what_a_consumer_waits_for() {
     };
     let edits = [interest, filtered, backlog, another_filter, on_s1];
     expect("two filters add up", &edits, messages([87, 60, 60]), &[2, 3], None);
+    let reader: Edit = |world| {
+        world.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
+        world.change(1, "S", "/consumer_detail/1/num_pending", 30);
+    };
+    let (drained, at_work): (Edit, Edit) =
+        (|it| consumer(it, 900, 0), |it| it.change_all("S", "/consumer_detail/1/ack_floor/stream_seq", 4));
+    expect("a reader has just come", &[interest, drained, reader], messages([30, 30, 28]), &[], acked);
+    expect("it is at work", &[interest, drained, reader, at_work], messages([30, 30, 28]), &[3], None);
     let begins_at_the_end: Edit = |world| {
         world.change_all("S", "/consumer_detail/0/config/deliver_policy", "new");
         world.change_all("S", "/consumer_detail/0/delivered", json!({"consumer_seq": 2, "stream_seq": 702}));
