@@ -11,7 +11,7 @@
 #
 #   WAIT=600              how many seconds each step may take
 #   STRICT=1              refuse servers that hold streams or consumers of one or two replicas
-#   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream in memory, which empties it
+#   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream or consumer in memory, which is lost
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #
 # A restart can leave holes in interest streams that are kept in memory: read `metawatch explain interest` first.

@@ -83,9 +83,12 @@ async fn the_script_rolls_a_cluster_and_memory_streams_keep_their_messages() {
         return skipped("the script for rolling restarts, because there is no jq");
     }
     let mut cluster = crate::fixtures::three().await;
-    let (app, all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
+    let (app, mut all) = (Application(cluster.client("app").await.unwrap()), assets(&[(3, 1)]));
+    // In memory, a consumer of one replica would lose its position, and so keep the gate closed.
+    all.retain(|(_, replicas)| *replicas == 3);
     app.create(&all, "memory").await.unwrap();
     app.fill(&all, 2_000).await.unwrap();
+    app.create(&[("FILES".to_owned(), 3), ("FILES/one".to_owned(), 1)], "file").await.unwrap();
     let only_copy = [("ONLY".to_owned(), 1)];
     app.create(&only_copy, "memory").await.unwrap();
     app.fill(&only_copy, 1).await.unwrap();

@@ -127,7 +127,7 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
     let (code, report) = examine(&cluster, "s1", "metawatch", &more).await;
     assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
     assert!(says(&report, "state", "ok", "a running metawatch uses it"), "{report:#}");
-    assert!(says(&report, "watchers", "ok", "one runs"), "{report:#}");
+    assert!(["one at s", " runs"].iter().all(|words| says(&report, "watchers", "ok", words)), "{report:#}");
     assert_eq!(running.log().matches("WARN").count(), 0, "{}", running.log());
     // A user with all permissions also sees who receives alerts.
     let (_, report) = examine(&cluster, "s1", "admin", &[]).await;
@@ -402,7 +402,8 @@ async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
     let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
     watch.expect_status(Status::Unknown).await;
     let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
-    assert!(code == Some(1) && says(&report, "watchers", "failed", "one: blind"), "{report:#}");
+    let is_named = ["one at s", ": blind"].iter().all(|words| says(&report, "watchers", "failed", words));
+    assert!(code == Some(1) && is_named, "{report:#}");
 }
 
 #[tokio::test]
@@ -424,7 +425,7 @@ async fn every_command_finds_the_shipped_inbox_and_a_test_alert_reaches_another_
     let mut critical = cluster.client("app").await.unwrap().subscribe("metawatch.critical.>").await.unwrap();
     let said = printed(&cluster, "metawatch", &[&OWN[..4], &["--test-alert"]].concat()).await;
     assert!(
-        said.matches(" permission ").count() == 1
+        said.matches("ok       permission ").count() == 1
             && said.contains(" are granted")
             && !said.contains("may not"),
         "{said}"

@@ -97,7 +97,7 @@ async fn the_user_of_the_recipe_may_all_that_a_watcher_does_and_an_application_h
         commands + reported[commands..].find("bare.creds\n").expect("the last command") + "bare.creds".len();
     done(home, &reported[commands..end]);
     let reported = String::from_utf8(shell(home, &doctor).stdout).unwrap();
-    assert!(!reported.contains("may not") && reported.contains("publish metawatch.alert.>"), "{reported}");
+    assert!(!reported.contains("may not") && reported.contains("23 of 23 are granted"), "{reported}");
     let listen = format!("metawatch listen --no-context --server {servers} --creds app.creds --heartbeats");
     let heard = shell(home, &format!("timeout 8 {listen} || true"));
     let heard = String::from_utf8_lossy(&heard.stdout).into_owned();

@@ -231,7 +231,7 @@ async fn check_is_read_by_people_on_a_terminal_and_by_programs_elsewhere() {
     let written = helper.tell(json!(["screen"])).await;
     let written = base64::engine::general_purpose::STANDARD.decode(written.as_str().unwrap()).unwrap();
     let text = String::from_utf8_lossy(&written).into_owned();
-    assert!(text.contains("servers answered, ") && !text.contains("| peers="), "the text form: {text}");
+    assert!(text.contains("servers answered") && !text.contains("| peers="), "the text form: {text}");
     let piped =
         tokio::process::Command::new(BINARY).args(["check", "--from", &recording]).output().await.unwrap();
     let text = String::from_utf8_lossy(&piped.stdout).into_owned();
