@@ -20,7 +20,7 @@ use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_questions::HealthQuestions;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::paged::{self, WatcherExplanations};
+use crate::decide::paged::WatcherExplanations;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
@@ -284,6 +284,13 @@ impl Pipeline {
         self.rejected_entries
     }
 
+    /// Takes in the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that they name.
+    #[cfg(any(feature = "shell", test))]
+    pub(crate) fn hear_watcher(&mut self, alerts: Vec<OpenAlert>) {
+        crate::decide::paged::add_missing_members(&alerts, &mut self.history);
+        self.watcher_alerts = alerts;
+    }
+
     /// Returns what to ask in the next epoch, and which servers to wait for.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
         // Only the routes themselves end an alert about one, whichever watcher opened it.
@@ -332,7 +339,6 @@ impl Pipeline {
     pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
         let Settings { rules, .. } = &self.settings;
         let now = gathered.closed;
-        paged::add_missing_members(&self.watcher_alerts, &mut self.history);
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         let (mut findings, mut check_results) = self.judge(&view);
         let paged =

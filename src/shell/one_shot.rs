@@ -259,7 +259,7 @@ impl<'a> OneShotObserver<'a> {
                 && let Ok(alerts) = open_alerts(link, &prefix).await
                 && is_explained(step, &alerts)
             {
-                self.pipeline.watcher_alerts = alerts;
+                self.pipeline.hear_watcher(alerts);
                 continue;
             }
             match more {

@@ -111,7 +111,7 @@ impl System {
         let mut command = Observer::new();
         for _ in 0..15 {
             self.poll();
-            command.pipeline.watcher_alerts = if asks { self.alerts() } else { Vec::new() };
+            command.pipeline.hear_watcher(if asks { self.alerts() } else { Vec::new() });
             command.poll(&self.script, self.now);
         }
         command
@@ -163,7 +163,7 @@ fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_scree
     for _ in 0..2 {
         system.poll();
         command.poll(&system.script, system.now);
-        command.pipeline.watcher_alerts = system.alerts();
+        command.pipeline.hear_watcher(system.alerts());
     }
     let (assessment, style) = (command.assessment(), Style::new(false));
     let check = CheckReport::brief(&assessment, 2);
@@ -177,6 +177,7 @@ fn a_command_that_starts_in_a_lost_quorum_tells_it_in_two_polls_and_on_one_scree
         |name: &str| view.lines().find(|line| line.starts_with(&format!("  {name} "))).unwrap_or_default();
     assert!(row("s1").contains("runs without a leader") && !row("s1").contains("unknown"), "{view}");
     assert!(["s2", "s3"].iter().all(|name| row(name).ends_with("offline (crashed)")), "{view}");
+    assert!(view.contains("1 of 3 servers answered") && !view.contains("asked"), "{view}");
     assert!(view.lines().all(|line| line.chars().count() <= 80), "{view}");
 }
 

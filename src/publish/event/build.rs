@@ -74,9 +74,7 @@ pub(crate) fn build(
         )
     };
     let mut details = Details::of_assets(transition, peer, assets);
-    if may_work_elsewhere(group) {
-        details.local_impact.clone_from(&details.impact);
-    }
+    details.local_impact = details.impact.clone().filter(|_| may_work_elsewhere(group));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
     details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);

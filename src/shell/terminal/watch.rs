@@ -113,10 +113,10 @@ impl Observer {
     }
 
     async fn epoch(&mut self) -> (EpochResult, Option<Failure>) {
+        self.pipeline.hear_watcher(self.watcher.current().to_vec());
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
-        self.pipeline.watcher_alerts = self.watcher.current().to_vec();
         let outcome = self.pipeline.run_epoch(&gathered);
         self.watcher.update(&outcome.step);
         self.totals.take(&outcome.step.view.epoch);
