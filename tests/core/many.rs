@@ -297,7 +297,7 @@ fn a_system_of_many_groups_is_told_in_sums_with_the_worst_by_name() {
     let start = "CRITICAL metawatch meta group d7 has lost its quorum";
     assert!(line.starts_with(start), "{line}");
     for part in [
-        "(and 10 more problems); 120 groups, 1,070 of 1,080 servers answered",
+        "(and 5 more problems); 120 groups, 1,070 of 1,080 servers answered",
         "groups=120 groups_bad=5 peers=1080 online=1070;;;0;1080",
     ] {
         assert!(line.contains(part), "{part} in {line}");

@@ -194,7 +194,9 @@ async def step_down(operator: Operator) -> None:
 async def rejoin_after_a_removal(operator: Operator) -> None:
     servers = operator.servers
     await operator.application.fill_archives()
-    await servers.insist("nats server cluster peer-remove s3 --force", "admin")
+    # The `nats` CLI does not find the meta leader among the peers.
+    remove = "nats server cluster peer-remove s3 --force || { nats server cluster step-down; false; }"
+    await servers.insist(remove, "admin")
     await operator.application.writes_again()
     async with operator.protecting_interest_streams():
         await servers.stop("s3", signal.SIGTERM)
