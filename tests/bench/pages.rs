@@ -112,7 +112,8 @@ async fn measure(situation: Situation, leads: bool) -> io::Result<Duration> {
     let killed = Instant::now();
     victims.iter().try_for_each(|victim| cluster.kill(victim))?;
     let took = match victims {
-        [victim] => pager.paged(victim, killed).await,
+        // The second crash is part of the lost quorum, which pages for it.
+        [victim] if situation != Situation::Second => pager.paged(victim, killed).await,
         _ => pager.paged_with("alertname", "META_006", killed).await,
     };
     if !took.as_ref().is_ok_and(|took| took.as_secs() < 10) {

@@ -45,6 +45,8 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
             }
         }
         if spec.traffic == Traffic::Sealed {
+            // A follower that learns of the seal before it has applied the last messages refuses them.
+            sleep(Duration::from_secs(2)).await;
             let mut sealed = spec.config.clone();
             sealed["sealed"] = json!(true);
             app.insist(&format!("$JS.API.STREAM.UPDATE.{name}"), &sealed).await?;
