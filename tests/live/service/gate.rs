@@ -92,7 +92,10 @@ async fn a_frozen_watcher_shuts_the_gate_and_the_manuals_script_needs_an_ok() {
 async fn an_empty_origin_a_lasting_consumer_and_a_full_server_block() {
     let cluster = three().await;
     let (url, app) = (cluster.url("s1"), Application(cluster.client("app").await.unwrap()));
-    app.create(&assets(&[(3, 1)]), "memory").await.unwrap();
+    // In memory, a consumer of one replica would block its server too, and that may be the origin's.
+    let mut replicated = assets(&[(3, 1)]);
+    replicated.retain(|(_, replicas)| *replicas == 3);
+    app.create(&replicated, "memory").await.unwrap();
     let create = async |config: Value| {
         let subject = format!("$JS.API.STREAM.CREATE.{}", config["name"].as_str().unwrap());
         app.insist(&subject, &config).await.unwrap()["cluster"]["leader"].as_str().unwrap().to_owned()
