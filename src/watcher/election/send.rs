@@ -109,10 +109,9 @@ impl Election {
         max_payload: usize,
     ) -> Option<Result<Vec<PeerMessage>, TooLarge>> {
         let message = self.message_now(now);
-        let overhead = overhead(&message);
         if self.role != Role::Active {
             let state = self.replication.take_wanted()?;
-            return Some(self.handover(&state, &message, overhead, max_payload));
+            return Some(self.handover(&state, &message, overhead(&message), max_payload));
         }
         let to_all = self.replication.sending_due(self.timing, self.watchers(), now)?;
         if self.members.is_empty() && self.watchers <= 1 {
@@ -121,7 +120,7 @@ impl Election {
             return None;
         }
         let audience = if to_all { Audience::All } else { Audience::Electors };
-        let chunks = self.replication.send(to_all, overhead, max_payload, now);
+        let chunks = self.replication.send(to_all, overhead(&message), max_payload, now);
         Some(chunks.map(|chunks| with_chunks(&message, audience, chunks)))
     }
 
