@@ -159,8 +159,9 @@ fn is_silence_brief(peer: &PeerView, context: &Context<'_>) -> bool {
 
 fn is_in_contact(peer: &PeerView, context: &Context<'_>) -> bool {
     let is_unflagged = peer.row.as_ref().is_some_and(|row| !row.offline && !row.offline_unreadable);
-    // A leader calls a peer current for 10 s after the last contact.
-    let is_recent = peer.leader_heard.is_none_or(|ago| ago <= context.rules.lost_contact_silent);
+    // A leader calls a peer current for 10 s after the last contact, even if that seems older than its term.
+    let last_contact = peer.leader_heard.or_else(|| peer.row.as_ref()?.last_contact());
+    let is_recent = last_contact.is_none_or(|ago| ago <= context.rules.lost_contact_silent);
     peer.leader || (is_unflagged && peer.contact == Contact::Fresh && is_recent)
 }
 
