@@ -191,6 +191,10 @@ impl Pipeline {
     /// Sets whether this watcher is the active one. If it is not, it still follows the servers, but its
     /// alerts stay as they are in the replicated state of the active watcher.
     pub fn set_active(&mut self, active: bool) {
+        if active && self.standby {
+            // The last active watcher may know of a write error that came after our last question.
+            self.health_questions = HealthQuestions::default();
+        }
         self.standby = !active;
     }
 
