@@ -33,11 +33,16 @@ pub(crate) struct Restarts {
     /// The runs that fell silent without an announcement. They have crashed if another run answers, even if the watcher
     /// has restarted by then.
     silent: BTreeMap<PeerId, SilentRun>,
+    /// The runs that were seen to lead, until their servers answer as followers.
+    leaders: BTreeMap<PeerId, Name>,
+    /// When a leader last outlived its term. The leaders that crashed before and after it are not in a row.
+    row_ended: Option<Stamp>,
 }
 
 #[derive(Clone, Debug)]
 struct SilentRun {
     run: Name,
+    /// Whether it led when its silence began.
     led: bool,
     /// When it was last missed. After [`LOOP_WINDOW`], its crash may have been counted and forgotten.
     missed: Stamp,
@@ -70,6 +75,11 @@ fn keep<T>(list: &mut VecDeque<T>, item: T) {
     list.drain(..list.len().saturating_sub(KEPT_MAX));
 }
 
+/// Whether a peer is the last `leader` that was seen, or was replaced as the leader after this time.
+fn has_led_since(group: &GroupView, peer: PeerId, leader: Option<PeerId>, since: Option<Stamp>) -> bool {
+    leader == Some(peer) || group.leader_changes.iter().any(|it| it.from.0 == peer && Some(it.at) > since)
+}
+
 impl Restarts {
     pub(crate) fn recent(&self) -> &VecDeque<Crash> {
         &self.recent
@@ -83,10 +93,11 @@ impl Restarts {
         self.last_loop.is_some()
     }
 
-    /// Returns the servers that make a loop: those that crashed three times, and all leaders that crashed if three
-    /// did.
+    /// Returns the servers that make a loop: those that crashed three times, and the leaders that crashed if three in
+    /// a row did.
     pub(crate) fn looping(&self) -> BTreeSet<PeerId> {
-        let of_leaders = || self.recent.iter().filter(|crash| crash.cost_leader);
+        let of_leaders =
+            || self.recent.iter().filter(|crash| crash.cost_leader && Some(crash.at) >= self.row_ended);
         // Outages that overlap count once, because one power cut can take a leader and its successor.
         let (mut outages, mut back) = (0, None);
         for crash in of_leaders() {
@@ -139,8 +150,11 @@ impl Restarts {
         rules: &Rules,
     ) {
         let (is_ours, now) = (gathered.connected_to == Some(peer.id), gathered.closed);
+        self.track_leader(group, peer, now);
         if peer.answer == Answer::None {
-            self.track_silence(peer, leader == Some(peer.id), now);
+            // Without a quorum the watcher may be cut off, and another server may have led for long.
+            let led = !group.quorum_gone() && has_led_since(group, peer.id, leader, peer.last_heard);
+            self.track_silence(peer, led, now);
             if peer.symptoms.flag_announced {
                 // Without a reply the flag is an old one, and the recalled run may have begun since.
                 let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
@@ -174,12 +188,9 @@ impl Restarts {
                 return;
             }
             (Some(new), earlier) => {
-                let was_replaced =
-                    group.leader_changes.iter().any(|it| it.from.0 == peer.id && it.at > new.last_heard);
-                (
-                    new.after.clone(),
-                    leader == Some(peer.id) || was_replaced || earlier.is_some_and(|(_, led)| led),
-                )
+                let led = || has_led_since(group, peer.id, leader, Some(new.last_heard));
+                let led = silent.map_or_else(led, |silent| silent.led);
+                (new.after.clone(), led || earlier.is_some_and(|(_, led)| led))
             }
             // Any other server may have announced its stop, and come back, while no watcher listened.
             (None, Some((run, led))) if run != peer.server_id && (is_ours || peer.back_since.is_some()) => {
@@ -197,16 +208,31 @@ impl Restarts {
         }
     }
 
+    fn track_leader(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {
+        if peer.answer != Answer::Member || group.authority.is_none() {
+            return;
+        }
+        if peer.leader {
+            self.leaders.retain(|id, _| group.peer(*id).is_some());
+            self.leaders.insert(peer.id, peer.server_id.clone());
+        } else if self.leaders.remove(&peer.id).is_some_and(|run| run == peer.server_id)
+            && self.running_loop(now).is_none()
+        {
+            self.row_ended = Some(now);
+        }
+    }
+
     /// Remembers the run of a peer that does not answer, unless it lives or was stopped.
-    fn track_silence(&mut self, peer: &PeerView, leads: bool, now: Stamp) {
+    fn track_silence(&mut self, peer: &PeerView, led: bool, now: Stamp) {
         let symptoms = &peer.symptoms;
         if peer.has_other_sign_of_life() || symptoms.announced.is_some() || symptoms.flag_announced {
             self.silent.remove(&peer.id);
         } else if symptoms.silence.is_some_and(|silence| silence.duration() >= SILENCE_MIN) {
             // A watcher that has restarted in this silence has never heard the run.
-            let known = self.silent.get(&peer.id).filter(|_| peer.server_id.is_empty());
-            let run = known.map_or(&peer.server_id, |known| &known.run).clone();
-            self.add_silent(peer.id, SilentRun { run, led: leads, missed: now });
+            let known =
+                self.silent.get(&peer.id).filter(|it| peer.server_id.is_empty() || it.run == peer.server_id);
+            let (run, led) = known.map_or((&peer.server_id, led), |known| (&known.run, known.led));
+            self.add_silent(peer.id, SilentRun { run: run.clone(), led, missed: now });
         }
     }
 
@@ -260,6 +286,7 @@ impl Restarts {
         saved.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
         let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
         saved.put("silent_runs", silent.collect::<Vec<_>>());
+        saved.put_time("row_ended_ms", self.row_ended, now);
         saved.put("stopped_runs", self.stopped.clone());
         saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
         self.announced.save(&mut saved, now);
@@ -285,6 +312,8 @@ impl Restarts {
             announced: Stops::restore(saved, at),
             last_loop: saved.get::<Option<_>>("loop").map(last),
             earlier: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            row_ended: saved.time("row_ended_ms", at),
             silent: saved.get::<Vec<_>>("silent_runs").into_iter().take(KEPT_MAX).map(silent).collect(),
         }
     }
@@ -324,6 +353,7 @@ impl Restarts {
     pub(super) fn add(&mut self, other: Self, now: Stamp) {
         other.stopped.iter().for_each(|run| self.explanation(run));
         self.announced.add(other.announced);
+        self.row_ended = self.row_ended.max(other.row_ended);
         self.retract(&other.stopped);
         other.silent.into_iter().for_each(|(peer, silent)| self.add_silent(peer, silent));
         for crash in other.recent {
