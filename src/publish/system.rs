@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::base::name::base62;
+use crate::base::name::{Name, base62};
 use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
 
@@ -27,6 +27,8 @@ use crate::observe::view::ClusterView;
 pub const SYSTEM_MAX: usize = 64;
 /// The length of a generated id.
 const MADE_UP_LETTERS: usize = 16;
+/// A system without a name is known again by the ids of this many runs, if one of them outlives all state files.
+const RUNS_TOLD: usize = 3;
 /// How many former ids are remembered ...
 const FORMER_MAX: usize = 4;
 /// ... and for how long they are told. By then every receiver knows, and another system may get such an id.
@@ -60,8 +62,12 @@ impl SystemId {
         // Real servers always send the id of their run. The name is used if that is missing.
         let run = view.smallest_run.as_ref();
         let name = || view.servers.iter().map(|server| &server.name).min();
-        let hash = Sha256::new().chain_update("system\0").chain_update(run.or_else(name)?.as_str());
-        Some(Self(base62(&hash.finalize()).take(MADE_UP_LETTERS).map(char::from).collect()))
+        run.or_else(name).map(Self::of_run)
+    }
+
+    fn of_run(run: &Name) -> Self {
+        let hash = Sha256::new().chain_update("system\0").chain_update(run.as_str());
+        Self(base62(&hash.finalize()).take(MADE_UP_LETTERS).map(char::from).collect())
     }
 
     /// Returns the id as text.
@@ -150,13 +156,17 @@ impl KnownSystem {
     }
 
     /// Returns the other ids of the system: those that it had until recently, and the one that a watcher
-    /// without any saved state would generate now.
+    /// without any saved state would generate now. A system without a name adds those that would be generated
+    /// after some servers have restarted.
     pub fn aliases(&self, view: &ClusterView) -> Vec<String> {
         let is_recent = |until: Stamp| view.epoch.closed.since(until) < FORMER_FOR;
         let former = self.former.iter().filter(|(_, until)| is_recent(**until)).map(|(id, _)| id);
-        let generated = SystemId::of_view(view).filter(|id| self.id.as_ref() != Some(id));
-        let aliases: BTreeSet<&SystemId> = former.chain(&generated).collect();
-        aliases.into_iter().map(ToString::to_string).collect()
+        let mut aliases: BTreeSet<SystemId> = former.cloned().chain(SystemId::of_view(view)).collect();
+        if self.name().is_none() && !view.groups.is_empty() {
+            let runs = view.servers.iter().map(|server| &server.id).filter(|run| !run.is_empty());
+            aliases.extend(BTreeSet::from_iter(runs).into_iter().take(RUNS_TOLD).map(SystemId::of_run));
+        }
+        aliases.iter().filter(|id| self.id.as_ref() != Some(id)).map(ToString::to_string).collect()
     }
 
     /// Returns a different id that was learned although the user gave one. Each is returned once.

@@ -117,10 +117,14 @@ fn heartbeats_tell_the_ids_that_the_system_had_and_might_get() {
     let new = || pipeline(Duration::from_secs(1));
     let mut first = new();
     let id = speaks_of(&mut first, &world(1), 0).expect("an id");
-    assert_eq!(aliases(&mut first, 1, 1), Vec::<String>::new());
+    // The other two are those of the servers whose runs have the next ids.
+    let before = aliases(&mut first, 1, 1);
+    assert!(before.len() == 2 && !before.contains(&id), "{before:?}");
     // All servers have been restarted, so a watcher without saved state would generate another id.
     let next = speaks_of(&mut new(), &world(2), 2).expect("an id");
-    assert_eq!(aliases(&mut first, 2, 2), std::slice::from_ref(&next));
+    let after = aliases(&mut first, 2, 2);
+    assert!(after.len() == 3 && after.contains(&next), "{after:?}");
+    assert!(!after.iter().any(|alias| before.contains(alias)));
     // The watcher is restarted with `--system`.
     let mut named = new().of_system(SystemId::parse("prod").expect("a name"));
     named.adopt(state(&first), at(3));

@@ -227,7 +227,9 @@ impl Replication {
         let known = &self.state;
         self.unmerged.retain(|state| {
             let lost = state.version.as_ref().is_some_and(|version| !known.includes(version));
-            lost && !state.is_empty()
+            // Forwarders that have heard another id of the system miss its heartbeats until it is named as a former one.
+            let has_other_id = state.system.is_some() && state.system != known.system;
+            lost && (!state.is_empty() || has_other_id)
         });
         // Keep the oldest ones: this watcher has already announced that it holds them.
         self.unmerged.truncate(UNMERGED_MAX);
