@@ -217,7 +217,10 @@ fn event_peer(id: PeerId, subject_name: &Name, peer: Option<&PeerView>) -> Event
     EventPeer {
         id: id.as_str().to_owned(),
         name: match peer {
-            Some(peer) => peer.name.as_ref().map(text),
+            // Servers forget the name of an absent peer when they restart.
+            Some(peer) => {
+                peer.name.as_ref().or(Some(subject_name).filter(|it| it.as_str() != id.as_str())).map(text)
+            }
             None => known(subject_name),
         },
         cluster: peer.and_then(|peer| known(&peer.cluster)),
