@@ -4,6 +4,7 @@
 //! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
 //! shows nothing during an outage. No timer is needed: it follows as soon as every critical alert has a page.
 
+use super::evidence::AlertSubject;
 use super::notice::{Notice, quorum_key};
 use super::{Forward, OpenIncident, is_critical, is_folded, is_quiet, is_quorum};
 use crate::base::stamp::Stamp;
@@ -19,7 +20,9 @@ impl Forward {
     pub(super) fn take(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
         let mut lines = self.release_end(&notice.incident, now);
         let stands_for_others = is_quorum(&notice.labels) || is_quiet(&notice.labels);
-        if notice.state == State::Resolved && stands_for_others && self.is_page(&notice.incident) {
+        // Another forwarder may have opened the page.
+        let may_be_open = self.is_page(&notice.incident) || is_critical(&notice.labels);
+        if notice.state == State::Resolved && stands_for_others && may_be_open {
             self.revision += 1;
             self.ending.insert(notice.incident.clone(), notice);
         } else {
@@ -30,7 +33,11 @@ impl Forward {
 
     /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
-        let due = self.ending.values().filter(|end| !self.is_still_needed(end, heartbeat));
+        let due = self.ending.values().filter(|end| {
+            // A heartbeat of a side without a quorum may not know who else is out.
+            self.evidence.allows_end(&AlertSubject::of(&end.labels), now)
+                && !self.is_still_needed(end, heartbeat)
+        });
         let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
         due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
     }

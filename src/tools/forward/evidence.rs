@@ -35,19 +35,25 @@ impl AlertSubject {
             ["system", "group", "alertname", "peer"].map(|name| labels.get(name).cloned());
         Self { system, group, check, peer }
     }
+
+    fn in_any_system(&self) -> Self {
+        Self { system: None, ..self.clone() }
+    }
 }
 
 /// The last heartbeat of each system that has arrived in time. Nothing speaks against the ends of any other system.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EndEvidence(BTreeMap<Option<String>, LastHeartbeat>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct LastHeartbeat {
-    /// When it arrived, or when a later end arrived in time.
-    heard_at: Stamp,
+    /// When it arrived, or when a later end arrived in time; `None` if that was before our start.
+    heard_at: Option<Stamp>,
     current_for: Duration,
+    /// The other ids of its system. A page keeps the one under which it was opened.
+    aliases: BTreeSet<Option<String>>,
     groups_without_quorum: BTreeSet<String>,
-    /// The subjects that page, or that are suspected and may page on another side already.
+    /// The subjects that page, or that are suspected and may page on another side already. They name no system.
     open: BTreeSet<AlertSubject>,
 }
 
@@ -65,19 +71,29 @@ impl EndEvidence {
             .iter()
             .filter(|it| it.severity == Severity::Critical || it.state == State::Suspected);
         let last = LastHeartbeat {
-            heard_at: now,
+            heard_at: Some(now),
             current_for: Duration::from_millis(heartbeat.interval_ms).saturating_mul(CURRENT_FOR_INTERVALS),
+            aliases: heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some).collect(),
             groups_without_quorum: short.map(|group| group.name.clone()).collect(),
-            open: open.map(|it| AlertSubject::of(&labels_of_incident(it, heartbeat))).collect(),
+            open: open
+                .map(|it| AlertSubject::of(&labels_of_incident(it, heartbeat)).in_any_system())
+                .collect(),
         };
         self.0.insert(heartbeat.system.clone(), last);
     }
 
+    /// Lets the ends of a system that was heard before our start wait for its next heartbeat.
+    pub(super) fn await_heartbeat(&mut self, system: Option<String>) {
+        if self.0.len() < SYSTEMS_MAX {
+            self.0.entry(system).or_default();
+        }
+    }
+
     /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
     pub(super) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
-        if let Some(last) = self.0.get_mut(&subject.system) {
-            last.open.remove(subject);
-            last.heard_at = now;
+        if let Some(last) = self.0.get_mut(&subject.system).filter(|last| last.heard_at.is_some()) {
+            last.open.remove(&subject.in_any_system());
+            last.heard_at = Some(now);
         }
     }
 
@@ -87,9 +103,14 @@ impl EndEvidence {
     }
 
     pub(super) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
-        let (Some(last), Some(group)) = (self.0.get(&subject.system), &subject.group) else { return true };
-        now.since(last.heard_at) <= last.current_for
+        let (Some(last), Some(group)) = (self.last_of(&subject.system), &subject.group) else { return true };
+        last.heard_at.is_some_and(|at| now.since(at) <= last.current_for)
             && !last.groups_without_quorum.contains(group)
-            && !last.open.contains(subject)
+            && !last.open.contains(&subject.in_any_system())
+    }
+
+    fn last_of(&self, system: &Option<String>) -> Option<&LastHeartbeat> {
+        let of_it = self.0.iter().filter(|(id, last)| *id == system || last.aliases.contains(system));
+        of_it.map(|(_, last)| last).max_by_key(|last| last.heard_at.map(|at| at.steady_ns()))
     }
 }

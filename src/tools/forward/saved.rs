@@ -171,6 +171,7 @@ impl Forward {
             None => self.migrate_accepted(&saved.paged, &saved.shown, saved.only_critical.as_ref()),
         }
         self.last_beats = saved.last_beats.into_iter().collect();
+        self.last_beats.keys().for_each(|system| self.evidence.await_heartbeat(system.clone()));
         self.names = saved.names.into_iter().collect();
         // Without a list of systems, the open alerts tell at least some.
         let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));

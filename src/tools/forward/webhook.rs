@@ -72,6 +72,8 @@ struct Lane {
     refused: u32,
     /// When to retry that event.
     parked_until: Option<Stamp>,
+    /// Whether that event was replaced while it was being sent, and so is not tried again.
+    is_replaced: bool,
 }
 
 impl Lane {
@@ -142,7 +144,7 @@ impl WebhookQueue {
         let sent = usize::from(self.is_on_the_way(&delivery.lane));
         if let Some(lane) = self.lanes.get_mut(&delivery.lane) {
             self.bytes -= lane.waiting.drain(sent..).map(|delivery| delivery.body.len()).sum::<usize>();
-            lane.refused = 0;
+            (lane.refused, lane.is_replaced) = (0, sent > 0);
         }
         self.push(delivery, now);
     }
@@ -239,7 +241,7 @@ impl WebhookQueue {
         let lane = self.lanes.get_mut(name)?;
         let first = lane.waiting.pop_front();
         self.bytes -= first.as_ref().map_or(0, |delivery| delivery.body.len());
-        (lane.refused, lane.parked_until) = (0, None);
+        (lane.refused, lane.parked_until, lane.is_replaced) = (0, None, false);
         // All other lanes come first now.
         lane.order = self.number;
         if lane.waiting.is_empty() {
@@ -250,7 +252,10 @@ impl WebhookQueue {
 
     /// Records that the current event was not accepted. It is tried again together with the receiver.
     pub(super) fn not_taken(&mut self) {
-        self.on_the_way = None;
+        let Some(name) = self.on_the_way.take() else { return };
+        if self.lanes.get(&name).is_some_and(|lane| lane.is_replaced) {
+            self.pop(&name);
+        }
     }
 
     /// Records that the current event was refused. Its lane waits, and the others continue.
@@ -260,14 +265,15 @@ impl WebhookQueue {
         lane.refused = lane.refused.saturating_add(1);
         let (again, newer) = (lane.refused > 1, lane.waiting.len() > 1);
         let id = lane.waiting.front()?.id.clone();
-        if again && newer {
+        let replaced = lane.is_replaced || (again && newer);
+        if replaced {
             self.pop(&name);
             self.overtaken += 1;
         } else {
             let longest = if lane.is_critical() { RETRY_MAX } else { parked() };
             lane.parked_until = Some(now.plus(if newer { AGAIN } else { longest }));
         }
-        Some(RefusalEffect { id, again, replaced: again && newer })
+        Some(RefusalEffect { id, again, replaced })
     }
 
     /// When the next event is due.

@@ -293,3 +293,48 @@ fn an_end_with_a_new_beginning_behind_it_closes_no_page() {
         assert_eq!(stage.over, over);
     }
 }
+
+#[test]
+fn an_end_that_failed_is_not_tried_again_once_its_page_has_begun_again() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.forward.set_audience(0, ReceiverAudience::Pager);
+    stage.publish(&event("a", 1, State::Firing));
+    stage.event("a", 2, State::Resolved);
+    assert!(stage.forward.next(at(0)).is_some());
+    stage.event("a", 3, State::Firing);
+    stage.forward.done(0, &down(), at(0));
+    stage.now = 5;
+    stage.post(|_| OK);
+    assert_eq!(stage.keys(), ["a.1", "a.3"]);
+}
+
+#[test]
+fn the_end_of_a_lost_quorum_waits_for_its_parts_although_another_forwarder_has_opened_it() {
+    let (mut stage, folded) = (with_audiences(), event("a", 1, State::Firing));
+    stage.folded("a", 1, State::Firing);
+    stage.publish(&quorum("q", 2, State::Resolved));
+    stage.beat("alerting", &[&folded], &["a"]);
+    assert_eq!(stage.keys_at(0), ["a.1"]);
+    stage.publish(&event("a", 2, State::Resolved));
+    stage.beat("ok", &[], &[]);
+    assert_eq!(stage.keys_at(0), ["a.1", "a.2", "q.2"]);
+}
+
+#[test]
+fn after_a_restart_an_end_waits_for_a_heartbeat_which_may_have_another_id_of_the_system() {
+    for (answering, is_ended) in [(1, false), (2, true)] {
+        let (mut stage, open) = (Stage::new(&[ReceiverKind::Webhook]), event("a", 1, State::Firing));
+        stage.beat("ok", &[], &[]);
+        stage.publish(&open);
+        stage.event("a", 2, State::Resolved);
+        stage.restart(&[ReceiverKind::Webhook], 1);
+        stage.post(|_| OK);
+        assert_eq!(stage.keys(), ["a.1"]);
+        let mut beat = Heartbeat { groups: vec![open.group], ..heartbeat(stage.now, "unknown", &[]) };
+        (beat.system, beat.system_aliases) = (Some("prod".to_owned()), vec!["sys".to_owned()]);
+        (beat.groups[0].answering, beat.groups[0].quorum) = (Some(answering), Some(2));
+        stage.forward.heartbeat(&beat, at(stage.now));
+        stage.post(|_| OK);
+        assert_eq!(stage.keys().contains(&"a.2".to_owned()), is_ended);
+    }
+}
