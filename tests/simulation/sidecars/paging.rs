@@ -25,8 +25,10 @@ const OUTAGES_IN_A_STORY: usize = 4;
 /// At most this many broken promises are reported with their events and posts.
 const REPORTED_MAX: usize = 3;
 /// The seeds that have ever broken a promise.
-const FAILED_ONCE: &[u64] =
-    &[6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 272, 289, 311, 347];
+const FAILED_ONCE: &[u64] = &[
+    6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
+    579, 633, 749, 949, 950, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281,
+];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
 fn play(seed: u64, counts: &mut Counts) -> Result<(), String> {

@@ -126,6 +126,7 @@ impl Site {
             self.judge.forwarder_is_refused(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
         } else {
+            self.judge.receiver_takes(receiver, began - TICK);
             let changes = self.receivers.take(request, self.story.now);
             changes
                 .into_iter()

@@ -3,7 +3,9 @@
 //! 1. While a server is out or the quorum is lost, a page about that is open at every receiver that a running
 //!    forwarder reaches. It may take 15 s from the time at which that forwarder both reaches the receiver and could
 //!    know: a watcher that it hears has called the fault critical, or it has heard no watcher for 10 s. The page
-//!    about a lost quorum and that about missing heartbeats count for every server.
+//!    about a lost quorum and that about missing heartbeats count for every server. A page that has named the fault
+//!    must not end, unless its end was on the way before any forwarder could know of the fault. Nobody can call a
+//!    post back, so the next page is then due within the same 15 s, and this is counted.
 //! 2. No page is open 60 s after all is well.
 //! 3. Each fault pages once, and a cut once more from its other side. This is only counted.
 
@@ -12,6 +14,7 @@ use std::fmt;
 
 use metawatch::alert::State;
 use metawatch::check::Severity;
+use metawatch::name::PeerId;
 
 use super::network::Message;
 use super::receivers::{Page, QUIET, Receiver, Receivers};
@@ -34,7 +37,8 @@ enum Subject {
 impl Subject {
     fn is_named_by(&self, check: &str, peer: &str) -> bool {
         match self {
-            Self::Server(name) => name == peer,
+            // After a restart, neither the servers nor a watcher without its state know the name of an absent peer.
+            Self::Server(name) => name == peer || PeerId::of_server(name).as_str() == peer,
             Self::Quorum => check == code::META_006,
         }
     }
@@ -63,6 +67,10 @@ pub(super) struct Judge {
     reaches: BTreeMap<(usize, Receiver), i64>,
     /// How many pages the faults so far justify at each receiver.
     pub(super) justified: usize,
+    /// When the posts were sent that the receivers have taken in this step.
+    taken: Vec<(Receiver, i64)>,
+    /// Whether an end that was sent before a fault was known has closed its page.
+    pub(super) has_crossed_end: bool,
 }
 
 impl Judge {
@@ -77,7 +85,7 @@ impl Judge {
         for (subject, trouble) in &mut self.troubles {
             let is_told = match message {
                 Message::Event(event, _) => {
-                    let peer = event.peer.as_ref().and_then(|peer| peer.name.as_deref()).unwrap_or_default();
+                    let peer = event.peer.as_ref().map_or("", |peer| &peer.id);
                     pages(event.state, event.severity) && subject.is_named_by(&event.check, peer)
                 }
                 Message::Heartbeat(heartbeat, _) => {
@@ -96,6 +104,10 @@ impl Judge {
     /// A receiver that refuses a post is away for that moment.
     pub(super) fn forwarder_is_refused(&mut self, host: usize, receiver: Receiver) {
         self.reaches.remove(&(host, receiver));
+    }
+
+    pub(super) fn receiver_takes(&mut self, receiver: Receiver, sent_at: i64) {
+        self.taken.push((receiver, sent_at));
     }
 
     /// Takes in which receivers a forwarder reaches; `None` if it does not run.
@@ -136,6 +148,7 @@ impl Judge {
 
     /// Judges the first promise.
     pub(super) fn pages_are_open(&mut self, receivers: &Receivers, now: i64) -> Result<(), String> {
+        let taken = std::mem::take(&mut self.taken);
         for (subject, trouble) in &mut self.troubles {
             for receiver in Receiver::ALL {
                 let open =
@@ -151,6 +164,10 @@ impl Judge {
                 }
                 if open().any(|page| subject.is_covered_by(page)) {
                     continue;
+                }
+                let was_unknown = |sent_at: &i64| trouble.known.values().all(|known| sent_at < known);
+                if taken.iter().any(|(at, sent_at)| *at == receiver && was_unknown(sent_at)) {
+                    self.has_crossed_end |= trouble.paged.remove(&receiver);
                 }
                 if trouble.paged.contains(&receiver) {
                     return Err(format!(
@@ -177,6 +194,8 @@ pub(super) struct Counts {
     /// The outages after which the webhook kept a page whose key only a lost state file had.
     pub(super) with_an_orphan: u64,
     pub(super) with_a_surplus_page: u64,
+    /// The outages in which an earlier end arrived after the fault had begun, so that the page was opened again.
+    pub(super) with_a_crossed_end: u64,
 }
 
 impl fmt::Display for Counts {
@@ -188,13 +207,14 @@ impl fmt::Display for Counts {
             with_an_endless_page,
             with_an_orphan,
             with_a_surplus_page,
+            with_a_crossed_end,
         } = self;
         let share = 100.0 * *with_a_surplus_page as f64 / (*outages).max(1) as f64;
         write!(
             f,
             "{outages} outages, {with_a_page} paged. Promise 1 broken: {with_a_lost_page}. Promise 2 broken: \
              {with_an_endless_page}. Left open at the webhook by a lost host: {with_an_orphan}. With a surplus page: \
-             {with_a_surplus_page} ({share:.1} %)."
+             {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_crossed_end}."
         )
     }
 }

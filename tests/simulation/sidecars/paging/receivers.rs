@@ -153,7 +153,8 @@ impl Receivers {
             return None;
         }
         let check = if is_quiet { &Value::from(QUIET) } else { &body["check"] };
-        let peer = body["peer"].get("name").unwrap_or(&body["name"]);
+        let names = [&body["peer"]["name"], &body["peer"]["id"], &body["name"]];
+        let peer = names.into_iter().find(|name| name.is_string()).unwrap_or(&Value::Null);
         self.fire(request, &key, Page::new(check, peer, &body["summary"]))
     }
 

@@ -138,6 +138,7 @@ impl Site {
         let most = self.receivers.opened.values().copied().max().unwrap_or(0);
         counts.with_a_page += u64::from(most > 0);
         counts.with_a_surplus_page += u64::from(most > self.judge.justified);
+        counts.with_a_crossed_end += u64::from(std::mem::take(&mut self.judge.has_crossed_end));
         Ok(())
     }
 

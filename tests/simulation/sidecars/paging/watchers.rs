@@ -4,6 +4,7 @@ use metawatch::daemon::{AlertLink, DeliveryReport, EpochEnd, LinkNews, Wake};
 use metawatch::diagnosis::{self, Question};
 use metawatch::election::PeerMessage;
 use metawatch::epoch::{Ended, Epoch, EpochInput, LastReplies, Plan};
+use metawatch::event::Heartbeat;
 use metawatch::pipeline::FollowUp;
 use metawatch::stamp::Stamp;
 
@@ -12,6 +13,7 @@ use super::faults::Fault;
 use super::network::{Connection, HostView, LinkChange, Message};
 use super::site::Site;
 use crate::observe::inventory::InventoryRefresh;
+use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
 use crate::watcher::daemon::Input;
 
@@ -31,6 +33,8 @@ pub(super) struct Watcher {
     last_replies: LastReplies,
     /// What it has sent into a connection that stalls.
     unsent: Vec<Pending>,
+    /// What its last heartbeat listed.
+    listing: String,
 }
 
 struct OpenEpoch {
@@ -173,6 +177,7 @@ impl Site {
                 self.story.wake(host, Wake::SentToPeers(via.is_some()));
             } else if let Pending::Heartbeat(heartbeat) = pending {
                 let details = self.story.nodes[host].daemon.list_details().clone();
+                self.note_listing(host, &heartbeat, &details);
                 messages.push(Message::Heartbeat(heartbeat, details));
             } else {
                 self.story.run_task(host, pending);
@@ -194,6 +199,20 @@ impl Site {
             if let Some(via) = via {
                 messages.into_iter().for_each(|message| self.publish(host, via, message));
             }
+        }
+    }
+
+    /// Logs what a heartbeat lists, if that differs from the last one of its watcher.
+    fn note_listing(&mut self, host: usize, heartbeat: &Heartbeat, details: &ListDetails) {
+        let mut listing = format!("{:?}", heartbeat.groups.first().and_then(|group| group.answering));
+        for it in &heartbeat.active {
+            let is_part = details.0.get(&it.incident).is_some_and(|entry| entry.quorum_incident.is_some());
+            let (state, part) = (it.state.as_str(), if is_part { " (part)" } else { "" });
+            listing += &format!(", {} {} {:.4}.{} {state}{part}", it.check, it.name, it.incident, it.seq);
+        }
+        if self.watchers[host].listing != listing {
+            self.note(format!("heartbeat of watcher {}: answering {listing}", host + 1));
+            self.watchers[host].listing = listing;
         }
     }
 
