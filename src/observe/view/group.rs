@@ -371,6 +371,10 @@ impl MergeContext<'_> {
             ids.iter().copied().filter(|id| counts(id) && lives(*id)).take(2).collect();
         let may_be_cut_off =
             view.quorum_gone() && !self.reaches_quorum(group, &ids) && !self.lost_one_by_one(group);
+        let is_recent =
+            |row: &&Row| row.last_contact().is_none_or(|ago| ago <= self.rules.lost_contact_silent);
+        let followers = ids.iter().filter_map(|id| heard(*id).0).filter(is_recent).count() as u64;
+        let leader_hears_majority = view.quorum.min(view.size).is_none_or(|needed| followers + 1 >= needed);
         let mut peers = Vec::with_capacity(ids.len());
         let mut servers = self.history.servers_in(&group.domain);
         for id in ids {
@@ -389,6 +393,7 @@ impl MergeContext<'_> {
                 moved: self.moved.contains(&id),
                 others_answer: others_answer.iter().any(|peer| *peer != id),
                 may_be_cut_off,
+                leader_hears_majority,
             };
             let evidence =
                 PeerEvidence { seen, reply_index: self.reply_index, history: self.history, server };

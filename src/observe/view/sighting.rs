@@ -29,6 +29,8 @@ pub(crate) struct Sighting<'a> {
     pub(super) others_answer: bool,
     /// Whether too few members answer to tell that our side is not the one that is cut off.
     pub(super) may_be_cut_off: bool,
+    /// Whether the leader's list shows a recent contact to enough peers. If not, the list may be outdated.
+    pub(super) leader_hears_majority: bool,
 }
 
 impl Sighting<'_> {

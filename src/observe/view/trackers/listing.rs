@@ -29,7 +29,8 @@ impl PeerListTracker {
         let leader = seen.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
         let lacks_it =
             leader.is_some_and(|id| id != seen.id) && seen.row.is_none() && !seen.is_removed_in_vain();
-        let absent = seen.moved || (lacks_it && may_be_gone && seen.gathered.proves_absence());
+        let is_proven = seen.gathered.proves_absence() && seen.leader_hears_majority;
+        let absent = seen.moved || (lacks_it && may_be_gone && is_proven);
         self.absent_epochs = if absent { self.absent_epochs.saturating_add(1) } else { 0 };
         if leader.is_some() {
             let follows = seen.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
