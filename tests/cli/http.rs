@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "how long a client is borne is real time")]
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use metawatch::shell::failure::FailureKind;
@@ -288,6 +289,9 @@ async fn a_client_that_never_ends_its_request_is_dropped() {
 
 #[tokio::test]
 async fn a_thousand_connections_have_a_limit_and_the_next_ones_are_served_again() {
+    if has_passed_in_another_process("a_thousand_connections") {
+        return;
+    }
     let server = serve(&[]);
     server.publish(Some(looking(2).status()), None);
     let before = resident();
@@ -338,6 +342,19 @@ async fn many_that_never_end_their_request_keep_no_probe_out() {
             has(&probe.expect("an answer, as a kubelet waits for it"), 200, &["ok"]);
         }
     }
+}
+
+/// Runs a test in a process of its own, whose memory no other test shares. Returns `false` in that process.
+fn has_passed_in_another_process(test: &str) -> bool {
+    const IS_ALONE: &str = "METAWATCH_TEST_IS_ALONE";
+    if std::env::var_os(IS_ALONE).is_some() {
+        return false;
+    }
+    let mut alone = Command::new(std::env::current_exe().unwrap());
+    let output = alone.args([test, "--color=never"]).env(IS_ALONE, "1").output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains("test result: ok. 1 passed"), "{said}");
+    true
 }
 
 /// Returns the memory of this process in kB, including the clients.
