@@ -56,10 +56,11 @@ impl Servers {
         count * 2 > self.stored.len()
     }
 
-    /// Whether a server takes no part in Raft, or is cut off from the majority of the hosts.
+    /// Whether a server takes no part in Raft, or is cut off from the leader and from the majority of the hosts.
     pub(super) fn is_out(&self, who: usize) -> bool {
         let linked = self.all().filter(|other| self.system.is_open(who, *other));
-        !self.system.takes_part(who) || !self.is_majority(linked.count())
+        let has_leader = self.system.leader().is_some_and(|leader| self.system.is_open(who, leader));
+        !self.system.takes_part(who) || !(has_leader || self.is_majority(linked.count()))
     }
 
     /// Whether no server could win an election.
