@@ -271,7 +271,9 @@ fn judge(
         Expected::Nothing => false,
     };
     let (needed_at, allowed) = match expected {
-        Expected::Offline(_) | Expected::QuorumLost => (&PAGERS[..], PAGES_MAX),
+        Expected::Offline(_) => (&PAGERS[..], PAGES_MAX),
+        // An outage pages once from each side, and in a full split each host is one.
+        Expected::QuorumLost => (&PAGERS[..], site.size()),
         // Of these receivers, only the webhook gets warnings.
         Expected::RouteMissing => (&["webhook"][..], 0),
         Expected::EitherOf(_) => (&[][..], PAGES_MAX),
