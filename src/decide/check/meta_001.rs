@@ -22,6 +22,8 @@ use crate::base::code;
 use crate::observe::view::GroupView;
 use examine::ExaminedPeer;
 
+pub(super) use examine::write_error;
+
 pub(super) const CHECK: Check = Check {
     code: code::META_001,
     title: "NATS Offline Replica",

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::meta_001::write_error;
 use super::returning::is_behind_a_catch_up;
 use super::unreachable::may_work_elsewhere;
 use super::{
@@ -100,7 +101,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             .unagreed_removal
             .as_ref()
             .and_then(|_| too_few_online(group))
-            .or(Some(too_few_answer(group)));
+            .or(Some(too_few_answer(group, context)));
     }
     cause = cause.map(|cause| as_seen_from_our_server(cause, group, context));
     if verdict == Verdict::Fault {
@@ -128,7 +129,7 @@ fn disconnected_since(group: &GroupView, context: &Context<'_>) -> Option<Stamp>
 fn without_routes(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
     let lost = group.peers.iter().filter(|peer| context.history.is_unreachable(group, peer));
     let lost = join_some(lost.map(PeerView::label).collect::<BTreeSet<_>>());
-    let (probable_cause, mut because) = too_few_answer(group);
+    let (probable_cause, mut because) = too_few_answer(group, context);
     because.insert(0, format!("the connections to {lost} have closed"));
     (probable_cause, because)
 }
@@ -141,12 +142,16 @@ fn answering(group: &GroupView) -> String {
 /// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
 /// later than theirs, or each of them would page by itself.
 fn outnumbered_since(group: &GroupView, findings: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
+    let broken = unable_to_write(group, context);
+    let is_short = |quorum: u64| group.quorum_gone() || group.answering < quorum + broken.len() as u64;
     let (size, quorum) =
-        group.size.zip(group.quorum).filter(|_| group.answering > 0 && group.quorum_gone())?;
+        group.size.zip(group.quorum).filter(|(_, quorum)| group.answering > 0 && is_short(*quorum))?;
     let faults = findings.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
     let faulty: BTreeSet<_> = faults.filter_map(|fault| fault.peer).collect();
-    let is_offline =
-        |peer: &&PeerView| peer.member && peer.answer != Answer::Member && faulty.contains(&peer.id);
+    let is_offline = |peer: &&PeerView| {
+        let has_no_vote = peer.answer != Answer::Member || broken.iter().any(|it| it.id == peer.id);
+        peer.member && has_no_vote && faulty.contains(&peer.id)
+    };
     let mut lost: Vec<&PeerView> = group.peers.iter().filter(is_offline).collect();
     // The leader does not lose all peers behind one cut in the same epoch.
     let together = group.silenced_together();
@@ -159,12 +164,19 @@ fn outnumbered_since(group: &GroupView, findings: &[CheckResult], context: &Cont
     (size < quorum + lost.len() as u64).then(|| since.unwrap_or(context.opened))
 }
 
-fn too_few_answer(group: &GroupView) -> ExplainedCause {
+/// Returns the members that answer, but whose Raft node has stopped on a write error.
+fn unable_to_write<'a>(group: &'a GroupView, context: &Context<'_>) -> Vec<&'a PeerView> {
+    let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member);
+    answering.filter(|peer| write_error(group, peer, context).is_some()).collect()
+}
+
+fn too_few_answer(group: &GroupView, context: &Context<'_>) -> ExplainedCause {
+    let broken = unable_to_write(group, context).into_iter().map(PeerView::label);
+    let broken = join_some(broken.collect::<BTreeSet<_>>());
+    let broken = (!broken.is_empty()).then(|| format!("{broken} cannot write the meta log"));
     let quorum = group.quorum.map(|quorum| format!("the quorum is {quorum}"));
-    (
-        CauseKind::TooFewMembers.into(),
-        [answering(group)].into_iter().chain(switched_off(group)).chain(quorum).collect(),
-    )
+    let because = [Some(answering(group)), switched_off(group), broken, quorum];
+    (CauseKind::TooFewMembers.into(), because.into_iter().flatten().collect())
 }
 
 /// Servers that are cut off from a majority cannot tell whether it has a leader.

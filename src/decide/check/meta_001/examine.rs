@@ -185,7 +185,11 @@ fn is_in_crash_loop(group: &GroupView, peer: &PeerView, context: &Context<'_>) -
 }
 
 /// Returns the error with which the peer says that it cannot write its meta log. The text may be empty.
-pub(super) fn write_error<'a>(group: &GroupView, peer: &PeerView, context: &Context<'a>) -> Option<&'a str> {
+pub(in crate::decide::check) fn write_error<'a>(
+    group: &GroupView,
+    peer: &PeerView,
+    context: &Context<'a>,
+) -> Option<&'a str> {
     let answers = peer.answer != Answer::None || peer.symptoms.answers_statsz;
     context.history.meta_health(group, peer.id).filter(|_| answers && peer.member)?.write_error()
 }
