@@ -345,11 +345,11 @@ impl Incidents {
         let promised = promised.unwrap_or(Duration::from_millis(heartbeat.interval_ms));
         let system =
             self.systems.entry(heartbeat.system.clone()).or_insert_with(|| System::new(now, promised));
-        back |= system.beat(now, Duration::from_millis(heartbeat.interval_ms));
+        back |= system.beat(heartbeat, now);
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX);
         system.ids = heartbeat.system.iter().chain(aliases.clone()).cloned().collect();
         let name = &heartbeat.monitor.name;
-        let rival = system.record_sender(instance, name, now);
+        let rival = system.record_sender(heartbeat, now);
         system.record_delay(instance, &heartbeat.timestamp, now);
         let rival = rival.map(|rival| OtherSender::Watcher { names: [rival, name.clone()] });
         if heartbeat.groups.iter().any(|group| group.leader.is_some()) {

@@ -11,6 +11,7 @@ use super::delay::DeliveryDelay;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::decide::alert::State;
 use crate::publish::event::EventGroup;
+use crate::publish::event::heartbeat::{Heartbeat, Status};
 
 /// The largest number of watchers of one system that are followed.
 const SENDERS_MAX: usize = 32;
@@ -159,7 +160,9 @@ impl System {
     }
 
     /// Records a heartbeat. Returns true if it ends a silence that was reported.
-    pub(super) fn beat(&mut self, now: Duration, promised: Duration) -> bool {
+    pub(super) fn beat(&mut self, heartbeat: &Heartbeat, now: Duration) -> bool {
+        let promised = Duration::from_millis(heartbeat.interval_ms);
+        let is_late = self.delay_of(&heartbeat.monitor.instance).is_late(&heartbeat.timestamp, now);
         if now > self.quiet_at() {
             self.began = now;
         }
@@ -168,8 +171,8 @@ impl System {
         }
         let spacing = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
-        // The length of a silence does not count as spacing.
-        if !back && !self.senders.is_empty() {
+        // The length of a silence does not count as spacing, nor does a time in which we were suspended.
+        if !back && !is_late && !self.senders.is_empty() {
             if self.spacings.len() >= SPACINGS {
                 self.spacings.pop_front();
             }
@@ -178,16 +181,21 @@ impl System {
         back
     }
 
-    /// Records that this watcher is active. Returns, once, the name of another active watcher if neither
-    /// knows of the other.
-    pub(super) fn record_sender(&mut self, instance: &str, name: &str, now: Duration) -> Option<String> {
+    /// Records that the watcher of this heartbeat is active. Returns, once, the name of another active watcher if
+    /// neither knows of the other.
+    pub(super) fn record_sender(&mut self, heartbeat: &Heartbeat, now: Duration) -> Option<String> {
+        let (instance, name) = (heartbeat.monitor.instance.as_str(), &heartbeat.monitor.name);
+        // During an outage, each side of a cut has an active watcher, and we may hear both.
+        let is_well = heartbeat.calm || heartbeat.status == Status::Ok;
         let timeout = self.timeout();
         let before = self.senders.get(instance).map(|sender| sender.last);
         let since = before.filter(|before| now.saturating_sub(*before) <= timeout);
         let between: Vec<(String, String)> = self
             .senders
             .iter()
-            .filter(|(other, sender)| *other != instance && since.is_some_and(|since| sender.last > since))
+            .filter(|(other, sender)| {
+                is_well && *other != instance && since.is_some_and(|since| sender.last > since)
+            })
             .map(|(other, sender)| (other.clone(), sender.name.clone()))
             .collect();
         let delay = self.delay_of(instance);
