@@ -23,6 +23,8 @@ pub(super) struct AcceptedPost {
     has_own_key: bool,
     /// The highest seq since the last end.
     seq: u64,
+    /// The highest seq before the last end, until the incident pages again.
+    earlier_seq: u64,
     /// The watcher that wrote the first post since the last end.
     writer: String,
     /// Whether this process has received every event since then.
@@ -50,7 +52,13 @@ impl AcceptedPosts {
 
     /// Records a post that was accepted, and was not marked as already over.
     pub(super) fn record(&mut self, delivery: &Delivery, now: Stamp) {
-        let before = self.0.remove(&delivery.lane).filter(|before| !before.is_end && !delivery.is_end);
+        let last = self.0.remove(&delivery.lane);
+        let earlier_seq = match &last {
+            Some(last) if delivery.is_end => last.earlier_seq.max(last.seq),
+            Some(last) if delivery.is_warning => last.earlier_seq,
+            Some(_) | None => 0,
+        };
+        let before = last.filter(|before| !before.is_end && !delivery.is_end);
         let first =
             || AcceptedPost { writer: delivery.writer.clone(), is_complete: true, ..Default::default() };
         let before = before.unwrap_or_else(first);
@@ -60,6 +68,7 @@ impl AcceptedPosts {
             at_ns: now.wall_ns(),
             has_own_key: before.has_own_key || delivery.has_own_key,
             seq: before.seq.max(delivery.seq),
+            earlier_seq,
             is_complete: before.is_complete && !delivery.has_gap,
             writer: before.writer,
         };
@@ -84,11 +93,14 @@ impl AcceptedPosts {
         let may_be_outdated = !last.is_complete && last.writer != delivery.writer;
         // A beginning has a key of its own if its id was used before, and so may the id of its end be.
         let may_be_used = last.has_own_key || (1..=last.seq).contains(&delivery.seq) || may_be_outdated;
+        // The watcher that used these ids was lost behind a cut, and another one uses them for a new page.
+        let pages_with_used_id = !delivery.is_warning && (1..=last.earlier_seq).contains(&delivery.seq);
         !delivery.has_own_key
             && match (last.is_end, delivery.is_end) {
                 (false, true) => came_later || may_be_used,
-                (true, false) => came_later,
-                (false, false) | (true, true) => false,
+                (true, false) => came_later || pages_with_used_id,
+                (false, false) => pages_with_used_id,
+                (true, true) => false,
             }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::held::{Arrival, LATE_WAIT};
 use super::labels::Labels;
 use super::message::over_in_words;
-use super::notice::Notice;
+use super::notice::{Notice, QUORUM_INCIDENT};
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
@@ -92,7 +92,10 @@ impl Forward {
         let end =
             event.filter(|event| event.state == State::Resolved && event.severity == Severity::Critical);
         if let Some(end) = end {
-            self.orphans.note_end(Notice::of_event(&end, raw.get(), now));
+            let mut end = Notice::of_event(&end, raw.get(), now);
+            // What was part of a lost quorum may have paged by itself since, if the watchers have lost that.
+            end.labels.remove(QUORUM_INCIDENT);
+            self.orphans.note_end(end);
         }
     }
 

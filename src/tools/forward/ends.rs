@@ -7,11 +7,12 @@
 use super::evidence::AlertSubject;
 use super::notice::{Notice, quorum_key};
 use super::{Forward, OpenIncident, is_critical, is_folded, is_quiet, is_quorum};
+use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
-use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::Status;
+use crate::publish::event::{EventGroup, Heartbeat};
 use crate::watcher::daemon::Line;
 
 impl Forward {
@@ -57,10 +58,28 @@ impl Forward {
                 && !self.followed.get(incident).is_some_and(|open| self.is_covered(open))
         };
         let mut critical = heartbeat.active.iter().filter(|listed| listed.severity == Severity::Critical);
-        // A watcher that has just started sees the servers for some seconds before it has a verdict.
-        let is_undecided = !heartbeat.calm && heartbeat.status != Status::Ok && !heartbeat.groups.is_empty();
         critical.any(|listed| lacks_page(&listed.incident))
-            || (is_quiet(&end.labels) && is_undecided && self.lasting_pages().next().is_none())
+            || (is_quiet(&end.labels) && self.awaits_a_verdict(heartbeat))
+    }
+
+    /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
+    /// server does not stand for others that are silent.
+    fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
+        if heartbeat.calm || heartbeat.status == Status::Ok || heartbeat.groups.is_empty() {
+            return false;
+        }
+        let lacks_alerts = |group: &EventGroup| {
+            let listed = |check: &str, state: State| {
+                let of_group = heartbeat.active.iter().filter(|it| it.group == group.name);
+                of_group.filter(|it| it.check == check && it.state == state).count() as u64
+            };
+            let silent =
+                group.size.zip(group.answering).map(|(size, answering)| size.saturating_sub(answering));
+            listed(code::META_006, State::Firing) == 0
+                && (listed(code::META_001, State::Suspected) > 0
+                    || silent > Some(listed(code::META_001, State::Firing)))
+        };
+        self.lasting_pages().next().is_none() || heartbeat.groups.iter().any(lacks_alerts)
     }
 
     /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.

@@ -27,7 +27,8 @@ const REPORTED_MAX: usize = 3;
 /// The seeds that have ever broken a promise.
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
-    579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281,
+    579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281, 2707, 2805, 2933, 3716,
+    3937, 4041, 4336, 4518, 4637,
 ];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
