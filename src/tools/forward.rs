@@ -300,7 +300,7 @@ impl Forward {
         let mut lines = self.miss_heartbeats(now);
         self.revision += u64::from(self.incidents.expected() != expected);
         lines.extend(self.release_overdue(now));
-        lines.extend(self.release_ends(None, now));
+        lines.extend(self.release_unwatched_ends(now));
         lines.extend(self.give_up(now));
         self.forget_evidence(now);
         self.forget(now);

@@ -4,7 +4,7 @@
 //! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
 //! shows nothing during an outage. No timer is needed: it follows as soon as every critical alert has a page.
 
-use super::evidence::AlertSubject;
+use super::evidence::{AlertSubject, count_listed, has_peer_without_verdict};
 use super::notice::{Notice, quorum_key};
 use super::{Forward, OpenIncident, is_critical, is_folded, is_quiet, is_quorum};
 use crate::base::code;
@@ -36,8 +36,21 @@ impl Forward {
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
         let due = self.ending.values().filter(|end| {
             // A heartbeat of a side without a quorum may not know who else is out.
-            self.evidence.allows_end(&AlertSubject::of(&end.labels), now)
+            let subject = AlertSubject::of(&end.labels);
+            self.evidence.allows_end(&subject, now)
+                && !self.evidence.awaits_a_verdict(&subject)
                 && !self.is_still_needed(end, heartbeat)
+        });
+        let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
+        due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
+    }
+
+    /// Passes on the ends for which no heartbeat will come. The others wait for the next message of a watcher,
+    /// because the quorum may be lost again since the last one.
+    pub(super) fn release_unwatched_ends(&mut self, now: Stamp) -> Vec<Line> {
+        let due = self.ending.values().filter(|end| {
+            !self.evidence.expects_heartbeats(&AlertSubject::of(&end.labels))
+                && !self.is_still_needed(end, None)
         });
         let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
         due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
@@ -69,15 +82,8 @@ impl Forward {
             return false;
         }
         let lacks_alerts = |group: &EventGroup| {
-            let listed = |check: &str, state: State| {
-                let of_group = heartbeat.active.iter().filter(|it| it.group == group.name);
-                of_group.filter(|it| it.check == check && it.state == state).count() as u64
-            };
-            let silent =
-                group.size.zip(group.answering).map(|(size, answering)| size.saturating_sub(answering));
-            listed(code::META_006, State::Firing) == 0
-                && (listed(code::META_001, State::Suspected) > 0
-                    || silent > Some(listed(code::META_001, State::Firing)))
+            count_listed(heartbeat, group, code::META_006, State::Firing) == 0
+                && has_peer_without_verdict(heartbeat, group)
         };
         self.lasting_pages().next().is_none() || heartbeat.groups.iter().any(lacks_alerts)
     }

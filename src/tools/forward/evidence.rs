@@ -10,11 +10,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::labels::{Labels, labels_of_incident};
+use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
-use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::SYSTEMS_MAX;
+use crate::publish::event::{EventGroup, Heartbeat};
 
 /// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
 const CURRENT_FOR_INTERVALS: u32 = 2;
@@ -53,6 +54,7 @@ struct LastHeartbeat {
     /// The other ids of its system. A page keeps the one under which it was opened.
     aliases: BTreeSet<Option<String>>,
     groups_without_quorum: BTreeSet<String>,
+    groups_awaiting_a_verdict: BTreeSet<String>,
     /// The subjects that page, or that are suspected and may page on another side already. They name no system.
     open: BTreeSet<AlertSubject>,
 }
@@ -66,6 +68,7 @@ impl EndEvidence {
         let short = heartbeat.groups.iter().filter(|group| {
             !heartbeat.calm && group.answering.zip(group.quorum).is_some_and(|(has, needs)| has < needs)
         });
+        let undecided = heartbeat.groups.iter().filter(|group| has_peer_without_verdict(heartbeat, group));
         let open = heartbeat
             .active
             .iter()
@@ -75,6 +78,7 @@ impl EndEvidence {
             current_for: Duration::from_millis(heartbeat.interval_ms).saturating_mul(CURRENT_FOR_INTERVALS),
             aliases: heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some).collect(),
             groups_without_quorum: short.map(|group| group.name.clone()).collect(),
+            groups_awaiting_a_verdict: undecided.map(|group| group.name.clone()).collect(),
             open: open
                 .map(|it| AlertSubject::of(&labels_of_incident(it, heartbeat)).in_any_system())
                 .collect(),
@@ -109,8 +113,30 @@ impl EndEvidence {
             && !last.open.contains(&subject.in_any_system())
     }
 
+    /// Whether a peer of the subject's group may be about to page.
+    pub(super) fn awaits_a_verdict(&self, subject: &AlertSubject) -> bool {
+        let last = self.last_of(&subject.system).zip(subject.group.as_ref());
+        last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
+    }
+
+    pub(super) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
+        self.last_of(&subject.system).is_some()
+    }
+
     fn last_of(&self, system: &Option<String>) -> Option<&LastHeartbeat> {
         let of_it = self.0.iter().filter(|(id, last)| *id == system || last.aliases.contains(system));
         of_it.map(|(_, last)| last).max_by_key(|last| last.heard_at.map(|at| at.steady_ns()))
     }
+}
+
+/// Whether a peer is suspected, or is silent and has no alert yet.
+pub(super) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
+    let offline = |state: State| count_listed(heartbeat, group, code::META_001, state);
+    let silent = group.size.zip(group.answering).map(|(size, answering)| size.saturating_sub(answering));
+    !heartbeat.calm && (offline(State::Suspected) > 0 || silent > Some(offline(State::Firing)))
+}
+
+pub(super) fn count_listed(heartbeat: &Heartbeat, group: &EventGroup, check: &str, state: State) -> u64 {
+    let of_group = heartbeat.active.iter().filter(|it| it.group == group.name);
+    of_group.filter(|it| it.check == check && it.state == state).count() as u64
 }
