@@ -205,6 +205,22 @@ fn is_calm(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> bool
 }
 
 impl Heartbeat {
+    /// Whether every peer answers and follows a leader, so that no side of a cut is left that could lack a quorum.
+    /// Other critical alerts may be open, such as a crash loop.
+    pub(crate) fn shows_every_peer_online(&self) -> bool {
+        let is_whole = |group: &EventGroup| {
+            group.leader.is_some()
+                && group.size.is_some()
+                && [group.online, group.answering] == [group.size; 2]
+        };
+        let is_about_peers = |it: &ActiveIncident| it.check == code::META_001 || it.check == code::META_006;
+        let are_lists_complete = self.groups.len() < LIST_MAX && self.active.len() as u64 == self.incidents;
+        are_lists_complete
+            && !self.groups.is_empty()
+            && self.groups.iter().all(is_whole)
+            && !self.active.iter().any(is_about_peers)
+    }
+
     /// Creates the heartbeat of an epoch. The daemon adds what it knows about deliveries and other watchers.
     pub fn new(
         view: &ClusterView,

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{ActiveIncident, Heartbeat, Status};
 use super::{AlertEvent, EventEpoch, LIST_MAX, SEQ_MAX};
+use crate::base::code;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
 pub(crate) use senders::SavedSystem;
@@ -329,8 +330,9 @@ impl Incidents {
     /// report, but no event did. One heartbeat is not enough, because the event may still be on its way.
     ///
     /// An incident that is not listed is over only if the status is `ok`, if it is critical and the heartbeat
-    /// is `calm`, if the list is complete, or if it became part of another incident that has ended. One that
-    /// stays listed for seconds after an event has ended it is open again, whatever the seq of that event.
+    /// is `calm`, if the list is complete, or if it became part of another incident that has ended. A lost quorum
+    /// is also over if every peer is online. An incident that stays listed for seconds after an event has ended
+    /// it is open again, whatever the seq of that event.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) -> Learned {
         let instance = &heartbeat.monitor.instance;
         let left = self.move_here(instance, &heartbeat.system);
@@ -536,14 +538,18 @@ impl Incidents {
         let mut reported: Vec<_> = heartbeat.active.iter().take(KNOWN_MAX).filter(is_news).cloned().collect();
         if let Some(system) = self.systems.get(&heartbeat.system) {
             let is_ok = heartbeat.status == Status::Ok;
-            let is_calm =
-                |known: &KnownIncident| heartbeat.calm && known.incident.severity == Severity::Critical;
+            let is_disproved = |known: &KnownIncident| {
+                let ActiveIncident { check, group, severity, .. } = &known.incident;
+                let has_quorum = heartbeat.shows_every_peer_online()
+                    && heartbeat.groups.iter().any(|it| it.name == *group);
+                (heartbeat.calm && *severity == Severity::Critical) || (check == code::META_006 && has_quorum)
+            };
             let is_missing = |known: &KnownIncident| {
                 lists_nothing_about(heartbeat, &known.incident) && system.would_list(instance, &known.by, now)
             };
             let may_end = |known: &&KnownIncident| {
                 known.incident.state != State::Resolved
-                    && (is_ok || is_calm(known) || known.ended_as_part || is_missing(known))
+                    && (is_ok || is_disproved(known) || known.ended_as_part || is_missing(known))
                     && !heartbeat.active.iter().any(|one| one.incident == known.incident.incident)
                     && known.system == heartbeat.system
                     && (known.by == *instance || system.follows(instance, &known.by, known.at, now))

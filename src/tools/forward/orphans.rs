@@ -41,13 +41,16 @@ impl Orphans {
 }
 
 impl Forward {
-    /// Posts the ends if this heartbeat, which has arrived in time, shows that its system is well.
+    /// Posts the ends if this heartbeat, which has arrived in time, shows that its system is well, or
+    /// at least that all its peers are online.
     pub(super) fn end_orphans(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
         let ids: BTreeSet<Option<String>> = aliases.chain([heartbeat.system.clone()]).collect();
         // An event can overtake a heartbeat that was written before it.
-        if !heartbeat.calm || self.followed.values().any(|open| open.is_page() && ids.contains(&open.system))
-        {
+        let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
+        let mut pages = self.followed.iter().filter(|(_, open)| open.is_page() && ids.contains(&open.system));
+        let is_overtaken = pages.any(|(incident, _)| heartbeat.calm || !is_listed(incident));
+        if is_overtaken || !(heartbeat.calm || heartbeat.shows_every_peer_online()) {
             return;
         }
         let Orphans { had_outage, was_well, ends } = &mut self.orphans;
