@@ -28,7 +28,7 @@ const REPORTED_MAX: usize = 3;
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
     579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281, 2707, 2805, 2933, 3716,
-    3937, 4041, 4336, 4518, 4637,
+    3937, 4041, 4336, 4518, 4637, 5752, 6542, 6885,
 ];
 
 /// Plays the outages of one seed. The first broken promise ends the story, and is returned with its report.
@@ -60,4 +60,20 @@ fn random_overlapping_faults_lose_no_page_and_leave_none_open() {
 #[ignore = "slow: tests/run runs it"]
 fn seeds_that_once_broke_a_promise_keep_them_all() {
     keep_the_promises(FAILED_ONCE.iter().copied());
+}
+
+/// `docs/forwarding.md` lists both as exceptions. No watcher or forwarder has the evidence that would prevent them.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn seeds_that_meet_a_stated_exception_break_only_that_promise() {
+    let exceptions = [
+        // All three hosts lose their state files, and with them the key of a page.
+        (7095, "promise 2: still open: metawatch."),
+        // The Raft node of a 2.10 server stops without a word, and then the leader's stops too.
+        (7362, r#"promise 1: no page about Server("s1") is open"#),
+    ];
+    for (seed, broken) in exceptions {
+        let report = play(seed, &mut Counts::default()).unwrap_err();
+        assert!(report.lines().next().unwrap().contains(broken), "{report}");
+    }
 }
