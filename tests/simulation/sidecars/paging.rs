@@ -62,7 +62,7 @@ fn seeds_that_once_broke_a_promise_keep_them_all() {
     keep_the_promises(FAILED_ONCE.iter().copied());
 }
 
-/// `docs/forwarding.md` lists both as exceptions. No watcher or forwarder has the evidence that would prevent them.
+/// `docs/forwarding.md` lists these as exceptions. No watcher or forwarder has the evidence that would prevent them.
 #[test]
 #[ignore = "slow: tests/run runs it"]
 fn seeds_that_meet_a_stated_exception_break_only_that_promise() {
@@ -71,6 +71,8 @@ fn seeds_that_meet_a_stated_exception_break_only_that_promise() {
         (7095, "promise 2: still open: metawatch."),
         // The Raft node of a 2.10 server stops without a word, and then the leader's stops too.
         (7362, r#"promise 1: no page about Server("s1") is open"#),
+        // Between the crashes of two leaders, a third is cut off, and crashes before anybody hears it again.
+        (9996, "are in a crash loop"),
     ];
     for (seed, broken) in exceptions {
         let report = play(seed, &mut Counts::default()).unwrap_err();
