@@ -41,6 +41,8 @@ fn a_server_that_returns_and_is_cut_off_again_keeps_its_page() {
 #[test]
 fn the_catch_up_of_a_server_that_is_cut_off_again_ends_no_page() {
     keeps_the_promises(5, 3, cut_off(2, 0, 20_000).chain(cut_off(2, 26_000, 54_000)));
+    // After a longer outage, the catch-up is still open when the second cut has paged.
+    keeps_the_promises(3, 3, cut_off(0, 0, 40_000).chain(cut_off(0, 48_000, 90_000)));
 }
 
 #[test]
