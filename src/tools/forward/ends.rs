@@ -35,10 +35,10 @@ impl Forward {
     /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
         let due = self.ending.values().filter(|end| {
-            // A heartbeat of a side without a quorum may not know who else is out.
             let subject = AlertSubject::of(&end.labels);
+            // A heartbeat of a side without a quorum may not know who else is out.
             self.evidence.allows_end(&subject, now)
-                && !self.evidence.awaits_a_verdict(&subject)
+                && !self.evidence.expects_a_peer_alert(&subject)
                 && !self.is_still_needed(end, heartbeat)
         });
         let due: Vec<String> = due.map(|end| end.incident.clone()).collect();

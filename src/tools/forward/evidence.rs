@@ -114,7 +114,7 @@ impl EndEvidence {
     }
 
     /// Whether a peer of the subject's group may be about to page.
-    pub(super) fn awaits_a_verdict(&self, subject: &AlertSubject) -> bool {
+    pub(super) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
         let last = self.last_of(&subject.system).zip(subject.group.as_ref());
         last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
     }

@@ -65,7 +65,7 @@ fn seeds_that_once_broke_a_promise_keep_them_all() {
 /// `docs/forwarding.md` lists these as exceptions. No watcher or forwarder has the evidence that would prevent them.
 #[test]
 #[ignore = "slow: tests/run runs it"]
-fn seeds_that_meet_a_stated_exception_break_only_that_promise() {
+fn seeds_that_meet_a_stated_exception_fail_as_stated() {
     let exceptions = [
         // All three hosts lose their state files, and with them the key of a page.
         (7095, "promise 2: still open: metawatch."),
