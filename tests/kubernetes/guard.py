@@ -93,7 +93,8 @@ async def scale_to_zero(site):
 
 async def warn_after_ten_minutes(site):
     """The watchers of deployment.yaml, applied without the Prometheus operator, name what keeps the gate closed."""
-    await site.kubectl("apply", "--filename", "-", text=await site.example("deployment.yaml"))
+    watchers = (await site.example("deployment.yaml")).replace("<a unique name>", site.name)
+    await site.kubectl("apply", "--filename", "-", text=watchers)
     await site.install_guard()
     client = await nats.connect(site.urls[2], user="metawatch", password="metawatch", inbox_prefix="_METAWATCH")
     alerts = await client.subscribe("metawatch.alert.META_110.>")

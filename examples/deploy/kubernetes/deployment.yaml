@@ -1,5 +1,5 @@
 # Two watchers that do not run next to a server: one is active and one stands by. For NATS servers that do not come from a
-# chart, or that run outside this cluster.
+# chart, or that run outside this cluster. Fill in METAWATCH_SYSTEM below, and then:
 #   kubectl create secret generic metawatch --from-file=password
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1
@@ -37,6 +37,9 @@ spec:
           image: metawatch:0.5.0
           args: [run]
           env:
+            # Required: the name of this NATS system in pages, such as prod-east. No other system that pages you may
+            # have it. The watchers do not start until you have replaced this value.
+            - { name: METAWATCH_SYSTEM, value: "<a unique name>" }
             - name: METAWATCH_CONNECTION_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }

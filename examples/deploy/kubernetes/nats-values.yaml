@@ -2,7 +2,7 @@
 #
 # They only add to your release: a container, and a user in the system account. Always give your own values with them
 # (--values yours.yaml, or --reuse-values), or Helm resets the release to the chart's defaults. The secret `metawatch`
-# must exist, with a `password` that begins with a letter.
+# must exist, with a `password` that begins with a letter. Fill in METAWATCH_SYSTEM below.
 #
 # A pod is ready only when all its containers run: a sidecar that cannot start takes its server out of the service. On a
 # running release, upgrade with --set metawatch.addUser=false first, and with =true once all pods are ready.
@@ -12,6 +12,8 @@ metawatch:
   addUser: true
   # The variables of the sidecar. All files of the secret are in /etc/metawatch.
   env:
+    # Required: the name of this NATS system in pages, such as prod-east. No other system that pages you may have it.
+    METAWATCH_SYSTEM: ""
     METAWATCH_INBOX_PREFIX: _METAWATCH
     METAWATCH_STATE: /state/metawatch.json
     # A server that announces its stop is only a warning for this long.
@@ -132,6 +134,10 @@ podTemplate:
       {{- $patch := .Values.podTemplate.patch | default list }}
       {{- if contains "metawatch-login" (toJson $patch) }}
         {{- fail "metawatch: your podTemplate.patch has a metawatch already. Take it out, and its PodMonitor out of extraResources" }}
+      {{- end }}
+      {{- /* A generated id is lost when all pods are replaced, and an invalid name keeps the sidecar from starting. */}}
+      {{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" ($own.env.METAWATCH_SYSTEM | default "" | toString)) }}
+        {{- fail "metawatch: set metawatch.env.METAWATCH_SYSTEM to a name that no other system of yours has, such as prod-east: 1 to 64 letters, digits, dots, hyphens and underscores" }}
       {{- end }}
       {{- /* The chart's servers do not tell clients about each other. A certificate usually names only the service. */}}
       {{- $port := int .Values.config.nats.port }}

@@ -43,9 +43,10 @@ REFUSED = {
 }
 
 
-def helm(own, *files):
+def helm(own, *files, system="prod-east"):
     command = ["helm", "template", "nats", CHART, "--is-upgrade", "--api-versions", "monitoring.coreos.com/v1"]
     command += [f"--values={file}" for file in files]
+    command += [f"--set=metawatch.env.METAWATCH_SYSTEM={system}"] if system else []
     return subprocess.run(command, input=json.dumps(own), capture_output=True, text=True, check=False)
 
 
@@ -74,12 +75,16 @@ for number, (name, own) in enumerate(ACCEPTED.items()):
     old.setdefault("accounts", {}).setdefault(system, {}).setdefault("users", [])
     assert new == old, name
     pod = after["StatefulSet", "nats"]["spec"]["template"]["spec"]
-    assert pod["containers"].pop()["name"] == "metawatch", name
+    sidecar = pod["containers"].pop()
+    assert sidecar["name"] == "metawatch", name
+    assert {"name": "METAWATCH_SYSTEM", "value": "prod-east"} in sidecar["env"], name
     assert pod["containers"][0]["env"].pop()["name"] == "METAWATCH_PASSWORD", name
     del pod["volumes"][-2:], after["PodMonitor", "nats-metawatch"]
     assert after == before, name
 
-for words, own in REFUSED.items():
-    rendered = helm(own, VALUES, "-")
+refusals = [(words, helm(own, VALUES, "-")) for words, own in REFUSED.items()]
+for unfit in (None, "null", "prod east", "x" * 65):
+    refusals.append(("METAWATCH_SYSTEM", helm(release(), VALUES, "-", system=unfit)))
+for words, rendered in refusals:
     # Some versions of Helm quote the whole template before the message.
     assert rendered.returncode != 0 and words in rendered.stderr.rpartition("metawatch: ")[2], (words, rendered.stderr)
