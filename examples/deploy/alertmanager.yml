@@ -18,19 +18,24 @@ route:
     - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"', 'quorum_incident=""']
       receiver: pager
       # One group for each fault. Prometheus and `forward` repeat the end of an alert for minutes, and in a group with
-      # an open alert these repetitions notify again.
-      group_by: [alertname, system, job, instance, check, group, peer]
+      # an open alert these repetitions notify again. A fault that returns has the label `flaps`, which gives it a new
+      # group, so that its page does not wait for the `group_interval` of the old one.
+      group_by: [alertname, system, job, instance, check, group, peer, flaps]
       group_wait: 1s
-      # How long a change or an end waits. The default is 5 minutes.
-      group_interval: 2s
+      # An end waits up to this long, and so does a page whose group has just had an end.
+      # It must exceed the wait of a cluster's last member, or that member pages again for what has ended. Each member
+      # waits 15 s longer than the one before (--cluster.peer-timeout), so 35s fits three members, and 65s fits five.
+      # With a single Alertmanager, write 2s.
+      group_interval: 35s
       repeat_interval: 4h
       # Prometheus repeats what `forward` has said. Both go into one group, which a pager shows as one incident. An
       # inhibit rule would hide a second crash while `forward` is down, and page when the first alert ends.
+      # The rules have no label `flaps`, so a fault that returns is one incident for each source.
       routes:
         - matchers: ['alertname=~"META_001|MetawatchPeerOffline"']
-          group_by: [system, group, peer]
+          group_by: [system, group, peer, flaps]
         - matchers: ['alertname=~"META_006|MetawatchQuorumLost"']
-          group_by: [system, group]
+          group_by: [system, group, flaps]
     # A loss of messages shows only after the page about its server has ended.
     - matchers: ['alertname="META_109"']
       receiver: notice

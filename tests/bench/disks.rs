@@ -81,7 +81,7 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
         (Pager::start(&cluster.folder()).await?, tools::metawatch()?, cluster.url(&third));
     let flags = ["forward", "--user=admin", "--password=admin", "--server", &url, "--alertmanager"];
     let mut forward = Tool::new("forward", &program, &flags).command(&cluster.folder());
-    let _forward = forward.arg(format!("http://{}", pager.address)).spawn()?;
+    let _forward = forward.arg(format!("http://{}", pager.addresses[0])).spawn()?;
     let _run = Sidecar::start(&cluster, &program, "run", &url, &["--interval", "2s", "--system", "prod"])?;
     let mut watch = cluster.observe(Watching::default()).await?;
     for _ in 0..4 {

@@ -7,6 +7,7 @@
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod alert;
+mod alertmanagers;
 mod assets;
 #[expect(dead_code, reason = "the simulated fleet uses the rest")]
 #[path = "../fleet/bare.rs"]
@@ -76,6 +77,8 @@ commands:
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
+  alertmanagers the pages and ends of one crash, and of a second one 20 s after its end, behind one Alertmanager and a
+           cluster of three; about 4 minutes
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
@@ -307,6 +310,9 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
     }
     if arguments.command == "pages" {
         return pages::run(arguments.rounds, &arguments.fault).await;
+    }
+    if arguments.command == "alertmanagers" {
+        return alertmanagers::run().await;
     }
     if arguments.command == "disks" {
         return disks::run(arguments.version.as_deref(), &arguments.fault).await;

@@ -1,4 +1,4 @@
-//! A real Alertmanager with the shipped configuration, and the receiver that it pages.
+//! Real Alertmanagers with the shipped configuration, and the receiver that they page.
 
 use std::io;
 use std::path::Path;
@@ -16,39 +16,67 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::LONG;
 use crate::tools::{Tool, on_path};
 
-const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");
+pub(crate) const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");
 const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
 
-/// A firing alert that reached the receiver.
+/// Returns the shipped configuration with the change that it advises for a single Alertmanager.
+pub(crate) fn configuration_for_one() -> String {
+    CONFIGURATION.replace("group_interval: 35s", "group_interval: 2s")
+}
+
+/// An alert that reached the receiver.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     pub(crate) at: Instant,
+    pub(crate) is_firing: bool,
     pub(crate) labels: Value,
     pub(crate) summary: String,
 }
 
-/// Both end when this value is dropped.
+/// The Alertmanagers and the receiver end when this value is dropped.
 pub(crate) struct Pager {
-    /// `host:port` of the Alertmanager.
-    pub(crate) address: String,
+    /// `host:port` of each Alertmanager.
+    pub(crate) addresses: Vec<String>,
     pages: watch::Receiver<Vec<Page>>,
-    _alertmanager: Child,
+    _alertmanagers: Vec<Child>,
     _receiver: JoinSet<()>,
 }
 
 impl Pager {
-    /// Starts both, with their files in this folder.
+    /// Starts one Alertmanager and the receiver, with their files in this folder.
     pub(crate) async fn start(folder: &Path) -> io::Result<Self> {
+        Self::start_cluster(folder, 1, CONFIGURATION).await
+    }
+
+    /// Does the same for a cluster. Its members notify only after their gossip has settled.
+    pub(crate) async fn start_cluster(
+        folder: &Path,
+        members: usize,
+        configuration: &str,
+    ) -> io::Result<Self> {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let file = folder.join("alertmanager.yml");
-        std::fs::write(&file, CONFIGURATION.replace(SHIPPED_RECEIVER, &listener.local_addr()?.to_string()))?;
-        let address = format!("127.0.0.1:{}", free_port()?);
-        let arguments = ["--web.listen-address", &address, "--cluster.listen-address="];
-        let mut command = Tool::new("Alertmanager", &program, &arguments).command(folder);
-        let alertmanager =
-            command.arg("--config.file").arg(file).arg("--storage.path").arg(folder).spawn()?;
+        std::fs::write(&file, configuration.replace(SHIPPED_RECEIVER, &listener.local_addr()?.to_string()))?;
+        let free_address = || free_port().map(|port| format!("127.0.0.1:{port}"));
+        let (mut addresses, mut alertmanagers, mut peers) = (Vec::new(), Vec::new(), Vec::new());
+        for member in 0..members {
+            let address = free_address()?;
+            let gossip = if members > 1 { free_address()? } else { String::new() };
+            let arguments = ["--web.listen-address", &address, &format!("--cluster.listen-address={gossip}")];
+            let mut command = Tool::new("Alertmanager", &program, &arguments).command(folder);
+            command.arg("--storage.path").arg(folder.join(format!("alertmanager-{member}")));
+            alertmanagers.push(command.arg("--config.file").arg(&file).args(&peers).spawn()?);
+            let listens = async {
+                while TcpStream::connect(&address).await.is_err() {
+                    sleep(Duration::from_millis(50)).await;
+                }
+            };
+            timeout(LONG, listens).await?;
+            peers.push(format!("--cluster.peer={gossip}"));
+            addresses.push(address);
+        }
         let ((sender, pages), mut receiver) = (watch::channel(Vec::new()), JoinSet::new());
         receiver.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -56,17 +84,15 @@ impl Pager {
                 sender.send_modify(|pages| pages.extend(new));
             }
         });
-        let listens = async {
-            while TcpStream::connect(&address).await.is_err() {
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        timeout(LONG, listens).await?;
-        Ok(Self { address, pages, _alertmanager: alertmanager, _receiver: receiver })
+        Ok(Self { addresses, pages, _alertmanagers: alertmanagers, _receiver: receiver })
     }
 
     /// Returns all pages so far.
     pub(crate) fn pages(&self) -> Vec<Page> {
+        self.pages_and_ends().into_iter().filter(|page| page.is_firing).collect()
+    }
+
+    pub(crate) fn pages_and_ends(&self) -> Vec<Page> {
         self.pages.borrow().clone()
     }
 
@@ -82,7 +108,7 @@ impl Pager {
         value: &str,
         since: Instant,
     ) -> io::Result<Duration> {
-        let fits = |page: &Page| page.at >= since && page.labels[label] == value;
+        let fits = |page: &Page| page.is_firing && page.at >= since && page.labels[label] == value;
         timeout(LONG, self.pages.wait_for(|pages| pages.iter().any(fits))).await.ok();
         let page = self.pages().into_iter().find(fits);
         page.map(|page| page.at - since)
@@ -102,10 +128,11 @@ async fn receive(stream: TcpStream) -> io::Result<Vec<Page>> {
     stream.read_exact(&mut body).await?;
     stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").await?;
     let body: Value = serde_json::from_slice(&body)?;
-    let firing = body["alerts"].as_array().into_iter().flatten().filter(|alert| alert["status"] == "firing");
-    Ok(firing
+    let alerts = body["alerts"].as_array().into_iter().flatten();
+    Ok(alerts
         .map(|alert| Page {
             at: Instant::now(),
+            is_firing: alert["status"] == "firing",
             labels: alert["labels"].clone(),
             summary: alert["annotations"]["summary"].as_str().unwrap_or_default().to_owned(),
         })

@@ -221,7 +221,7 @@ impl Site {
         let folder = self.cluster.folder();
         let mut command = Tool::new(name, &tools::metawatch()?, &login).command(&folder);
         command.envs(unit.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('=')));
-        command.env("METAWATCH_ALERTMANAGER", format!("http://{}", pager.address));
+        command.env("METAWATCH_ALERTMANAGER", format!("http://{}", pager.addresses[0]));
         let child = command.args(&self.flags).stderr(fs::File::create(folder.join(name))?).spawn()?;
         let connected = async {
             while self.cluster.server_of(name).await.is_err() {

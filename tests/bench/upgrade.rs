@@ -19,7 +19,7 @@ use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{progress, say};
-use crate::pager::Pager;
+use crate::pager::{Pager, configuration_for_one};
 use crate::tools::{self, Tool};
 
 const UNIT: &str = include_str!("../../examples/deploy/metawatch.service");
@@ -33,8 +33,9 @@ const IDLE: Duration = Duration::from_secs(30);
 /// `grace` replaces the shipped value, for a shorter run.
 pub(crate) async fn run(grace: Option<Duration>) -> io::Result<()> {
     let mut site = Site::start(grace).await?;
-    let _forward =
-        site.metawatch(&["forward", &format!("--alertmanager=http://{}", site.pager.address)])?.spawn()?;
+    let _forward = site
+        .metawatch(&["forward", &format!("--alertmanager=http://{}", site.pager.addresses[0])])?
+        .spawn()?;
     let _prometheus = site.prometheus()?;
     site.well().await?;
     site.roll().await?;
@@ -74,7 +75,8 @@ impl Site {
             addresses.insert(name, format!("127.0.0.1:{}", free_port()?));
         }
         let watch = cluster.observe(Watching::default()).await?;
-        let pager = Pager::start(&cluster.folder()).await?;
+        // With a long `group_interval`, the time of the second source would show only that interval.
+        let pager = Pager::start_cluster(&cluster.folder(), 1, &configuration_for_one()).await?;
         let mut site = Self { sidecars: BTreeMap::new(), addresses, grace, starts: 0, watch, pager, cluster };
         site.cluster.names().iter().try_for_each(|name| site.start_sidecar(name))?;
         Ok(site)
@@ -109,7 +111,7 @@ impl Site {
         let targets: Vec<&str> = self.sidecars.keys().map(|name| self.addresses[name].as_str()).collect();
         let configuration = include_str!("../../examples/deploy/compose/prometheus.yml")
             .replace("metawatch:7778", &targets.join("\", \""))
-            .replace("alertmanager:9093", &self.pager.address)
+            .replace("alertmanager:9093", &self.pager.addresses[0])
             .replace("/etc/prometheus/", "");
         let folder = self.cluster.folder();
         fs::write(folder.join("prometheus.yml"), configuration)?;

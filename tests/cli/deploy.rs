@@ -208,6 +208,41 @@ fn the_route_pages_for_every_critical_alert_of_ours_and_for_nothing_else() {
     }
 }
 
+/// A member of a cluster notifies of the alerts as they were before its wait. If the first member has sent an end
+/// meanwhile, that is a new page. `bench alertmanagers` counts the pages of a real cluster.
+#[test]
+fn the_route_outwaits_the_third_alertmanager_of_a_cluster() {
+    let mut alertmanager = Command::new("prometheus-alertmanager");
+    let Some(help) = output(alertmanager.arg("--help"), "the times of the route") else { return };
+    let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
+    let times = |name: &str, text: &str| -> Vec<_> {
+        let setting = Regex::new(&format!(r"{name}(\w+)")).unwrap();
+        setting.captures_iter(text).map(|found| humantime::parse_duration(&found[1]).unwrap()).collect()
+    };
+    let wait = 2 * times("--cluster.peer-timeout=", &help)[0];
+    let shortest = times("group_interval: ", &shipped("alertmanager.yml")).into_iter().min().unwrap();
+    assert!(shortest > wait, "the third member waits {wait:?}, but a group only {shortest:?}");
+}
+
+/// In the group of its first page, it would wait for `group_interval`, and ignore `group_wait`.
+#[test]
+fn the_route_gives_a_fault_that_returns_a_new_group() {
+    let route = shipped("alertmanager.yml");
+    let (for_pager, _) = route.split_once("receiver: notice").unwrap();
+    let groups: Vec<&str> = for_pager.lines().filter(|line| line.contains("group_by:")).collect();
+    assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("flaps")), "{groups:?}");
+}
+
+/// A name that works unchanged would be shared by all systems, and each would end the pages of the others.
+#[test]
+fn the_kubernetes_files_ask_for_the_name_of_the_system() {
+    let variable = Regex::new(r#"METAWATCH_SYSTEM(?:, value)?: "(.*)""#).unwrap();
+    let name = |file: &str| variable.captures(&shipped(file)).unwrap()[1].to_owned();
+    assert_eq!(name("kubernetes/nats-values.yaml"), "");
+    let placeholder = name("kubernetes/deployment.yaml");
+    assert!(metawatch::system::SystemId::parse(&placeholder).is_err(), "{placeholder}");
+}
+
 #[test]
 fn the_program_holds_every_shipped_file() {
     let list = metawatch(&["example"]);

@@ -100,7 +100,8 @@ impl Site {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
         let receiver = format!("127.0.0.1:{}/alertmanager", self.receivers.port);
-        let shipped = include_str!("../../../examples/deploy/alertmanager.yml");
+        // The trials follow each other closely, and some are shorter than the `group_interval` for a cluster.
+        let shipped = crate::pager::configuration_for_one();
         fs::write(self.file("alertmanager.yml"), shipped.replace("127.0.0.1:5001/", &receiver))?;
         let mut command = self.hosts.command(OUTSIDE, program);
         command.args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="]);
