@@ -5,6 +5,19 @@
 //! alerts are open and what each receiver has accepted, and posts the difference. Events make that quick, and
 //! heartbeats make it right (`reconcile`).
 //!
+//! An event becomes a `Notice`, which passes these stages in order. A notice made from heartbeats begins at the
+//! second one, and a notice about missing heartbeats at the third.
+//!
+//! | stage | module | its job |
+//! |---|---|---|
+//! | `deduplicate` | this one | drops an event that is known already |
+//! | `hold_if_late` | `held` | lets news that may be outdated wait for its end |
+//! | `defer_end` | `ends` | keeps a page open until the pages that take its place are |
+//! | `fan_out` | this one | updates the open alerts, which Alertmanagers get, and goes to each other receiver |
+//! | `enqueue_if_wanted` | `audience` | queues the notice if the people behind a receiver want it |
+//! | `poll_post` | `receiver` | picks the next post, but no end that the heartbeats contradict (`evidence`) |
+//! | `handle_answer` | `receiver` | records an accepted post, or plans the next attempt |
+//!
 //! It keeps three promises, and a later one never costs an earlier one: while an outage lasts, a page about it is
 //! open (`ends`, `evidence`); every page ends (`orphans`); an outage pages once (`held`, `audience`).
 //!
@@ -22,7 +35,7 @@ mod catch_up;
 mod ends;
 mod evidence;
 mod held;
-mod labels;
+mod identity;
 mod link;
 pub(crate) mod message;
 mod notice;
@@ -31,6 +44,7 @@ mod receiver;
 mod reconcile;
 mod saved;
 mod silence;
+mod systems;
 pub(crate) mod template;
 pub mod webhook;
 
@@ -38,10 +52,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::code;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
-use crate::decide::check::Severity;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::incidents::{Incidents, Missed, Novelty};
 use crate::publish::event::{AlertEvent, Details, Heartbeat};
@@ -49,17 +61,16 @@ use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
 use catch_up::HistoryCursor;
-use evidence::{AlertSubject, EndEvidence};
+use evidence::AlertSubject;
 use held::{Arrival, HeldNotices};
-use labels::{Annotations, Labels};
+use identity::AlertIdentity;
 use link::LinkHistory;
 pub(crate) use link::LinkState;
-use message::QUIET;
-use notice::{Notice, QUORUM_INCIDENT, quorum_key};
-use orphans::Orphans;
+use notice::{Annotations, Notice};
 pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
 pub use saved::SavedForward;
+use systems::Systems;
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
@@ -96,7 +107,7 @@ pub struct Post {
 /// An alert in its current state.
 #[derive(Clone, Debug)]
 struct AlertmanagerAlert {
-    labels: Labels,
+    identity: AlertIdentity,
     annotations: Annotations,
     since: Stamp,
     /// The number of its last change.
@@ -108,22 +119,22 @@ struct AlertmanagerAlert {
     is_foreign: bool,
 }
 
-/// An open incident, with the labels of its alert.
+/// An open incident, with the identity of its alert.
 #[derive(Clone, Debug)]
 struct OpenIncident {
-    labels: Labels,
+    identity: AlertIdentity,
     system: Option<String>,
-    /// Whether the last heartbeat gave it a page of its own, although its labels make it part of a lost quorum.
+    /// Whether the last heartbeat gave it a page of its own, although it is folded into a lost quorum.
     is_listed_as_page: bool,
 }
 
 impl OpenIncident {
-    fn new(labels: Labels, system: Option<String>) -> Self {
-        Self { labels, system, is_listed_as_page: false }
+    fn new(identity: AlertIdentity, system: Option<String>) -> Self {
+        Self { identity, system, is_listed_as_page: false }
     }
 
     fn is_page(&self) -> bool {
-        is_critical(&self.labels) && !is_folded(&self.labels)
+        self.identity.is_page()
     }
 }
 
@@ -136,18 +147,9 @@ pub struct Forward {
     started: Stamp,
     incidents: Incidents,
     followed: BTreeMap<String, OpenIncident>,
-    alerts: BTreeMap<Labels, AlertmanagerAlert>,
+    alerts: BTreeMap<AlertIdentity, AlertmanagerAlert>,
     receivers: Vec<Receiver>,
-    /// The systems that nobody is watching, with the time of their last heartbeat.
-    quiet: BTreeMap<Option<String>, Stamp>,
-    /// Those of them that were reported before a restart.
-    quiet_before: BTreeSet<Option<String>>,
-    /// The systems of alerts from before a restart, as long as they have not been heard since.
-    unheard: BTreeSet<Option<String>>,
-    /// The time in the last heartbeat of each system, in milliseconds. All forwarders name a silence by it.
-    last_beats: BTreeMap<Option<String>, i64>,
-    /// What people call these systems.
-    names: BTreeMap<Option<String>, String>,
+    systems: Systems,
     catch_up: HistoryCursor,
     link: LinkHistory,
     /// How many watchers the last heartbeat counted.
@@ -156,8 +158,6 @@ pub struct Forward {
     held: BTreeMap<String, HeldNotices>,
     /// The ends that wait for the pages that take their place, by incident.
     ending: BTreeMap<String, Notice>,
-    evidence: EndEvidence,
-    orphans: Orphans,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -176,18 +176,12 @@ impl Forward {
             followed: BTreeMap::new(),
             alerts: BTreeMap::new(),
             receivers: receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect(),
-            quiet: BTreeMap::new(),
-            quiet_before: BTreeSet::new(),
-            unheard: BTreeSet::new(),
-            last_beats: BTreeMap::new(),
-            names: BTreeMap::new(),
+            systems: Systems::default(),
             catch_up: HistoryCursor::default(),
             link: LinkHistory::default(),
             watchers: 0,
             held: BTreeMap::new(),
             ending: BTreeMap::new(),
-            evidence: EndEvidence::default(),
-            orphans: Orphans::default(),
             changes: 0,
             revision: 0,
             logged_full: false,
@@ -213,7 +207,7 @@ impl Forward {
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
             return Vec::new();
         }
-        let mut lines = self.receive(event, raw, self.arrival_of(event, now), now);
+        let mut lines = self.deduplicate(event, raw, self.arrival_of(event, now), now);
         lines.extend(self.release_ends(None, now));
         lines
     }
@@ -229,7 +223,7 @@ impl Forward {
         }
     }
 
-    fn receive(&mut self, event: &AlertEvent, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
+    fn deduplicate(&mut self, event: &AlertEvent, raw: &str, arrival: Arrival, now: Stamp) -> Vec<Line> {
         let before = match self.incidents.event(event, now.since(self.started)) {
             Novelty::News { before } => before,
             Novelty::Duplicate => return Vec::new(),
@@ -242,14 +236,14 @@ impl Forward {
         if arrival != Arrival::InTime {
             notice.written_ns = parse_wall_ns(&event.timestamp).unwrap_or(i64::MIN);
         } else if event.state == State::Resolved {
-            self.evidence.take_end(&AlertSubject::of(&notice.labels), now);
+            self.systems.take_end(&AlertSubject::of(&notice.identity), now);
         }
-        self.report(notice, before, arrival, now)
+        self.hold_if_late(notice, before, arrival, now)
     }
 
     /// Reports a test alert to all receivers.
     pub fn test(&mut self, now: Stamp) -> Vec<Line> {
-        self.take(Notice::of_test(now), None, now)
+        self.defer_end(Notice::of_test(now), None, now)
     }
 
     /// Handles a received heartbeat.
@@ -283,11 +277,11 @@ impl Forward {
             // One seq can stand for several ends and beginnings, so receivers may know this id already.
             let may_be_known = before == Some(State::Resolved) || incident.state == State::Resolved;
             let notice = if may_be_known { notice.revised(now) } else { notice };
-            lines.extend(self.report(notice, before, Arrival::AfterGap, now));
+            lines.extend(self.hold_if_late(notice, before, Arrival::AfterGap, now));
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
-            self.evidence.take_heartbeat(heartbeat, now);
+            self.systems.take_heartbeat(heartbeat, now);
             lines.extend(self.reconcile(heartbeat, details, now));
         }
         self.forget_evidence(now);
@@ -314,7 +308,7 @@ impl Forward {
         }
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
-            it.next(&self.alerts, &self.evidence, now).map(|(key, body)| Post { receiver, key, body })
+            it.poll_post(&self.alerts, &self.systems, now).map(|(key, body)| Post { receiver, key, body })
         })
     }
 
@@ -331,7 +325,7 @@ impl Forward {
         };
         receiver.on_the_way = false;
         self.revision += 1;
-        let lines = receiver.done(answer, now);
+        let lines = receiver.handle_answer(answer, now);
         self.forget(now);
         lines
     }
@@ -353,11 +347,14 @@ impl Forward {
     /// When there is something to do if nothing is received before.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
         let quiet = self.quiet_at().into_iter().chain(self.link.outdates_at());
-        let kept =
-            self.quiet.values().map(|last| last.plus(self.rules.keep)).filter(|at| !now.has_reached(*at));
-        let unheard = (!self.unheard.is_empty()).then(|| self.started.plus(self.rules.keep));
+        let kept = self
+            .systems
+            .silences()
+            .map(|silence| silence.since.plus(self.rules.keep))
+            .filter(|at| !now.has_reached(*at));
+        let unheard = self.systems.has_unheard().then(|| self.started.plus(self.rules.keep));
         let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
-            let next = receiver.next_at(&self.alerts, &self.evidence, now)?;
+            let next = receiver.next_at(&self.alerts, &self.systems, now)?;
             receiver
                 .again_at
                 .into_iter()
@@ -373,9 +370,9 @@ impl Forward {
         self.receivers.iter().all(|receiver| {
             !receiver.on_the_way
                 && match &receiver.backlog {
-                    ReceiverBacklog::States(posted) => posted
-                        .next_at(&self.alerts, &self.evidence, now)
-                        .is_none_or(|at| !now.has_reached(at)),
+                    ReceiverBacklog::States(posted) => {
+                        posted.next_at(&self.alerts, &self.systems, now).is_none_or(|at| !now.has_reached(at))
+                    }
                     ReceiverBacklog::Events(queue) => queue.len() == 0,
                 }
         })
@@ -393,11 +390,11 @@ impl Forward {
 
     /// Applies a notice to the open alerts, and offers it to every receiver. `before` is the previous state of its
     /// incident.
-    fn pass_on(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
+    fn fan_out(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
         self.revision += 1;
         let relevance = self.relevance(&notice, before);
-        let notice = Notice { labels: self.labels_for(&notice), ..notice };
-        self.receivers.iter_mut().for_each(|receiver| receiver.offer(&notice, relevance, now));
+        let notice = Notice { identity: self.identity_for(&notice), ..notice };
+        self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_if_wanted(&notice, relevance, now));
         match notice.state {
             State::Resolved => self.close(notice, now),
             State::Firing | State::Suspected if relevance.is_wanted => return self.upsert_alert(notice, now),
@@ -414,12 +411,12 @@ impl Forward {
         let is_confirmed = notice.state == State::Firing || (is_end && has_fired);
         // An end that only heartbeats show does not name the lost quorum.
         let is_part =
-            is_folded(&notice.labels) || (is_end && open.is_some_and(|open| is_folded(&open.labels)));
+            notice.identity.is_folded() || (is_end && open.is_some_and(|open| open.identity.is_folded()));
         let ends_again = is_end && (notice.is_catch_up || before == Some(State::Resolved));
         Relevance {
             is_wanted: is_confirmed || !self.rules.only_firing,
             is_part_of_lost_quorum: is_part,
-            is_about_a_page: is_critical(&notice.labels) && !is_part && !ends_again,
+            is_about_a_page: notice.identity.is_critical() && !is_part && !ends_again,
         }
     }
 
@@ -427,42 +424,21 @@ impl Forward {
     fn close(&mut self, end: Notice, now: Stamp) {
         let was_page = self.is_page(&end.incident);
         self.leave(&end.incident, now);
-        if is_quorum(&end.labels) && was_page && !self.has_quorum_page(&quorum_key(&end.labels)) {
-            let shared = end.under(quorum_key(&end.labels));
+        if end.identity.is_quorum() && was_page && !self.has_quorum_page(&end.identity.quorum_key()) {
+            let shared = end.under(end.identity.quorum_key());
             self.receivers.iter_mut().for_each(|receiver| receiver.end_at_pager(&shared, now));
         }
-        if !is_critical(&end.labels) || is_folded(&end.labels) || end.is_catch_up {
+        if !end.identity.is_page() || end.is_catch_up {
             return;
         }
         // While the outage goes on, a forwarder behind a cut may open this page again. And one that we never had open
         // may be open through another forwarder.
         if !was_page || self.lasting_pages().next().is_some() {
-            self.orphans.note_end(end);
+            self.systems.entry(&end.system).orphans.note_end(end);
         } else {
-            self.orphans.note_outage(end.system);
+            self.systems.entry(&end.system).orphans.note_outage();
         }
     }
-}
-
-fn is_quorum(labels: &Labels) -> bool {
-    labels.get("alertname").is_some_and(|name| name == code::META_006)
-}
-
-fn is_quiet(labels: &Labels) -> bool {
-    labels.get("alertname").is_some_and(|name| name == QUIET)
-}
-
-fn is_folded(labels: &Labels) -> bool {
-    labels.contains_key(QUORUM_INCIDENT)
-}
-
-fn is_critical(labels: &Labels) -> bool {
-    labels.get("severity").is_some_and(|severity| severity == Severity::Critical.as_str())
-}
-
-/// Orders alerts. That nobody watches comes before any fault, because it hides all further ones.
-fn urgency(labels: &Labels) -> (bool, bool) {
-    (is_quiet(labels), is_critical(labels))
 }
 
 #[cfg(test)]

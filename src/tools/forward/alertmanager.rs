@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::evidence::{AlertSubject, EndEvidence};
-use super::labels::{Annotations, Labels};
-use super::{AlertmanagerAlert, is_critical, is_folded, urgency};
+use super::AlertmanagerAlert;
+use super::evidence::AlertSubject;
+use super::identity::AlertIdentity;
+use super::notice::Annotations;
+use super::systems::Systems;
 use crate::base::stamp::Stamp;
 
 /// How often an open warning is posted.
@@ -32,7 +34,7 @@ const POST_MAX: usize = 64;
 /// An alert in the format of the v2 API.
 #[derive(Serialize)]
 struct Alert<'a> {
-    labels: &'a Labels,
+    labels: &'a AlertIdentity,
     annotations: &'a Annotations,
     #[serde(rename = "startsAt")]
     starts_at: String,
@@ -44,13 +46,13 @@ struct Alert<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostedStates {
     /// By labels: the accepted state of an alert, and when it was last posted.
-    taken: BTreeMap<Labels, (u64, Stamp)>,
+    taken: BTreeMap<AlertIdentity, (u64, Stamp)>,
     /// The alerts in the current post.
-    on_the_way: Vec<(Labels, u64)>,
+    on_the_way: Vec<(AlertIdentity, u64)>,
     /// The alerts of a refused post. One of them may have caused the refusal, so they are posted one by one.
-    alone: BTreeSet<Labels>,
+    alone: BTreeSet<AlertIdentity>,
     /// The alerts whose own refusal was logged.
-    logged: BTreeSet<Labels>,
+    logged: BTreeSet<AlertIdentity>,
     /// How far its clock is ahead of ours, at least; `None` before its first answer.
     skew_ns: Option<i64>,
     /// When the last heartbeat arrived in time.
@@ -69,15 +71,15 @@ impl PostedStates {
     }
 
     /// Whether the current state of an alert must be posted now.
-    fn is_due(&self, alert: &AlertmanagerAlert, evidence: &EndEvidence, now: Stamp) -> bool {
-        self.due_at(alert, evidence, now).is_some_and(|at| now.has_reached(at))
+    fn is_due(&self, alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> bool {
+        self.due_at(alert, systems, now).is_some_and(|at| now.has_reached(at))
     }
 
     /// When to post an alert next, as far as that is known. An end is repeated only with a heartbeat: while we hear
     /// nothing, another forwarder may have opened the alert again, and our old end would close it.
-    fn due_at(&self, alert: &AlertmanagerAlert, evidence: &EndEvidence, now: Stamp) -> Option<Stamp> {
-        let ends_page = alert.ended.is_some() && is_critical(&alert.labels) && !is_folded(&alert.labels);
-        if ends_page && !evidence.allows_end(&AlertSubject::of(&alert.labels), now) {
+    fn due_at(&self, alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> Option<Stamp> {
+        let ends_page = alert.ended.is_some() && alert.identity.is_page();
+        if ends_page && !systems.allows_end(&AlertSubject::of(&alert.identity), now) {
             return None;
         }
         let is_repeated_end = alert.ended.is_some_and(|ended| self.has_taken_end(alert, ended));
@@ -87,19 +89,19 @@ impl PostedStates {
 
     fn has_taken_end(&self, alert: &AlertmanagerAlert, ended: Stamp) -> bool {
         self.taken
-            .get(&alert.labels)
+            .get(&alert.identity)
             .is_some_and(|(state, at)| *state == alert.state && at.has_reached(ended))
     }
 
     /// When to post an alert next; `None` for never.
     fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
-        let Some((state, at)) = self.taken.get(&alert.labels).filter(|(state, _)| *state == alert.state)
+        let Some((state, at)) = self.taken.get(&alert.identity).filter(|(state, _)| *state == alert.state)
         else {
             return Some(now);
         };
         debug_assert_eq!(*state, alert.state);
         let Some(ended) = alert.ended else {
-            return Some(at.plus(if is_critical(&alert.labels) { PAGE_AGAIN } else { AGAIN }));
+            return Some(at.plus(if alert.identity.is_critical() { PAGE_AGAIN } else { AGAIN }));
         };
         let told = at.since(ended);
         (told < ENDS_TOLD && !alert.is_foreign).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
@@ -108,15 +110,15 @@ impl PostedStates {
     /// Returns the next post, if any alert is due, and counts it as being sent.
     pub(super) fn next(
         &mut self,
-        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
-        evidence: &EndEvidence,
+        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
+        systems: &Systems,
         now: Stamp,
     ) -> Option<String> {
-        let due = || alerts.values().filter(|alert| self.is_due(alert, evidence, now));
-        let together = due().filter(|alert| !self.alone.contains(&alert.labels));
+        let due = || alerts.values().filter(|alert| self.is_due(alert, systems, now));
+        let together = due().filter(|alert| !self.alone.contains(&alert.identity));
         let mut posted: Vec<&AlertmanagerAlert> = together.collect();
         posted.sort_by_key(|alert| {
-            Reverse((alert.ended.is_none() && is_critical(&alert.labels), urgency(&alert.labels)))
+            Reverse((alert.ended.is_none() && alert.identity.is_critical(), alert.identity.urgency()))
         });
         posted.truncate(POST_MAX);
         if posted.is_empty() {
@@ -125,7 +127,7 @@ impl PostedStates {
         if posted.is_empty() {
             return None;
         }
-        self.on_the_way = posted.iter().map(|alert| (alert.labels.clone(), alert.state)).collect();
+        self.on_the_way = posted.iter().map(|alert| (alert.identity.clone(), alert.state)).collect();
         // An end must be past on both clocks, and that of an open alert ahead on both.
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
@@ -142,7 +144,7 @@ impl PostedStates {
         };
         let times: Vec<(String, String)> = posted.iter().map(alert).collect();
         let alerts = posted.iter().zip(times).map(|(alert, (starts_at, ends_at))| Alert {
-            labels: &alert.labels,
+            labels: &alert.identity,
             annotations: &alert.annotations,
             starts_at,
             ends_at,
@@ -153,11 +155,11 @@ impl PostedStates {
 
     /// Records whether the current post was accepted.
     pub(super) fn done(&mut self, taken: bool, now: Stamp) {
-        for (labels, state) in std::mem::take(&mut self.on_the_way) {
+        for (identity, state) in std::mem::take(&mut self.on_the_way) {
             if taken {
-                self.alone.remove(&labels);
-                self.logged.remove(&labels);
-                self.taken.insert(labels, (state, now));
+                self.alone.remove(&identity);
+                self.logged.remove(&identity);
+                self.taken.insert(identity, (state, now));
             }
         }
     }
@@ -165,31 +167,31 @@ impl PostedStates {
     /// Records that the current post was refused. If it had several alerts, each is posted alone from now on,
     /// so that an unreadable one does not affect the others. Returns an alert that was refused alone, the
     /// first time.
-    pub(super) fn refused(&mut self, now: Stamp) -> Option<Labels> {
+    pub(super) fn refused(&mut self, now: Stamp) -> Option<AlertIdentity> {
         let mut on_the_way = std::mem::take(&mut self.on_the_way);
         if on_the_way.len() > 1 {
-            self.alone.extend(on_the_way.into_iter().map(|(labels, _)| labels));
+            self.alone.extend(on_the_way.into_iter().map(|(identity, _)| identity));
             return None;
         }
-        let (labels, state) = on_the_way.pop()?;
-        self.alone.insert(labels.clone());
-        self.taken.insert(labels.clone(), (state, now));
-        self.logged.insert(labels.clone()).then_some(labels)
+        let (identity, state) = on_the_way.pop()?;
+        self.alone.insert(identity.clone());
+        self.taken.insert(identity.clone(), (state, now));
+        self.logged.insert(identity.clone()).then_some(identity)
     }
 
     /// When the next alert is due.
     pub(super) fn next_at(
         &self,
-        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
-        evidence: &EndEvidence,
+        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
+        systems: &Systems,
         now: Stamp,
     ) -> Option<Stamp> {
-        alerts.values().filter_map(|alert| self.due_at(alert, evidence, now)).min_by_key(|at| at.steady_ns())
+        alerts.values().filter_map(|alert| self.due_at(alert, systems, now)).min_by_key(|at| at.steady_ns())
     }
 
     /// Whether the current state of an alert was accepted.
     pub(super) fn has_taken(&self, alert: &AlertmanagerAlert) -> bool {
-        self.taken.get(&alert.labels).is_some_and(|(state, _)| *state == alert.state)
+        self.taken.get(&alert.identity).is_some_and(|(state, _)| *state == alert.state)
     }
 
     /// Whether this alert needs no further post.
@@ -197,10 +199,10 @@ impl PostedStates {
         self.planned_at(alert, now).is_none()
     }
 
-    pub(super) fn forget(&mut self, labels: &Labels) {
-        self.on_the_way.retain(|(on_the_way, _)| on_the_way != labels);
-        self.taken.remove(labels);
-        self.alone.remove(labels);
-        self.logged.remove(labels);
+    pub(super) fn forget(&mut self, identity: &AlertIdentity) {
+        self.on_the_way.retain(|(on_the_way, _)| on_the_way != identity);
+        self.taken.remove(identity);
+        self.alone.remove(identity);
+        self.logged.remove(identity);
     }
 }

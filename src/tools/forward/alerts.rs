@@ -2,35 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use super::labels::{Annotations, Labels};
-use super::notice::{Notice, QUORUM_INCIDENT};
+use super::identity::AlertIdentity;
+use super::notice::{Annotations, Notice};
 use super::receiver::{Receiver, ReceiverBacklog};
-use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_critical, is_folded, urgency};
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;
 use crate::watcher::daemon::Line;
 
 impl Forward {
-    /// Returns the labels of a notice, with those that must stay as they were when its incident began.
-    pub(super) fn labels_for(&self, notice: &Notice) -> Labels {
-        let mut labels = notice.labels.clone();
-        let Some(known) = self.followed.get(&notice.incident) else { return labels };
+    /// Returns the identity of a notice, with the names that must stay as they were when its incident began.
+    pub(super) fn identity_for(&self, notice: &Notice) -> AlertIdentity {
+        let mut identity = notice.identity.clone();
+        let Some(known) = self.followed.get(&notice.incident) else { return identity };
         // The name of a peer may become known only later, and a system may get another id. With another
         // name, an Alertmanager would see another alert. A page that only now begins is another one anyway.
-        let begins_page = !known.is_page() && is_critical(&labels) && !is_folded(&labels);
-        let is_fixed = |name: &str| ["group", "system"].contains(&name) || (name == "peer" && !begins_page);
-        let fixed = known.labels.iter().filter(|(name, _)| is_fixed(name));
-        labels.extend(fixed.map(|(name, value)| (name.clone(), value.clone())));
-        // With this label, a page that is open would end.
-        if known.is_page() {
-            labels.remove(QUORUM_INCIDENT);
+        let begins_page = !known.is_page() && identity.is_page();
+        let keep = |new: &mut Option<String>, old: &Option<String>| *new = old.clone().or(new.take());
+        keep(&mut identity.system, &known.identity.system);
+        keep(&mut identity.group, &known.identity.group);
+        if !begins_page {
+            keep(&mut identity.peer, &known.identity.peer);
         }
-        labels
+        // A page that is open would end if it were folded.
+        if known.is_page() {
+            identity.quorum_incident = None;
+        }
+        identity
     }
 
     /// Adds an alert, or updates it.
     pub(super) fn upsert_alert(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
-        let labels = notice.labels;
-        if self.followed.get(&notice.incident).is_some_and(|known| known.labels != labels) {
+        let identity = notice.identity;
+        if self.followed.get(&notice.incident).is_some_and(|known| known.identity != identity) {
             self.leave(&notice.incident, now);
         }
         let crowded = self.followed.len() >= ALERTS_MAX && !self.followed.contains_key(&notice.incident);
@@ -42,16 +45,16 @@ impl Forward {
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
         self.logged_full = crowded || (self.logged_full && self.followed.len() >= ALERTS_MAX);
-        if crowded && !self.displace(&labels, now) {
+        if crowded && !self.displace(&identity, now) {
             return lines;
         }
-        if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&labels) {
+        if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&identity) {
             self.make_room();
         }
         self.revision += 1;
         self.changes += 1;
-        let alert = self.alerts.entry(labels.clone()).or_insert_with(|| AlertmanagerAlert {
-            labels: labels.clone(),
+        let alert = self.alerts.entry(identity.clone()).or_insert_with(|| AlertmanagerAlert {
+            identity: identity.clone(),
             annotations: Annotations::new(),
             since: notice.since,
             state: self.changes,
@@ -69,7 +72,7 @@ impl Forward {
             alert.state = self.changes;
         }
         alert.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, OpenIncident::new(labels, notice.system));
+        self.followed.insert(notice.incident, OpenIncident::new(identity, notice.system));
         lines
     }
 
@@ -77,11 +80,11 @@ impl Forward {
     pub(super) fn end_foreign_alert(&mut self, end: Notice, now: Stamp) {
         self.changes += 1;
         let is_full = self.alerts.len() >= ALERTS_MAX;
-        match self.alerts.get_mut(&end.labels) {
+        match self.alerts.get_mut(&end.identity) {
             Some(alert) if alert.ended.is_some() => alert.state = self.changes,
             None if !is_full => {
                 let alert = AlertmanagerAlert {
-                    labels: end.labels.clone(),
+                    identity: end.identity.clone(),
                     annotations: end.annotations,
                     since: end.since,
                     state: self.changes,
@@ -89,16 +92,16 @@ impl Forward {
                     incidents: BTreeSet::new(),
                     is_foreign: true,
                 };
-                self.alerts.insert(end.labels, alert);
+                self.alerts.insert(end.identity, alert);
             }
             Some(_) | None => {}
         }
     }
 
     /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.
-    fn displace(&mut self, labels: &Labels, now: Stamp) -> bool {
-        let least = self.followed.iter().min_by_key(|(_, followed)| urgency(&followed.labels));
-        let least = least.filter(|(_, followed)| urgency(&followed.labels) < urgency(labels));
+    fn displace(&mut self, identity: &AlertIdentity, now: Stamp) -> bool {
+        let least = self.followed.iter().min_by_key(|(_, followed)| followed.identity.urgency());
+        let least = least.filter(|(_, followed)| followed.identity.urgency() < identity.urgency());
         let Some(incident) = least.map(|(incident, _)| incident.clone()) else { return false };
         self.leave(&incident, now);
         true
@@ -108,7 +111,7 @@ impl Forward {
     pub(super) fn leave(&mut self, incident: &str, now: Stamp) {
         let Some(followed) = self.followed.remove(incident) else { return };
         self.revision += 1;
-        let Some(alert) = self.alerts.get_mut(&followed.labels) else { return };
+        let Some(alert) = self.alerts.get_mut(&followed.identity) else { return };
         alert.incidents.remove(incident);
         if alert.incidents.is_empty() && alert.ended.is_none() {
             self.changes += 1;
@@ -119,26 +122,26 @@ impl Forward {
     /// Forgets alerts whose end every Alertmanager has received for long enough.
     pub(super) fn forget(&mut self, now: Stamp) {
         let Self { alerts, receivers, .. } = &*self;
-        let tellers = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
+        let is_done_everywhere = |receivers: &[Receiver], alert: &AlertmanagerAlert| {
             receivers.iter().all(|receiver| match &receiver.backlog {
                 ReceiverBacklog::States(posted) => posted.has_done_with(alert, now),
                 ReceiverBacklog::Events(_) => true,
             })
         };
-        let over: Vec<Labels> = alerts
+        let over: Vec<AlertIdentity> = alerts
             .values()
-            .filter(|alert| alert.ended.is_some() && tellers(receivers, alert))
-            .map(|alert| alert.labels.clone())
+            .filter(|alert| alert.ended.is_some() && is_done_everywhere(receivers, alert))
+            .map(|alert| alert.identity.clone())
             .collect();
-        over.iter().for_each(|labels| self.remove(labels));
+        over.iter().for_each(|identity| self.remove(identity));
     }
 
     /// Forgets the ends that every Alertmanager has accepted. While the network may be cut, a forwarder on the other
     /// side may have opened the same alert again, and our old end would close it.
     pub(super) fn stop_repeating_ends(&mut self) {
         let ended = self.alerts.values().filter(|alert| self.is_accepted_end(alert));
-        let ended: Vec<Labels> = ended.map(|alert| alert.labels.clone()).collect();
-        ended.iter().for_each(|labels| self.remove(labels));
+        let ended: Vec<AlertIdentity> = ended.map(|alert| alert.identity.clone()).collect();
+        ended.iter().for_each(|identity| self.remove(identity));
     }
 
     /// Whether an alert has ended, and every Alertmanager has accepted that.
@@ -153,20 +156,20 @@ impl Forward {
     /// Forgets the least urgent alert that has ended. An Alertmanager that has not received its end, and may
     /// be gone for good, ends it by itself.
     fn make_room(&mut self) {
-        let ended = self.alerts.values().filter_map(|alert| Some((alert.ended?, &alert.labels)));
+        let ended = self.alerts.values().filter_map(|alert| Some((alert.ended?, &alert.identity)));
         let first = ended
-            .min_by_key(|(ended, labels)| (urgency(labels), ended.steady_ns()))
-            .map(|(_, labels)| labels.clone());
-        if let Some(labels) = first {
-            self.remove(&labels);
+            .min_by_key(|(ended, identity)| (identity.urgency(), ended.steady_ns()))
+            .map(|(_, identity)| identity.clone());
+        if let Some(identity) = first {
+            self.remove(&identity);
         }
     }
 
-    fn remove(&mut self, labels: &Labels) {
-        self.alerts.remove(labels);
+    fn remove(&mut self, identity: &AlertIdentity) {
+        self.alerts.remove(identity);
         for receiver in &mut self.receivers {
             if let ReceiverBacklog::States(posted) = &mut receiver.backlog {
-                posted.forget(labels);
+                posted.forget(identity);
             }
         }
     }

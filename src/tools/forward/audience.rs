@@ -4,10 +4,9 @@
 //! quorum, and people get only that one.
 
 use super::evidence::AlertSubject;
-use super::notice::{Notice, quorum_key};
+use super::notice::Notice;
 use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
-use super::{is_critical, is_quorum};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 
@@ -23,7 +22,7 @@ pub(super) struct Relevance {
 
 impl Receiver {
     /// Lets a notice wait for this receiver, if it wants it. It always gets the end of what it saw begin.
-    pub(super) fn offer(&mut self, notice: &Notice, relevance: Relevance, now: Stamp) {
+    pub(super) fn enqueue_if_wanted(&mut self, notice: &Notice, relevance: Relevance, now: Stamp) {
         let is_end = notice.state == State::Resolved;
         let open = self.open_summary(&self.lane_of(notice));
         let is_wanted = match self.audience {
@@ -64,10 +63,10 @@ impl Receiver {
     /// group have one name, so that any forwarder can end the page. Release 0.4.0 opened it under the incident.
     fn lane_of(&self, notice: &Notice) -> String {
         let is_shared = self.audience == ReceiverAudience::Pager
-            && is_quorum(&notice.labels)
+            && notice.identity.is_quorum()
             && notice.state != State::Resolved
             && self.open_summary(&notice.incident).is_none();
-        if is_shared { quorum_key(&notice.labels) } else { notice.incident.clone() }
+        if is_shared { notice.identity.quorum_key() } else { notice.incident.clone() }
     }
 
     /// Lets the end of a page wait for this receiver, if it is PagerDuty.
@@ -85,8 +84,8 @@ impl Receiver {
         let delivery = Delivery {
             id: notice.id.clone(),
             is_end,
-            ends_page_about: (is_end && keeps_pages).then(|| AlertSubject::of(&notice.labels)),
-            is_warning: !is_critical(&notice.labels),
+            ends_page_about: (is_end && keeps_pages).then(|| AlertSubject::of(&notice.identity)),
+            is_warning: !notice.identity.is_critical(),
             body: notice.body_under(&lane),
             summary: notice.summary().to_owned(),
             seq: notice.seq,

@@ -1,17 +1,16 @@
 //! Gets missed events from the history of the watchers: core NATS keeps nothing for an absent subscriber.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::held::{Arrival, LATE_WAIT};
-use super::labels::Labels;
+use super::identity::AlertIdentity;
 use super::message::over_in_words;
-use super::notice::{Notice, QUORUM_INCIDENT};
+use super::notice::Notice;
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
-use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::publish::history::{EVENTS_KEPT_FOR, HistoryQuery, HistoryReply, IncidentRecord, ago_ns};
 use crate::watcher::daemon::Line;
@@ -26,11 +25,9 @@ const OVERLAP: Duration = Duration::from_secs(60);
 /// alert that arrives ended. Its default `group_wait` is 30 s.
 const BELATED_FOR: Duration = Duration::from_secs(60);
 
-/// How far the history of the watchers is known.
+/// When to ask the watchers for their history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HistoryCursor {
-    /// By system: what ended before this time needs no report. Nanoseconds since 1970, by its watchers.
-    pub(super) known_until: BTreeMap<String, i64>,
     /// The gaps that the last heartbeat with any showed.
     gaps: BTreeSet<(String, u64)>,
     ask_at: Option<Stamp>,
@@ -46,35 +43,35 @@ impl Forward {
         if is_news {
             self.catch_up.gaps = gaps;
         }
-        let is_back = self.quiet.contains_key(&heartbeat.system);
+        let is_back = self.systems.is_silent(&heartbeat.system);
         is_news || is_back || self.catch_up.ask_at.is_none_or(|at| now.has_reached(at))
     }
 
     /// Returns what to ask the watchers, and counts it as asked.
     pub(crate) fn query(&mut self, now: Stamp) -> HistoryQuery {
         self.catch_up.ask_at = Some(now.plus(ASK_AGAIN));
-        let since = self.catch_up.known_until.values().min();
-        HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(*wall_ns, now).to_string()), events: true }
+        let since = self.systems.iter().filter_map(|(_, system)| system.history_known_until).min();
+        HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
     }
 
     /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
-    pub(crate) fn catch_up(&mut self, excerpt: &HistoryReply, now: Stamp) -> Vec<Line> {
-        let (Some(system), Some(told_ns)) = (&excerpt.system, parse_wall_ns(&excerpt.timestamp)) else {
+    pub(crate) fn catch_up(&mut self, reply: &HistoryReply, now: Stamp) -> Vec<Line> {
+        let (Some(_), Some(told_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
             return Vec::new();
         };
-        let HistoryCursor { known_until, ask_at, holds_until, .. } = &mut self.catch_up;
+        let HistoryCursor { ask_at, holds_until, .. } = &mut self.catch_up;
         *holds_until = None;
         *ask_at = Some(now.plus(ASK_EVERY));
-        let (known, told) = (known_until.remove(system), Stamp::at_wall(told_ns, now));
+        let (known, told) =
+            (self.systems.entry(&reply.system).history_known_until, Stamp::at_wall(told_ns, now));
         self.revision += u64::from(known.is_none());
         let since = known.unwrap_or(told_ns).min(told_ns);
-        known_until.retain(|_, until| *until > ago_ns(EVENTS_KEPT_FOR, told));
-        if known_until.len() >= SYSTEMS_MAX {
-            known_until.pop_first();
+        for (_, system) in self.systems.iter_mut() {
+            system.history_known_until.take_if(|until| *until <= ago_ns(EVENTS_KEPT_FOR, told));
         }
-        known_until.insert(system.clone(), since.max(ago_ns(OVERLAP, told)));
+        self.systems.entry(&reply.system).history_known_until = Some(since.max(ago_ns(OVERLAP, told)));
         let mut lines = Vec::new();
-        for record in excerpt.incidents.iter().filter(|record| !record.end_unknown) {
+        for record in reply.incidents.iter().filter(|record| !record.end_unknown) {
             if record.lasted_until(since) || self.followed.contains_key(&record.incident) {
                 lines.extend(self.replay(record, now));
             } else if known.is_none() {
@@ -94,42 +91,42 @@ impl Forward {
         if let Some(end) = end {
             let mut end = Notice::of_event(&end, raw.get(), now);
             // What was part of a lost quorum may have paged by itself since, if the watchers have lost that.
-            end.labels.remove(QUORUM_INCIDENT);
-            self.orphans.note_end(end);
+            end.identity.quorum_incident = None;
+            self.systems.entry(&end.system).orphans.note_end(end);
         }
     }
 
     fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
-        let labels =
-            |forward: &Self| forward.followed.get(&record.incident).map(|followed| followed.labels.clone());
-        let before = labels(self);
+        let identity =
+            |forward: &Self| forward.followed.get(&record.incident).map(|followed| followed.identity.clone());
+        let before = identity(self);
         let mut lines = Vec::new();
         for raw in record.events.values() {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
-            let unseen = labels(self)
-                .filter(|labels| event.state == State::Resolved && before.as_ref() != Some(labels));
+            let unseen = identity(self)
+                .filter(|identity| event.state == State::Resolved && before.as_ref() != Some(identity));
             // The history can have an event before it is published. Only heartbeats show whether it is that new.
-            let is_new = self.last_beats.contains_key(&event.system)
+            let is_new = self.systems.get(&event.system).is_some_and(|system| system.last_beat_ms.is_some())
                 && now.since(self.started) > LATE_WAIT
                 && self.arrival_of(&event, now) == Arrival::InTime;
             let arrival = if is_new { Arrival::InTime } else { Arrival::AfterGap };
-            lines.extend(self.receive(&event, raw.get(), arrival, now));
-            if let Some(labels) = unseen {
-                self.tell_belatedly(&labels, now);
+            lines.extend(self.deduplicate(&event, raw.get(), arrival, now));
+            if let Some(identity) = unseen {
+                self.tell_belatedly(&identity, now);
             }
         }
         lines
     }
 
     /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
-    fn tell_belatedly(&mut self, labels: &Labels, now: Stamp) {
-        let Some(mut alert) = self.alerts.get(labels).filter(|it| it.ended.is_some()).cloned() else {
+    fn tell_belatedly(&mut self, identity: &AlertIdentity, now: Stamp) {
+        let Some(mut alert) = self.alerts.get(identity).filter(|it| it.ended.is_some()).cloned() else {
             return;
         };
-        alert.labels.insert("severity".into(), Severity::Warning.as_str().to_owned());
+        alert.identity.severity = Severity::Warning;
         let is_full = self.alerts.len() > ALERTS_MAX;
-        if is_full || self.alerts.get(&alert.labels).is_some_and(|other| other.ended.is_none()) {
+        if is_full || self.alerts.get(&alert.identity).is_some_and(|other| other.ended.is_none()) {
             return;
         }
         // The advice is outdated.
@@ -138,6 +135,6 @@ impl Forward {
         *summary = over_in_words(summary);
         self.changes += 1;
         (alert.state, alert.ended) = (self.changes, Some(now.plus(BELATED_FOR)));
-        self.alerts.insert(alert.labels.clone(), alert);
+        self.alerts.insert(alert.identity.clone(), alert);
     }
 }

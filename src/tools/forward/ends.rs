@@ -5,8 +5,8 @@
 //! shows nothing during an outage. No timer is needed: it follows as soon as every critical alert has a page.
 
 use super::evidence::{AlertSubject, count_listed, has_peer_without_verdict};
-use super::notice::{Notice, quorum_key};
-use super::{Forward, OpenIncident, is_critical, is_folded, is_quiet, is_quorum};
+use super::notice::Notice;
+use super::{Forward, OpenIncident};
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -18,16 +18,15 @@ use crate::watcher::daemon::Line;
 impl Forward {
     /// Passes a notice on, unless it ends a page that stands for other faults. `before` is the previous state of its
     /// incident.
-    pub(super) fn take(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
+    pub(super) fn defer_end(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
         let mut lines = self.release_end(&notice.incident, now);
-        let stands_for_others = is_quorum(&notice.labels) || is_quiet(&notice.labels);
         // Another forwarder may have opened the page.
-        let may_be_open = self.is_page(&notice.incident) || is_critical(&notice.labels);
-        if notice.state == State::Resolved && stands_for_others && may_be_open {
+        let may_be_open = self.is_page(&notice.incident) || notice.identity.is_critical();
+        if notice.state == State::Resolved && notice.identity.check.stands_for_others() && may_be_open {
             self.revision += 1;
             self.ending.insert(notice.incident.clone(), notice);
         } else {
-            lines.extend(self.pass_on(notice, before, now));
+            lines.extend(self.fan_out(notice, before, now));
         }
         lines
     }
@@ -35,10 +34,10 @@ impl Forward {
     /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
         let due = self.ending.values().filter(|end| {
-            let subject = AlertSubject::of(&end.labels);
+            let subject = AlertSubject::of(&end.identity);
             // A heartbeat of a side without a quorum may not know who else is out.
-            self.evidence.allows_end(&subject, now)
-                && !self.evidence.expects_a_peer_alert(&subject)
+            self.systems.allows_end(&subject, now)
+                && !self.systems.expects_a_peer_alert(&subject)
                 && !self.is_still_needed(end, heartbeat)
         });
         let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
@@ -49,7 +48,7 @@ impl Forward {
     /// because the quorum may be lost again since the last one.
     pub(super) fn release_unwatched_ends(&mut self, now: Stamp) -> Vec<Line> {
         let due = self.ending.values().filter(|end| {
-            !self.evidence.expects_heartbeats(&AlertSubject::of(&end.labels))
+            !self.systems.expects_heartbeats(&AlertSubject::of(&end.identity))
                 && !self.is_still_needed(end, None)
         });
         let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
@@ -58,13 +57,15 @@ impl Forward {
 
     pub(super) fn release_end(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let end = self.ending.remove(incident);
-        end.map(|end| self.pass_on(end, Some(State::Firing), now)).unwrap_or_default()
+        end.map(|end| self.fan_out(end, Some(State::Firing), now)).unwrap_or_default()
     }
 
     fn is_still_needed(&self, end: &Notice, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
-            let lacks_page = |open: &OpenIncident| is_critical(&open.labels) && !self.is_covered(open);
-            return is_quiet(&end.labels) || !self.held.is_empty() || self.followed.values().any(lacks_page);
+            let lacks_page = |open: &OpenIncident| open.identity.is_critical() && !self.is_covered(open);
+            return end.identity.is_quiet()
+                || !self.held.is_empty()
+                || self.followed.values().any(lacks_page);
         };
         let lacks_page = |incident: &String| {
             self.incidents.state_of(incident) != Some(State::Resolved)
@@ -72,7 +73,7 @@ impl Forward {
         };
         let mut critical = heartbeat.active.iter().filter(|listed| listed.severity == Severity::Critical);
         critical.any(|listed| lacks_page(&listed.incident))
-            || (is_quiet(&end.labels) && self.awaits_a_verdict(heartbeat))
+            || (end.identity.is_quiet() && self.awaits_a_verdict(heartbeat))
     }
 
     /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
@@ -90,12 +91,12 @@ impl Forward {
 
     /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.
     fn is_covered(&self, open: &OpenIncident) -> bool {
-        open.is_page() || (is_folded(&open.labels) && self.has_quorum_page(&quorum_key(&open.labels)))
+        open.is_page() || (open.identity.is_folded() && self.has_quorum_page(&open.identity.quorum_key()))
     }
 
     /// Whether a lost quorum with this key has a page that goes on.
     pub(super) fn has_quorum_page(&self, key: &str) -> bool {
-        self.lasting_pages().any(|page| is_quorum(&page.labels) && quorum_key(&page.labels) == key)
+        self.lasting_pages().any(|page| page.identity.is_quorum() && page.identity.quorum_key() == key)
     }
 
     /// Returns the open pages, without those whose end waits.

@@ -4,12 +4,13 @@
 //! that the other side of a cut has opened again since, and that side would never notice. So an end waits while no
 //! heartbeats arrive, while they show no quorum, and while they list its subject as open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::{Labels, labels_of_incident};
+use super::identity::AlertIdentity;
+use super::systems::Systems;
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -20,7 +21,7 @@ use crate::publish::event::{EventGroup, Heartbeat};
 /// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
 const CURRENT_FOR_INTERVALS: u32 = 2;
 
-/// What an alert is about, in the words of its labels.
+/// What an alert is about, whatever its severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct AlertSubject {
     system: Option<String>,
@@ -31,10 +32,9 @@ pub(super) struct AlertSubject {
 }
 
 impl AlertSubject {
-    pub(super) fn of(labels: &Labels) -> Self {
-        let [system, group, check, peer] =
-            ["system", "group", "alertname", "peer"].map(|name| labels.get(name).cloned());
-        Self { system, group, check, peer }
+    pub(super) fn of(identity: &AlertIdentity) -> Self {
+        let AlertIdentity { system, group, peer, check, .. } = identity.clone();
+        Self { system, group, check: check.code().map(str::to_owned), peer }
     }
 
     fn in_any_system(&self) -> Self {
@@ -42,12 +42,9 @@ impl AlertSubject {
     }
 }
 
-/// The last heartbeat of each system that has arrived in time. Nothing speaks against the ends of any other system.
+/// What the last heartbeat of a system that arrived in time has shown.
 #[derive(Clone, Debug, Default)]
-pub(super) struct EndEvidence(BTreeMap<Option<String>, LastHeartbeat>);
-
-#[derive(Clone, Debug, Default)]
-struct LastHeartbeat {
+pub(super) struct LastHeartbeat {
     /// When it arrived, or when a later end arrived in time; `None` if that was before our start.
     heard_at: Option<Stamp>,
     current_for: Duration,
@@ -59,12 +56,9 @@ struct LastHeartbeat {
     open: BTreeSet<AlertSubject>,
 }
 
-impl EndEvidence {
+impl Systems {
     /// Takes in a heartbeat that has arrived in time.
     pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) {
-        if self.0.len() >= SYSTEMS_MAX && !self.0.contains_key(&heartbeat.system) {
-            return;
-        }
         let short = heartbeat.groups.iter().filter(|group| {
             !heartbeat.calm && group.answering.zip(group.quorum).is_some_and(|(has, needs)| has < needs)
         });
@@ -80,30 +74,19 @@ impl EndEvidence {
             groups_without_quorum: short.map(|group| group.name.clone()).collect(),
             groups_awaiting_a_verdict: undecided.map(|group| group.name.clone()).collect(),
             open: open
-                .map(|it| AlertSubject::of(&labels_of_incident(it, heartbeat)).in_any_system())
+                .map(|it| AlertSubject::of(&AlertIdentity::of_incident(it, heartbeat)).in_any_system())
                 .collect(),
         };
-        self.0.insert(heartbeat.system.clone(), last);
-    }
-
-    /// Lets the ends of a system that was heard before our start wait for its next heartbeat.
-    pub(super) fn await_heartbeat(&mut self, system: Option<String>) {
-        if self.0.len() < SYSTEMS_MAX {
-            self.0.entry(system).or_default();
-        }
+        self.entry(&heartbeat.system).evidence = Some(last);
     }
 
     /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
     pub(super) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
-        if let Some(last) = self.0.get_mut(&subject.system).filter(|last| last.heard_at.is_some()) {
+        let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
+        if let Some(last) = last.filter(|last| last.heard_at.is_some()) {
             last.open.remove(&subject.in_any_system());
             last.heard_at = Some(now);
         }
-    }
-
-    /// Forgets the systems whose heartbeats are no longer awaited, so that their ends do not wait for ever.
-    pub(super) fn retain(&mut self, is_awaited: impl Fn(&Option<String>) -> bool) {
-        self.0.retain(|system, _| is_awaited(system));
     }
 
     pub(super) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
@@ -124,7 +107,8 @@ impl EndEvidence {
     }
 
     fn last_of(&self, system: &Option<String>) -> Option<&LastHeartbeat> {
-        let of_it = self.0.iter().filter(|(id, last)| *id == system || last.aliases.contains(system));
+        let all = self.iter().filter_map(|(id, system)| Some((id, system.evidence.as_ref()?)));
+        let of_it = all.filter(|(id, last)| *id == system || last.aliases.contains(system));
         of_it.map(|(_, last)| last).max_by_key(|last| last.heard_at.map(|at| at.steady_ns()))
     }
 }

@@ -42,7 +42,7 @@ impl HeldNotices {
 
 impl Forward {
     /// Reports a notice about an incident, or holds it back.
-    pub(super) fn report(
+    pub(super) fn hold_if_late(
         &mut self,
         mut notice: Notice,
         before: Option<State>,
@@ -68,7 +68,7 @@ impl Forward {
         };
         let begins = may_be_outdated && !is_end && !self.is_page(&incident) && self.held.len() < LANES_MAX;
         if !begins && !self.held.contains_key(&incident) {
-            return self.take(notice, before, now);
+            return self.defer_end(notice, before, now);
         }
         self.revision += 1;
         let empty = HeldNotices { until: now.plus(LATE_WAIT), notices: Vec::new() };
@@ -91,13 +91,13 @@ impl Forward {
 
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let notices = self.held.remove(incident).map(|held| held.notices).unwrap_or_default();
-        notices.into_iter().flat_map(|(notice, before)| self.take(notice, before, now)).collect()
+        notices.into_iter().flat_map(|(notice, before)| self.defer_end(notice, before, now)).collect()
     }
 
     /// Lets the alerts of a state file wait like other late news, unless the watchers say sooner whether they are
     /// still open. Call this after [`Self::restore`].
     pub(crate) fn await_history(&mut self, now: Stamp) {
-        if !self.unheard.is_empty() {
+        if self.systems.has_unheard() {
             self.catch_up.holds_until = Some(now.plus(LATE_WAIT));
         }
     }

@@ -1,11 +1,13 @@
 //! What is reported: labels and annotations for an Alertmanager, JSON for a webhook.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::labels::{Annotations, Labels, NAME_MAX, labels, labels_of_incident};
+use super::identity::{AlertIdentity, NAME_MAX};
 use super::link::LinkState;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
 use crate::base::code;
@@ -19,8 +21,9 @@ use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
 
 const TEXT_MAX: usize = 8 << 10;
-/// The label of an alert that is part of a lost quorum. Its value is the incident of that.
-pub(super) const QUORUM_INCIDENT: &str = "quorum_incident";
+
+/// The texts of an alert at an Alertmanager.
+pub(super) type Annotations = BTreeMap<Cow<'static, str>, String>;
 
 /// Something to report.
 #[derive(Clone, Debug)]
@@ -32,7 +35,8 @@ pub(super) struct Notice {
     pub(super) state: State,
     pub(super) system: Option<String>,
     pub(super) since: Stamp,
-    pub(super) labels: Labels,
+    /// Its check, its severity, and the lost quorum that it is folded into.
+    pub(super) identity: AlertIdentity,
     pub(super) annotations: Annotations,
     /// The body for a webhook.
     pub(super) body: Arc<str>,
@@ -106,9 +110,10 @@ impl Notice {
         if !advice.is_empty() {
             annotations.insert("description".into(), shortened(&advice.join("\n"), TEXT_MAX));
         }
-        let mut labels = labels(&event.check, event.severity, &event.group.name, peer, system.as_deref());
         let details = Details::of_payload(raw.as_bytes());
-        labels.extend(quorum_label(details.quorum_incident.as_deref()));
+        let identity =
+            AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
+                .folded_into(details.quorum_incident.as_deref());
         Self {
             seq: event.seq,
             writer: event.monitor.instance.clone(),
@@ -120,7 +125,7 @@ impl Notice {
             incident: event.incident.clone(),
             state: event.state,
             since: moment(&event.since, now),
-            labels,
+            identity,
             annotations,
             body: raw.into(),
             system,
@@ -165,8 +170,7 @@ impl Notice {
         };
         // Strings and numbers can always be serialized.
         let body = serde_json::to_string(&document).unwrap_or_default();
-        let mut labels = labels_of_incident(incident, heartbeat);
-        labels.extend(quorum_label(quorum_incident));
+        let identity = AlertIdentity::of_incident(incident, heartbeat).folded_into(quorum_incident);
         Self {
             seq: incident.seq,
             writer: String::new(),
@@ -177,7 +181,7 @@ impl Notice {
             incident: incident.incident.clone(),
             state: incident.state,
             since: moment(&incident.since, now),
-            labels,
+            identity,
             annotations: annotations(&body, &incident.check, &incident.incident),
             body: body.into(),
             id,
@@ -211,8 +215,8 @@ impl Notice {
 
     /// Creates the end of any lost quorum of a group, for PagerDuty and Alertmanagers.
     pub(super) fn of_quorum_end(system: Option<String>, group: &str, now: Stamp) -> Self {
-        let labels = labels(code::META_006, Severity::Critical, group, None, system.as_deref());
-        let incident = quorum_key(&labels);
+        let identity = AlertIdentity::new(code::META_006, Severity::Critical, group, None, system.as_deref());
+        let incident = identity.quorum_key();
         let id = format!("{incident}.resolved.{}", now.wall_ns() / 1_000_000);
         let summary = format!("the meta group {group} has a quorum");
         let body = json!({
@@ -230,7 +234,7 @@ impl Notice {
             since: now,
             annotations: annotations(&body, code::META_006, &incident),
             body: body.into(),
-            labels,
+            identity,
             id,
             incident,
             system,
@@ -275,7 +279,7 @@ impl Notice {
             is_catch_up: false,
             state: State::Firing,
             since: now,
-            labels: labels(code::META_001, Severity::Critical, "test", Some("test"), None),
+            identity: AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None),
             annotations: annotations(&body, "a test", &id),
             body: body.into(),
             incident: id.clone(),
@@ -304,11 +308,7 @@ impl Notice {
             since: since.to_string(),
             system: system.as_deref(),
         };
-        let mut labels = Labels::from([
-            ("alertname".into(), QUIET.to_owned()),
-            ("severity".into(), Severity::Critical.as_str().to_owned()),
-        ]);
-        labels.extend(system.iter().map(|system| ("system".into(), shortened(&printable(system), NAME_MAX))));
+        let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let body = serde_json::to_string(&document).unwrap_or_default();
         let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
         annotations.insert("description".into(), QUIET_ADVICE.to_owned());
@@ -322,7 +322,7 @@ impl Notice {
             body: body.into(),
             state,
             since,
-            labels,
+            identity,
             annotations,
             id,
             incident,
@@ -344,12 +344,6 @@ fn with_field(body: &Arc<str>, name: &str, value: &str) -> Arc<str> {
     Value::Object(fields).to_string().into()
 }
 
-/// Returns the name that every forwarder gives to a lost quorum in the group of an alert.
-pub(super) fn quorum_key(labels: &Labels) -> String {
-    let label = |name: &str| labels.get(name).map_or("", String::as_str);
-    format!("quorum.{}.{}", label("system"), label("group"))
-}
-
 /// Returns the incident of the lost quorum that an alert in a heartbeat is part of.
 pub(super) fn lost_quorum<'a>(
     incident: &ActiveIncident,
@@ -366,11 +360,6 @@ pub(super) fn lost_quorum<'a>(
     };
     let quorum = heartbeat.active.iter().find(is_it).filter(|_| incident.check == code::META_001);
     quorum.map(|quorum| quorum.incident.as_str())
-}
-
-fn quorum_label(incident: Option<&str>) -> Labels {
-    let value = incident.filter(|id| !id.is_empty()).map(|id| shortened(&printable(id), NAME_MAX));
-    value.into_iter().map(|value| (QUORUM_INCIDENT.into(), value)).collect()
 }
 
 /// Returns what people call the system of a heartbeat: its given name, or else its clusters, or else its id.

@@ -15,24 +15,22 @@ use crate::publish::event::incidents::SYSTEMS_MAX;
 /// What to end when a system is well again.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Orphans {
-    /// The systems that have had an outage since they were last well.
-    had_outage: BTreeSet<Option<String>>,
-    /// The systems that have been well since our start.
-    was_well: BTreeSet<Option<String>>,
+    /// Whether it has had an outage since it was last well.
+    had_outage: bool,
+    /// Whether it has been well since our start.
+    was_well: bool,
     /// The ends that another forwarder may have missed.
     ends: Vec<Notice>,
 }
 
 impl Orphans {
-    pub(super) fn note_outage(&mut self, system: Option<String>) {
-        if self.had_outage.len() < SYSTEMS_MAX {
-            self.had_outage.insert(system);
-        }
+    pub(super) fn note_outage(&mut self) {
+        self.had_outage = true;
     }
 
     /// Remembers the end of a page, to post it when its system is well.
     pub(super) fn note_end(&mut self, end: Notice) {
-        self.note_outage(end.system.clone());
+        self.note_outage();
         self.ends.retain(|known| known.incident != end.incident);
         if self.ends.len() < ALERTS_MAX {
             self.ends.push(end);
@@ -53,18 +51,19 @@ impl Forward {
         if is_overtaken || !(heartbeat.calm || heartbeat.shows_every_peer_online()) {
             return;
         }
-        let Orphans { had_outage, was_well, ends } = &mut self.orphans;
-        let is_after_outage = !had_outage.is_disjoint(&ids);
-        let is_first = was_well.len() < SYSTEMS_MAX && was_well.insert(heartbeat.system.clone());
-        if !is_after_outage && !is_first {
+        let (mut is_after_outage, mut due) = (false, Vec::new());
+        for (_, system) in self.systems.iter_mut().filter(|(id, _)| ids.contains(id)) {
+            is_after_outage |= std::mem::take(&mut system.orphans.had_outage);
+            due.append(&mut system.orphans.ends);
+        }
+        let was_well = std::mem::replace(&mut self.systems.entry(&heartbeat.system).orphans.was_well, true);
+        if !is_after_outage && was_well {
             return;
         }
-        had_outage.retain(|system| !ids.contains(system));
-        let mut due: Vec<Notice> = ends.extract_if(.., |end| ids.contains(&end.system)).collect();
         for system in ids {
             let groups = heartbeat.groups.iter();
             due.extend(groups.map(|group| Notice::of_quorum_end(system.clone(), &group.name, now)));
-            due.push(Notice::of_return(self.silence(system, now), now));
+            due.push(Notice::of_return(self.heartbeat_gap(system, now), now));
         }
         self.revision += 1;
         for end in due {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::accepted::AcceptedPosts;
 use super::alertmanager::PostedStates;
 use super::answer::{Answer, Meaning};
-use super::evidence::EndEvidence;
-use super::labels::Labels;
+use super::identity::AlertIdentity;
+use super::systems::Systems;
 use super::webhook::{Delivery, RefusalEffect, WebhookQueue};
 use super::{AlertmanagerAlert, ReceiverKind};
 use crate::base::name::printable;
@@ -90,21 +90,21 @@ impl Receiver {
     /// When the next post is due, whatever the pauses.
     pub(super) fn next_at(
         &self,
-        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
-        evidence: &EndEvidence,
+        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
+        systems: &Systems,
         now: Stamp,
     ) -> Option<Stamp> {
         match &self.backlog {
-            ReceiverBacklog::States(posted) => posted.next_at(alerts, evidence, now),
-            ReceiverBacklog::Events(queue) => queue.next_at(evidence, now),
+            ReceiverBacklog::States(posted) => posted.next_at(alerts, systems, now),
+            ReceiverBacklog::Events(queue) => queue.next_at(systems, now),
         }
     }
 
     /// Returns the key and the body of the next post, if one is due, and counts it as being sent.
-    pub(super) fn next(
+    pub(super) fn poll_post(
         &mut self,
-        alerts: &BTreeMap<Labels, AlertmanagerAlert>,
-        evidence: &EndEvidence,
+        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
+        systems: &Systems,
         now: Stamp,
     ) -> Option<(Option<String>, Arc<str>)> {
         if self.on_the_way || self.again_at.is_some_and(|until| !now.has_reached(until)) {
@@ -112,10 +112,10 @@ impl Receiver {
         }
         let post = match &mut self.backlog {
             ReceiverBacklog::States(posted) => {
-                posted.next(alerts, evidence, now).map(|body| (None, body.into()))
+                posted.next(alerts, systems, now).map(|body| (None, body.into()))
             }
             ReceiverBacklog::Events(queue) => {
-                let post = queue.next(evidence, now).map(|delivery| (Some(delivery.id), delivery.body));
+                let post = queue.next(systems, now).map(|delivery| (Some(delivery.id), delivery.body));
                 // A chat shows the end like any other. Nothing there closes.
                 self.is_already_over = queue.is_over()
                     || (self.audience == ReceiverAudience::Program && queue.has_begun_again());
@@ -127,7 +127,7 @@ impl Receiver {
     }
 
     /// Handles the answer to the current post.
-    pub(super) fn done(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
+    pub(super) fn handle_answer(&mut self, answer: &Answer, now: Stamp) -> Vec<Line> {
         let meaning = answer.meaning();
         let is_repeated = |delivery: &Delivery| {
             if self.is_already_over {
@@ -148,7 +148,7 @@ impl Receiver {
             (ReceiverBacklog::Events(queue), Meaning::Taken) => queue.taken(is_repeated, now),
             (ReceiverBacklog::Events(queue), Meaning::Later(_) | Meaning::Misdirected) => queue.not_taken(),
             (ReceiverBacklog::States(posted), Meaning::Refused) => {
-                lines.extend(posted.refused(now).map(|labels| self.refused_alert(&labels, answer)));
+                lines.extend(posted.refused(now).map(|identity| self.refused_alert(&identity, answer)));
             }
             (ReceiverBacklog::Events(queue), Meaning::Refused) => {
                 let refusal = queue.refused(now);
@@ -162,13 +162,13 @@ impl Receiver {
                 (failures, Some(now.plus(answer.retry_after(failures))))
             }
         };
-        lines.extend(self.tell(answer, meaning));
+        lines.extend(self.log_changes(answer, meaning));
         lines
     }
 
-    fn refused_alert(&self, labels: &Labels, answer: &Answer) -> Line {
-        let of = |name: &str| labels.get(name).map_or("", String::as_str);
-        let about = format!("{} {}", of("alertname"), of("peer"));
+    fn refused_alert(&self, identity: &AlertIdentity, answer: &Answer) -> Line {
+        let [check, peer] = [identity.check.code(), identity.peer.as_deref()].map(Option::unwrap_or_default);
+        let about = format!("{check} {peer}");
         let (why, hint) = answer.in_words();
         let text =
             format!("{} refuses the alert {} (posted again later): {why}", self.name, about.trim_end());
@@ -194,7 +194,7 @@ impl Receiver {
     }
 
     /// Logs each change once.
-    fn tell(&mut self, answer: &Answer, meaning: Meaning) -> Vec<Line> {
+    fn log_changes(&mut self, answer: &Answer, meaning: Meaning) -> Vec<Line> {
         let name = &self.name;
         let mut lines = Vec::new();
         match meaning {

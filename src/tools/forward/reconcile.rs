@@ -2,9 +2,9 @@
 //!
 //! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
 
+use super::Forward;
 use super::notice::{Notice, lost_quorum};
 use super::receiver::ReceiverBacklog;
-use super::{Forward, is_folded};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
@@ -31,7 +31,7 @@ impl Forward {
             }
             if self.has_outlasted_quorum(listed, lost_quorum(listed, heartbeat, details).is_some()) {
                 // A webhook may know the id of this seq from the post that was part of the lost quorum.
-                lines.extend(self.take(notice().revised(now), Some(State::Firing), now));
+                lines.extend(self.defer_end(notice().revised(now), Some(State::Firing), now));
             }
             if self.is_page(&listed.incident) && !self.ending.contains_key(&listed.incident) {
                 self.post_missing_page(&notice(), now);
@@ -55,13 +55,13 @@ impl Forward {
     /// because it usually overtakes the event that says so.
     fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
         let Some(open) = self.followed.get_mut(&listed.incident) else { return false };
-        let differs = is_folded(&open.labels) && listed.state == State::Firing && !is_listed_as_part;
+        let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
     }
 
     fn post_missing_page(&mut self, page: &Notice, now: Stamp) {
         let Some(open) = self.followed.get(&page.incident) else { return };
-        let page = Notice { labels: open.labels.clone(), ..page.clone() };
+        let page = Notice { identity: open.identity.clone(), ..page.clone() };
         for receiver in self.receivers.iter_mut().filter(|receiver| receiver.lacks(&page)) {
             receiver.enqueue(&page, now);
             self.revision += 1;

@@ -9,10 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::accepted::AcceptedPosts;
-use super::labels::{Annotations, Labels};
+use super::evidence::LastHeartbeat;
+use super::identity::AlertIdentity;
+use super::notice::Annotations;
 use super::receiver::{ReceiverAudience, ReceiverBacklog};
+use super::silence::Silence;
 use super::webhook::Delivery;
-use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident, is_quiet};
+use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;
 use crate::publish::event::incidents::{Incidents, SavedIncidents, SavedSystem};
 use crate::watcher::daemon::Line;
@@ -21,7 +24,8 @@ use crate::watcher::daemon::Line;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SavedForward {
     incidents: SavedIncidents,
-    standing: Vec<SavedAlertmanagerAlert>,
+    #[serde(rename = "standing")]
+    alerts: Vec<SavedAlertmanagerAlert>,
     /// The waiting events, by the name of their webhook.
     waiting: Vec<(String, Vec<Delivery>)>,
     /// The fingerprints of these webhooks, in the same order.
@@ -58,7 +62,8 @@ pub struct SavedForward {
 /// An alert in its current state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SavedAlertmanagerAlert {
-    labels: Labels,
+    #[serde(rename = "labels")]
+    identity: AlertIdentity,
     annotations: Annotations,
     since_ns: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,13 +109,13 @@ impl Forward {
         let system =
             |incident: &String| self.followed.get(incident).and_then(|followed| followed.system.clone());
         // By the time of a restart, another forwarder may have opened an alert again, and our old end would close it.
-        let standing = self.alerts.values().filter(|alert| !self.is_accepted_end(alert)).map(|standing| {
+        let alerts = self.alerts.values().filter(|alert| !self.is_accepted_end(alert)).map(|alert| {
             SavedAlertmanagerAlert {
-                labels: standing.labels.clone(),
-                annotations: standing.annotations.clone(),
-                since_ns: standing.since.wall_ns(),
-                ended_ns: standing.ended.map(Stamp::wall_ns),
-                incidents: standing
+                identity: alert.identity.clone(),
+                annotations: alert.annotations.clone(),
+                since_ns: alert.since.wall_ns(),
+                ended_ns: alert.ended.map(Stamp::wall_ns),
+                incidents: alert
                     .incidents
                     .iter()
                     .map(|incident| (incident.clone(), system(incident)))
@@ -122,60 +127,73 @@ impl Forward {
         let fingerprints = webhooks().map(|(receiver, _)| receiver.fingerprint.clone()).collect();
         SavedForward {
             incidents: self.incidents.save(),
-            standing: standing.collect(),
+            alerts: alerts.collect(),
             waiting,
             fingerprints,
             receivers: self.receivers.iter().map(|receiver| receiver.name.clone()).collect(),
-            known_until: self.catch_up.known_until.clone(),
+            known_until: self
+                .systems
+                .iter()
+                .filter_map(|(id, it)| id.clone().zip(it.history_known_until))
+                .collect(),
             accepted: Some(webhooks().map(|(receiver, _)| receiver.accepted.clone()).collect()),
             paged: BTreeSet::new(),
             shown: BTreeSet::new(),
             only_critical: None,
             expected: self.incidents.expected(),
-            last_beats: self.last_beats.clone().into_iter().collect(),
-            names: self.names.clone().into_iter().collect(),
-            quiet: self.quiet.iter().map(|(system, last)| (system.clone(), last.wall_ns())).collect(),
+            last_beats: self.systems.list(|it| it.last_beat_ms),
+            names: self.systems.list(|it| it.name.clone()),
+            quiet: self.systems.list(|it| Some(it.silence?.since.wall_ns())),
         }
     }
 
     /// Continues from a saved state. Call this before anything else.
     pub fn restore(&mut self, saved: SavedForward, now: Stamp) -> Vec<Line> {
         self.incidents = Incidents::restore(saved.incidents);
-        for standing in saved.standing.into_iter().take(ALERTS_MAX) {
+        for alert in saved.alerts.into_iter().take(ALERTS_MAX) {
             self.changes += 1;
-            let labels = standing.labels.clone();
-            for (incident, system) in &standing.incidents {
-                self.followed.insert(incident.clone(), OpenIncident::new(labels.clone(), system.clone()));
+            let identity = alert.identity.clone();
+            for (incident, system) in &alert.incidents {
+                self.followed.insert(incident.clone(), OpenIncident::new(identity.clone(), system.clone()));
             }
-            let standing = AlertmanagerAlert {
-                labels: standing.labels,
-                annotations: standing.annotations,
-                since: Stamp::at_wall(standing.since_ns, now),
+            let alert = AlertmanagerAlert {
+                identity: alert.identity,
+                annotations: alert.annotations,
+                since: Stamp::at_wall(alert.since_ns, now),
                 state: self.changes,
-                ended: standing.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
-                incidents: standing.incidents.into_iter().map(|(incident, _)| incident).collect(),
+                ended: alert.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
+                incidents: alert.incidents.into_iter().map(|(incident, _)| incident).collect(),
                 is_foreign: false,
             };
-            self.alerts.insert(labels, standing);
+            self.alerts.insert(identity, alert);
         }
         for (system, last) in saved.quiet {
-            self.quiet_before.insert(system.clone());
-            self.quiet.insert(system, Stamp::at_wall(last, now));
+            self.systems.entry(&system).silence =
+                Some(Silence { since: Stamp::at_wall(last, now), is_restored: true });
         }
-        let open = self.followed.values().filter(|followed| !is_quiet(&followed.labels));
-        let systems = open.map(|followed| &followed.system);
-        self.unheard = systems.filter(|system| !self.quiet.contains_key(*system)).cloned().collect();
-        self.catch_up.known_until = saved.known_until;
+        for open in self.followed.values().filter(|open| !open.identity.is_quiet()) {
+            let system = self.systems.entry(&open.system);
+            system.is_unheard = system.silence.is_none();
+        }
+        for (id, until) in saved.known_until {
+            self.systems.entry(&Some(id)).history_known_until = Some(until);
+        }
         match &saved.accepted {
             Some(accepted) => self.restore_accepted(accepted, &saved.waiting, &saved.fingerprints),
             None => self.migrate_accepted(&saved.paged, &saved.shown, saved.only_critical.as_ref()),
         }
-        self.last_beats = saved.last_beats.into_iter().collect();
-        self.last_beats.keys().for_each(|system| self.evidence.await_heartbeat(system.clone()));
-        self.names = saved.names.into_iter().collect();
+        for (id, last_beat_ms) in saved.last_beats {
+            let system = self.systems.entry(&id);
+            // The ends of its pages wait for its next heartbeat.
+            (system.last_beat_ms, system.evidence) = (Some(last_beat_ms), Some(LastHeartbeat::default()));
+        }
+        for (id, name) in saved.names {
+            self.systems.entry(&id).name = Some(name);
+        }
         // Without a list of systems, the open alerts tell at least some.
-        let alerted = self.unheard.iter().flatten().map(|id| (Some(id.clone()), SavedSystem::default()));
-        let expected = if saved.expected.is_empty() { alerted.collect() } else { saved.expected };
+        let unheard = self.systems.iter().filter(|(id, system)| id.is_some() && system.is_unheard);
+        let alerted = unheard.map(|(id, _)| (id.clone(), SavedSystem::default())).collect();
+        let expected = if saved.expected.is_empty() { alerted } else { saved.expected };
         for (id, system) in expected {
             self.incidents.expect(id, system);
         }

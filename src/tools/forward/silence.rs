@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::link::LinkState;
 use super::notice::{self, HeartbeatGap, Notice};
-use super::{ALERTS_MAX, Forward, OpenIncident, is_quiet};
+use super::{Forward, OpenIncident};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
@@ -14,6 +14,15 @@ use crate::watcher::daemon::Line;
 
 /// If one system is heard and another has been silent for this long, the silent one is renamed or gone.
 const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+
+/// The open page about the missing heartbeats of a system.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Silence {
+    /// When the last heartbeat arrived.
+    pub(super) since: Stamp,
+    /// Whether the page was opened before our restart.
+    pub(super) is_restored: bool,
+}
 
 impl Forward {
     /// Records the state of the connection on which alerts and heartbeats arrive.
@@ -27,33 +36,31 @@ impl Forward {
         self.deaf = false;
         self.watchers = heartbeat.watchers;
         self.allow_for_takeover();
-        self.unheard.remove(&heartbeat.system);
+        self.systems.entry(&heartbeat.system).is_unheard = false;
         let mut lines = Vec::new();
         // Also under another id, if that was reported before a restart.
         let aliases = heartbeat.system_aliases.iter().cloned().map(Some);
         let ids = aliases.chain([heartbeat.system.clone(), None]);
-        let mut back: Vec<_> = ids.filter(|system| self.quiet_before.remove(system)).collect();
+        let mut back: Vec<_> = ids
+            .filter(|id| self.systems.get(id).and_then(|it| it.silence).is_some_and(|it| it.is_restored))
+            .collect();
         if learned.back {
             back.extend([heartbeat.system.clone(), learned.formerly.clone(), None]);
         }
         for system in back {
-            if self.quiet.remove(&system).is_some() {
+            if self.systems.get_mut(&system).and_then(|it| it.silence.take()).is_some() {
                 lines.push(Line::warn("heartbeats arrive again"));
-                let notice = Notice::of_return(self.silence(system, now), now);
-                lines.extend(self.take(notice, Some(State::Firing), now));
+                let notice = Notice::of_return(self.heartbeat_gap(system, now), now);
+                lines.extend(self.defer_end(notice, Some(State::Firing), now));
             }
         }
-        if self.last_beats.len() >= ALERTS_MAX
-            && let Some((system, _)) = self.last_beats.pop_first()
-        {
-            self.names.remove(&system);
-        }
+        let system = self.systems.entry(&heartbeat.system);
         // The heartbeat of a watcher that sees nothing names no cluster.
         if heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
-            self.names.insert(heartbeat.system.clone(), notice::system_name(heartbeat));
+            system.name = Some(notice::system_name(heartbeat));
         }
         let sent_ns = parse_wall_ns(&heartbeat.timestamp).unwrap_or(now.wall_ns());
-        self.last_beats.insert(heartbeat.system.clone(), sent_ns / 1_000_000);
+        system.last_beat_ms = Some(sent_ns / 1_000_000);
         lines.extend(self.forget_systems(&heartbeat.system, now));
         if learned.too_many {
             let text = "too many systems publish on these subjects: not all of them are followed".to_owned();
@@ -65,11 +72,15 @@ impl Forward {
         lines
     }
 
-    pub(super) fn silence(&self, system: Option<String>, now: Stamp) -> HeartbeatGap {
+    pub(super) fn heartbeat_gap(&self, system: Option<String>, now: Stamp) -> HeartbeatGap {
         let id = || printable(system.as_deref().unwrap_or_default()).into_owned();
         HeartbeatGap {
-            name: self.names.get(&system).cloned().unwrap_or_else(id),
-            after_ms: self.last_beats.get(&system).copied().unwrap_or(now.wall_ns() / 1_000_000),
+            name: self.systems.get(&system).and_then(|it| it.name.clone()).unwrap_or_else(id),
+            after_ms: self
+                .systems
+                .get(&system)
+                .and_then(|it| it.last_beat_ms)
+                .unwrap_or(now.wall_ns() / 1_000_000),
             system,
         }
     }
@@ -98,9 +109,9 @@ impl Forward {
         }
         self.link.told = self.link.state;
         let mut lines = Vec::new();
-        for (system, last) in self.quiet.clone() {
-            let notice = Notice::of_quiet(self.silence(system, now), self.link.state, last, now);
-            lines.extend(self.take(notice.revised(now), Some(State::Firing), now));
+        for (system, last) in self.systems.list(|it| Some(it.silence?.since)) {
+            let notice = Notice::of_quiet(self.heartbeat_gap(system, now), self.link.state, last, now);
+            lines.extend(self.defer_end(notice.revised(now), Some(State::Firing), now));
         }
         lines
     }
@@ -114,7 +125,7 @@ impl Forward {
         let link = self.link.state;
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
             // This was reported before a restart, and no heartbeat has been received since.
-            if since.is_none() && !self.quiet_before.is_empty() {
+            if since.is_none() && self.systems.silences().any(|silence| silence.is_restored) {
                 continue;
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
@@ -129,11 +140,12 @@ impl Forward {
                 Line::error(link.headline()).hint("check the servers, and the network and login of forward")
             });
             self.link.told = link;
-            // So many can only be invented.
-            if self.quiet.len() < ALERTS_MAX {
-                self.quiet.insert(system.clone(), last);
-            }
-            lines.extend(self.take(Notice::of_quiet(self.silence(system, now), link, last, now), None, now));
+            self.systems.entry(&system).silence = Some(Silence { since: last, is_restored: false });
+            lines.extend(self.defer_end(
+                Notice::of_quiet(self.heartbeat_gap(system, now), link, last, now),
+                None,
+                now,
+            ));
         }
         lines
     }
@@ -141,47 +153,47 @@ impl Forward {
     /// Ends the alerts about missing heartbeats for systems that are gone. `heard` is a system that is not.
     fn forget_systems(&mut self, heard: &Option<String>, now: Stamp) -> Vec<Line> {
         let gone_after = self.rules.keep.max(GONE_AFTER);
-        let is_gone =
-            |(system, last): &(&Option<String>, &Stamp)| *system != heard && now.since(**last) >= gone_after;
-        let gone: Vec<_> =
-            self.quiet.iter().filter(is_gone).map(|(system, last)| (system.clone(), *last)).collect();
+        let mut gone = self.systems.list(|it| Some(it.silence?.since));
+        gone.retain(|(system, last)| system != heard && now.since(*last) >= gone_after);
         if gone.is_empty() {
             return Vec::new();
         }
         let mut lines = self.give_up(now);
         for (system, last) in gone {
-            self.quiet.remove(&system);
-            self.quiet_before.remove(&system);
-            let notice = Notice::of_gone(self.silence(system, now), last, now);
+            self.systems.entry(&system).silence = None;
+            let notice = Notice::of_gone(self.heartbeat_gap(system, now), last, now);
             lines.push(Line::warn(notice.summary()));
-            lines.extend(self.take(notice, Some(State::Firing), now));
+            lines.extend(self.defer_end(notice, Some(State::Firing), now));
         }
         lines
     }
 
     /// Stops waiting for the heartbeats of a system that has another name now, or was given up.
     pub(super) fn forget_evidence(&mut self, now: Stamp) {
-        let Self { evidence, incidents, quiet, rules, .. } = self;
-        evidence.retain(|system| match quiet.get(system) {
-            Some(last) => now.since(*last) < rules.keep,
-            None => incidents.follows(system),
-        });
+        for (id, system) in self.systems.iter_mut() {
+            let is_awaited = match system.silence {
+                Some(silence) => now.since(silence.since) < self.rules.keep,
+                None => self.incidents.follows(id),
+            };
+            if !is_awaited {
+                system.evidence = None;
+            }
+        }
     }
 
     /// Ends the open alerts of systems that nobody has watched for too long.
     pub(super) fn give_up(&mut self, now: Stamp) -> Vec<Line> {
         let mut lines = Vec::new();
-        let mut given_up: Vec<Option<String>> = self
-            .quiet
-            .iter()
-            .filter(|(_, last)| now.since(**last) >= self.rules.keep)
-            .map(|(system, _)| system.clone())
-            .collect();
-        if now.since(self.started) >= self.rules.keep {
-            given_up.extend(std::mem::take(&mut self.unheard));
+        let is_too_long = |since: Stamp| now.since(since) >= self.rules.keep;
+        let mut given_up = Vec::new();
+        for (id, system) in self.systems.iter_mut() {
+            let was_never_heard = is_too_long(self.started) && std::mem::take(&mut system.is_unheard);
+            if was_never_heard || system.silence.is_some_and(|silence| is_too_long(silence.since)) {
+                given_up.push(id.clone());
+            }
         }
         for system in given_up {
-            let of_it = |followed: &OpenIncident| followed.system == system && !is_quiet(&followed.labels);
+            let of_it = |followed: &OpenIncident| followed.system == system && !followed.identity.is_quiet();
             let over: Vec<String> = self
                 .followed
                 .iter()

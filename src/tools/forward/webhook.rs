@@ -13,8 +13,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{RETRY_MAX, parked};
-use super::evidence::{AlertSubject, EndEvidence};
+use super::evidence::AlertSubject;
 use super::notice::with_own_id;
+use super::systems::Systems;
 use crate::base::stamp::Stamp;
 
 /// The largest number of waiting events of one incident ...
@@ -86,9 +87,9 @@ impl Lane {
     }
 
     /// The events before such an end wait with it, because they are over.
-    fn waits_for_evidence(&self, evidence: &EndEvidence, now: Stamp) -> bool {
+    fn waits_for_evidence(&self, systems: &Systems, now: Stamp) -> bool {
         let subject = self.waiting.back().and_then(|last| last.ends_page_about.as_ref());
-        subject.is_some_and(|subject| !evidence.allows_end(subject, now))
+        subject.is_some_and(|subject| !systems.allows_end(subject, now))
     }
 }
 
@@ -200,10 +201,10 @@ impl WebhookQueue {
     }
 
     /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
-    pub(super) fn next(&mut self, evidence: &EndEvidence, now: Stamp) -> Option<Delivery> {
+    pub(super) fn next(&mut self, systems: &Systems, now: Stamp) -> Option<Delivery> {
         let ready = |lane: &&Lane| lane.parked_until.is_none_or(|until| now.has_reached(until));
         let lanes =
-            self.lanes.iter().filter(|(_, lane)| ready(lane) && !lane.waits_for_evidence(evidence, now));
+            self.lanes.iter().filter(|(_, lane)| ready(lane) && !lane.waits_for_evidence(systems, now));
         let (name, lane) =
             lanes.min_by_key(|(_, lane)| (!lane.leaves_a_page_open(), !lane.is_critical(), lane.order))?;
         let delivery = lane.waiting.front()?.clone();
@@ -277,8 +278,8 @@ impl WebhookQueue {
     }
 
     /// When the next event is due.
-    pub(super) fn next_at(&self, evidence: &EndEvidence, now: Stamp) -> Option<Stamp> {
-        let lanes = || self.lanes.values().filter(|lane| !lane.waits_for_evidence(evidence, now));
+    pub(super) fn next_at(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
+        let lanes = || self.lanes.values().filter(|lane| !lane.waits_for_evidence(systems, now));
         // Usually some lane is free, so there is no need to search all of them for the earliest time.
         if lanes().any(|lane| lane.parked_until.is_none()) {
             return Some(now);

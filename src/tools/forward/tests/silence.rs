@@ -35,7 +35,7 @@ fn invented_systems_that_fall_silent_have_a_limit() {
         stage.tell(lines);
         stage.post(|_| OK);
     }
-    assert_eq!(stage.forward.quiet.len(), 1_000);
+    assert_eq!(stage.forward.systems.silences().count(), 1_000);
 }
 
 #[test]

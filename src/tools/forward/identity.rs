@@ -1,0 +1,161 @@
+//! What identifies an alert at a receiver. An Alertmanager gets it as labels.
+
+use std::cmp::Ordering;
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::message::QUIET;
+use crate::base::code;
+use crate::base::name::{printable, shortened};
+use crate::decide::check::Severity;
+use crate::publish::event::Heartbeat;
+use crate::publish::event::heartbeat::ActiveIncident;
+
+/// The largest size of a label, in bytes. An Alertmanager keeps them all in memory.
+pub(super) const NAME_MAX: usize = 1 << 10;
+
+/// The check behind an alert, as far as the forwarder tells checks apart.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "Option<String>")]
+pub(super) enum AlertCheck {
+    LostQuorum,
+    MissingHeartbeats,
+    /// Any other check, with its code.
+    Other(Option<String>),
+}
+
+impl From<Option<String>> for AlertCheck {
+    fn from(code: Option<String>) -> Self {
+        match code.as_deref() {
+            Some(code::META_006) => Self::LostQuorum,
+            Some(QUIET) => Self::MissingHeartbeats,
+            Some(_) | None => Self::Other(code),
+        }
+    }
+}
+
+impl AlertCheck {
+    pub(super) fn code(&self) -> Option<&str> {
+        match self {
+            Self::LostQuorum => Some(code::META_006),
+            Self::MissingHeartbeats => Some(QUIET),
+            Self::Other(code) => code.as_deref(),
+        }
+    }
+
+    /// Whether its page stands for faults that have no page of their own yet.
+    pub(super) fn stands_for_others(&self) -> bool {
+        match self {
+            Self::LostQuorum | Self::MissingHeartbeats => true,
+            Self::Other(_) => false,
+        }
+    }
+}
+
+/// Two incidents with the same identity are one alert at an Alertmanager.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct AlertIdentity {
+    #[serde(rename = "alertname")]
+    pub(super) check: AlertCheck,
+    pub(super) severity: Severity,
+    pub(super) system: Option<String>,
+    pub(super) group: Option<String>,
+    pub(super) peer: Option<String>,
+    /// The incident of the lost quorum that this alert is folded into.
+    pub(super) quorum_incident: Option<String>,
+}
+
+impl AlertIdentity {
+    pub(super) fn new(
+        check: &str,
+        severity: Severity,
+        group: &str,
+        peer: Option<&str>,
+        system: Option<&str>,
+    ) -> Self {
+        Self {
+            check: label_value(check).into(),
+            severity,
+            system: system.and_then(label_value),
+            group: label_value(group),
+            peer: peer.and_then(label_value),
+            quorum_incident: None,
+        }
+    }
+
+    pub(super) fn of_incident(incident: &ActiveIncident, heartbeat: &Heartbeat) -> Self {
+        let peer = (incident.name != "_").then_some(incident.name.as_str());
+        Self::new(&incident.check, incident.severity, &incident.group, peer, heartbeat.system.as_deref())
+    }
+
+    pub(super) fn folded_into(self, quorum_incident: Option<&str>) -> Self {
+        Self { quorum_incident: quorum_incident.and_then(label_value), ..self }
+    }
+
+    pub(super) fn is_quorum(&self) -> bool {
+        self.check == AlertCheck::LostQuorum
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.check == AlertCheck::MissingHeartbeats
+    }
+
+    pub(super) fn is_critical(&self) -> bool {
+        self.severity == Severity::Critical
+    }
+
+    pub(super) fn is_folded(&self) -> bool {
+        self.quorum_incident.is_some()
+    }
+
+    /// Whether the alert has a page of its own.
+    pub(super) fn is_page(&self) -> bool {
+        self.is_critical() && !self.is_folded()
+    }
+
+    /// Orders alerts. That nobody watches comes before any fault, because it hides all further ones.
+    pub(super) fn urgency(&self) -> (bool, bool) {
+        (self.is_quiet(), self.is_critical())
+    }
+
+    /// Returns the name that every forwarder gives to a lost quorum in the group of this alert.
+    pub(super) fn quorum_key(&self) -> String {
+        let [system, group] = [&self.system, &self.group].map(|name| name.as_deref().unwrap_or_default());
+        format!("quorum.{system}.{group}")
+    }
+
+    fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let labels = [
+            ("alertname", self.check.code()),
+            ("group", self.group.as_deref()),
+            ("peer", self.peer.as_deref()),
+            ("quorum_incident", self.quorum_incident.as_deref()),
+            ("severity", Some(self.severity.as_str())),
+            ("system", self.system.as_deref()),
+        ];
+        labels.into_iter().filter_map(|(name, value)| Some((name, value?)))
+    }
+}
+
+impl Serialize for AlertIdentity {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.labels())
+    }
+}
+
+impl Ord for AlertIdentity {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.labels().cmp(other.labels())
+    }
+}
+
+impl PartialOrd for AlertIdentity {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// An Alertmanager refuses a label without a value.
+fn label_value(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| shortened(&printable(text), NAME_MAX))
+}

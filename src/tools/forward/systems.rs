@@ -1,0 +1,80 @@
+//! What the forwarder keeps for each system.
+
+use std::collections::BTreeMap;
+
+use super::ALERTS_MAX;
+use super::evidence::LastHeartbeat;
+use super::orphans::Orphans;
+use super::silence::Silence;
+
+/// The id of a system; `None` for watchers that tell none.
+pub(super) type SystemId = Option<String>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct SystemState {
+    /// What people call the system.
+    pub(super) name: Option<String>,
+    /// The time in its last heartbeat, in milliseconds since 1970. All forwarders name a silence by it.
+    pub(super) last_beat_ms: Option<i64>,
+    /// `None` if no heartbeat is awaited. Nothing speaks against the end of a page then.
+    pub(super) evidence: Option<LastHeartbeat>,
+    /// Set while the page about its missing heartbeats is open.
+    pub(super) silence: Option<Silence>,
+    /// Whether it has open alerts from before our restart, and has not been heard since.
+    pub(super) is_unheard: bool,
+    /// Incidents that ended before this time need no report. It is in nanoseconds since 1970, by the watchers' clock.
+    pub(super) history_known_until: Option<i64>,
+    pub(super) orphans: Orphans,
+}
+
+/// The systems, by their ids.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Systems(BTreeMap<SystemId, SystemState>);
+
+impl Systems {
+    pub(super) fn get(&self, id: &SystemId) -> Option<&SystemState> {
+        self.0.get(id)
+    }
+
+    pub(super) fn get_mut(&mut self, id: &SystemId) -> Option<&mut SystemState> {
+        self.0.get_mut(id)
+    }
+
+    /// Returns the state of a system, and adds it if it is new. A full table gives up a system without a page first.
+    pub(super) fn entry(&mut self, id: &SystemId) -> &mut SystemState {
+        if self.0.len() >= ALERTS_MAX && !self.0.contains_key(id) {
+            let least = self
+                .iter()
+                .min_by_key(|(_, it)| (it.evidence.is_some(), it.silence.is_some(), it.last_beat_ms));
+            if let Some(least) = least.map(|(id, _)| id.clone()) {
+                self.0.remove(&least);
+            }
+        }
+        self.0.entry(id.clone()).or_default()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SystemId, &SystemState)> {
+        self.0.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SystemId, &mut SystemState)> {
+        self.0.iter_mut()
+    }
+
+    /// Returns a value for each system that has one.
+    pub(super) fn list<T>(&self, value: impl Fn(&SystemState) -> Option<T>) -> Vec<(SystemId, T)> {
+        self.iter().filter_map(|(id, system)| value(system).map(|value| (id.clone(), value))).collect()
+    }
+
+    pub(super) fn silences(&self) -> impl Iterator<Item = &Silence> {
+        self.0.values().filter_map(|system| system.silence.as_ref())
+    }
+
+    pub(super) fn is_silent(&self, id: &SystemId) -> bool {
+        self.get(id).is_some_and(|system| system.silence.is_some())
+    }
+
+    pub(super) fn has_unheard(&self) -> bool {
+        self.0.values().any(|system| system.is_unheard)
+    }
+}
