@@ -223,6 +223,10 @@ impl Pipeline {
         self.history.restore(history, at);
     }
 
+    pub(crate) fn interval(&self) -> Duration {
+        self.settings.rules.interval
+    }
+
     pub(crate) fn history(&mut self) -> &mut History {
         &mut self.history
     }

@@ -47,11 +47,14 @@ pub(crate) struct HistoryQuery {
 /// The reply to a [`HistoryQuery`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HistoryReply {
-    v: u32,
+    pub(crate) v: u32,
     /// The clock of the watcher.
     pub(crate) timestamp: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) system: Option<String>,
+    /// How often the watcher polls, and so how long the next heartbeat can take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interval_ms: Option<u64>,
     /// The oldest first.
     pub(crate) incidents: Vec<IncidentRecord>,
     /// How many of the least severe incidents did not fit into the message.
@@ -186,6 +189,7 @@ impl IncidentLog {
             v: 1,
             timestamp: now.to_string(),
             system: system.map(str::to_owned),
+            interval_ms: None,
             incidents,
             left_out,
         })

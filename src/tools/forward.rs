@@ -19,7 +19,11 @@
 //! | `handle_answer` | `receiver` | records an accepted post, or plans the next attempt |
 //!
 //! It keeps three promises, and a later one never costs an earlier one: while an outage lasts, a page about it is
-//! open (`ends`, `evidence`); every page ends (`orphans`); an outage pages once (`held`, `audience`).
+//! open (`ends`, `evidence`); every page ends (`orphans`, `give_up`); an outage pages once (`held`, `audience`).
+//!
+//! Four rules let its mistakes heal. What is open is said again (`reconcile`, `silence`, `pacing`). Every wait has a
+//! limit, and concerns only its own group (`ends`, `evidence`). A blind watcher is no watcher (`silence::blind`). A
+//! forwarder that starts pages only what is still true (`held`).
 //!
 //! **Invariants:** each receiver gets one post at a time, and one that is down delays no other. An event is posted
 //! until the receiver has accepted it, a newer one of its incident has replaced it, or it is dropped, counted
@@ -34,12 +38,13 @@ mod audience;
 mod catch_up;
 mod ends;
 mod evidence;
+mod give_up;
 mod held;
 mod identity;
-mod link;
 pub(crate) mod message;
 mod notice;
 mod orphans;
+mod pacing;
 mod receiver;
 mod reconcile;
 mod saved;
@@ -61,19 +66,22 @@ use crate::watcher::daemon::Line;
 use answer::Answer;
 use audience::Relevance;
 use catch_up::HistoryCursor;
+use ends::DeferredEnd;
 use evidence::AlertSubject;
 use held::{Arrival, HeldNotices};
 use identity::AlertIdentity;
-use link::LinkHistory;
-pub(crate) use link::LinkState;
 use notice::{Annotations, Notice};
 pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
 pub use saved::SavedForward;
-use systems::Systems;
+pub(crate) use silence::LinkState;
+use systems::{SystemState, Systems};
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
+/// How often a lost quorum and missing heartbeats are triggered at PagerDuty. It drops events during a maintenance
+/// window, and any forwarder can resolve these two by mistake.
+const TRIGGER_AGAIN: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +125,8 @@ struct AlertmanagerAlert {
     incidents: BTreeSet<String>,
     /// Whether only another forwarder may have opened it. Its end is then posted once.
     is_foreign: bool,
+    /// Until when an open alert from the state file is not posted, because it may be over.
+    held_until: Option<Stamp>,
 }
 
 /// An open incident, with the identity of its alert.
@@ -126,11 +136,15 @@ struct OpenIncident {
     system: Option<String>,
     /// Whether the last heartbeat gave it a page of its own, although it is folded into a lost quorum.
     is_listed_as_page: bool,
+    /// When it began, or was last triggered again.
+    posted_at: Stamp,
+    /// The last document about a lost quorum. Unlike a heartbeat, it has the impact and the advice.
+    quorum_body: Option<Arc<str>>,
 }
 
 impl OpenIncident {
-    fn new(identity: AlertIdentity, system: Option<String>) -> Self {
-        Self { identity, system, is_listed_as_page: false }
+    fn new(identity: AlertIdentity, system: Option<String>, now: Stamp) -> Self {
+        Self { identity, system, is_listed_as_page: false, posted_at: now, quorum_body: None }
     }
 
     fn is_page(&self) -> bool {
@@ -151,13 +165,14 @@ pub struct Forward {
     receivers: Vec<Receiver>,
     systems: Systems,
     catch_up: HistoryCursor,
-    link: LinkHistory,
+    link: LinkState,
+    link_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
     watchers: u64,
     /// Late news, by incident.
     held: BTreeMap<String, HeldNotices>,
     /// The ends that wait for the pages that take their place, by incident.
-    ending: BTreeMap<String, Notice>,
+    ending: BTreeMap<String, DeferredEnd>,
     changes: u64,
     /// Grows with every change that is worth saving.
     revision: u64,
@@ -178,7 +193,8 @@ impl Forward {
             receivers: receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect(),
             systems: Systems::default(),
             catch_up: HistoryCursor::default(),
-            link: LinkHistory::default(),
+            link: LinkState::default(),
+            link_changed_at: now,
             watchers: 0,
             held: BTreeMap::new(),
             ending: BTreeMap::new(),
@@ -258,9 +274,24 @@ impl Forward {
         details: &ListDetails,
         now: Stamp,
     ) -> Vec<Line> {
-        let expected = self.incidents.expected();
+        self.deaf = false;
+        let saved = |it: &Self| {
+            (it.incidents.expected(), it.systems.get(&heartbeat.system).map(SystemState::had_meta_group))
+        };
+        let before = saved(self);
+        let lines = if self.take_if_blind(heartbeat, now) {
+            Vec::new()
+        } else {
+            self.learn_from(heartbeat, details, now)
+        };
+        self.revision += u64::from(saved(self) != before);
+        self.forget_evidence(now);
+        lines
+    }
+
+    /// Handles the heartbeat of a watcher that is not blind.
+    fn learn_from(&mut self, heartbeat: &Heartbeat, details: &ListDetails, now: Stamp) -> Vec<Line> {
         let learned = self.incidents.heartbeat(heartbeat, now.since(self.started));
-        self.revision += u64::from(self.incidents.expected() != expected);
         let mut answering = heartbeat.groups.iter().filter_map(|group| group.answering.zip(group.size));
         if answering.any(|(answering, size)| answering < size) {
             self.stop_repeating_ends();
@@ -272,6 +303,8 @@ impl Forward {
             }
         }
         let mut lines = self.hear_system(heartbeat, &learned, now);
+        // The last heartbeat under a former id must not hold up the ends that this one allows.
+        self.forget_evidence(now);
         for Missed { incident, before } in learned.missed {
             let notice = Notice::of_incident(&incident, heartbeat, details, now);
             // One seq can stand for several ends and beginnings, so receivers may know this id already.
@@ -281,10 +314,10 @@ impl Forward {
         }
         let Heartbeat { system, monitor, timestamp, .. } = heartbeat;
         if !self.incidents.is_late(system, &monitor.instance, timestamp, now.since(self.started)) {
-            self.systems.take_heartbeat(heartbeat, now);
+            let watched = self.systems.take_heartbeat(heartbeat, now);
+            self.count_wait(heartbeat, watched, now);
             lines.extend(self.reconcile(heartbeat, details, now));
         }
-        self.forget_evidence(now);
         lines
     }
 
@@ -294,18 +327,15 @@ impl Forward {
         let mut lines = self.miss_heartbeats(now);
         self.revision += u64::from(self.incidents.expected() != expected);
         lines.extend(self.release_overdue(now));
-        lines.extend(self.release_unwatched_ends(now));
         lines.extend(self.give_up(now));
         self.forget_evidence(now);
+        lines.extend(self.release_unwatched_ends(now));
         self.forget(now);
         lines
     }
 
     /// Returns the next post, for any receiver that is not busy, and counts it as being sent.
     pub fn next(&mut self, now: Stamp) -> Option<Post> {
-        if self.catch_up.holds_until.is_some_and(|until| !now.has_reached(until)) {
-            return None;
-        }
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
             it.poll_post(&self.alerts, &self.systems, now).map(|(key, body)| Post { receiver, key, body })
@@ -346,7 +376,8 @@ impl Forward {
 
     /// When there is something to do if nothing is received before.
     pub fn next_wake(&self, now: Stamp) -> Option<Stamp> {
-        let quiet = self.quiet_at().into_iter().chain(self.link.outdates_at());
+        let restated = self.systems.iter().filter_map(|(_, system)| self.restate_at(system, now));
+        let quiet = self.quiet_at().into_iter().chain(restated);
         let kept = self
             .systems
             .silences()
@@ -355,12 +386,7 @@ impl Forward {
         let unheard = self.systems.has_unheard().then(|| self.started.plus(self.rules.keep));
         let posts = self.receivers.iter().filter(|receiver| !receiver.on_the_way).filter_map(|receiver| {
             let next = receiver.next_at(&self.alerts, &self.systems, now)?;
-            receiver
-                .again_at
-                .into_iter()
-                .chain(self.catch_up.holds_until)
-                .chain([next])
-                .max_by_key(|at| at.steady_ns())
+            receiver.again_at.into_iter().chain([next]).max_by_key(|at| at.steady_ns())
         });
         quiet.chain(kept).chain(unheard).chain(self.held_until()).chain(posts).min_by_key(|at| at.steady_ns())
     }
@@ -373,7 +399,7 @@ impl Forward {
                     ReceiverBacklog::States(posted) => {
                         posted.next_at(&self.alerts, &self.systems, now).is_none_or(|at| !now.has_reached(at))
                     }
-                    ReceiverBacklog::Events(queue) => queue.len() == 0,
+                    ReceiverBacklog::Events(queue) => queue.is_idle(),
                 }
         })
     }
@@ -426,7 +452,7 @@ impl Forward {
         self.leave(&end.incident, now);
         if end.identity.is_quorum() && was_page && !self.has_quorum_page(&end.identity.quorum_key()) {
             let shared = end.under(end.identity.quorum_key());
-            self.receivers.iter_mut().for_each(|receiver| receiver.end_at_pager(&shared, now));
+            self.enqueue_at_pagers(&shared, now);
         }
         if !end.identity.is_page() || end.is_catch_up {
             return;
@@ -436,7 +462,7 @@ impl Forward {
         if !was_page || self.lasting_pages().next().is_some() {
             self.systems.entry(&end.system).orphans.note_end(end);
         } else {
-            self.systems.entry(&end.system).orphans.note_outage();
+            self.systems.entry(&end.system).orphans.note_outage(end.identity.group.as_deref());
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod details;
 pub(super) mod fit;
+mod reading;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, Finding, Severity, Verdict};
 use crate::observe::view::{ClusterView, GroupView};
 pub(crate) use details::{EntryDetails, ListDetails};
+pub(crate) use reading::BLIND_MAX;
 
 /// The overall result of the last epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,22 +207,6 @@ fn is_calm(view: &ClusterView, findings: &[Finding], table: &AlertTable) -> bool
 }
 
 impl Heartbeat {
-    /// Whether every peer answers and follows a leader, so that no side of a cut is left that could lack a quorum.
-    /// Other critical alerts may be open, such as a crash loop.
-    pub(crate) fn shows_every_peer_online(&self) -> bool {
-        let is_whole = |group: &EventGroup| {
-            group.leader.is_some()
-                && group.size.is_some()
-                && [group.online, group.answering] == [group.size; 2]
-        };
-        let is_about_peers = |it: &ActiveIncident| it.check == code::META_001 || it.check == code::META_006;
-        let are_lists_complete = self.groups.len() < LIST_MAX && self.active.len() as u64 == self.incidents;
-        are_lists_complete
-            && !self.groups.is_empty()
-            && self.groups.iter().all(is_whole)
-            && !self.active.iter().any(is_about_peers)
-    }
-
     /// Creates the heartbeat of an epoch. The daemon adds what it knows about deliveries and other watchers.
     pub fn new(
         view: &ClusterView,

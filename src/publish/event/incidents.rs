@@ -85,6 +85,8 @@ pub struct Incidents {
     unfollowed: u64,
     /// How much longer than usual to wait for a heartbeat.
     pub(crate) extra_wait: Duration,
+    /// The interval that a watcher has told before any heartbeat arrived.
+    pub(crate) announced_interval: Duration,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +102,9 @@ struct KnownIncident {
     /// Whether it became part of another incident, which has ended.
     #[serde(default)]
     ended_as_part: bool,
+    /// When it last began again after an end, by the watcher's clock. Its `since` stays that of its first beginning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reopened_at: Option<String>,
     /// When that report was received.
     #[serde(skip)]
     at: Duration,
@@ -240,6 +245,16 @@ impl Incidents {
         self.known.get(incident).map(|known| known.incident.state)
     }
 
+    /// Returns what is known of an incident.
+    pub(crate) fn get(&self, incident: &str) -> Option<&ActiveIncident> {
+        self.known.get(incident).map(|known| &known.incident)
+    }
+
+    /// Returns when an incident last began again after an end.
+    pub(crate) fn reopened_at(&self, incident: &str) -> Option<&str> {
+        self.known.get(incident)?.reopened_at.as_deref()
+    }
+
     /// Returns what is known of an incident, if it belongs to this system.
     pub(crate) fn of_system(&self, incident: &str, system: &Option<String>) -> Option<&ActiveIncident> {
         self.known.get(incident).filter(|known| known.system == *system).map(|known| &known.incident)
@@ -321,6 +336,7 @@ impl Incidents {
             by,
             order,
             ended_as_part: false,
+            reopened_at: None,
             at: now,
         });
         Novelty::News { before }
@@ -383,6 +399,16 @@ impl Incidents {
         Learned { missed, back, formerly, other_sender: rival.or(other_sender), too_many: false }
     }
 
+    /// Handles the heartbeat of a blind watcher of this system. It ends no incident, and puts off the report of a
+    /// silence only for a while.
+    pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
+        if self.follows(id) || self.has_room() {
+            let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
+            system.ids.extend(id.clone());
+            system.blind_beat(now);
+        }
+    }
+
     /// How many heartbeats were ignored because 64 other systems were followed already.
     pub fn unfollowed(&self) -> u64 {
         self.unfollowed
@@ -396,14 +422,18 @@ impl Incidents {
     /// When the next heartbeat is overdue.
     fn overdue_at(&self) -> Option<Duration> {
         if self.systems.is_empty() {
-            return (!self.nobody).then_some(FIRST_WITHIN);
+            return (!self.nobody).then_some(self.first_within());
         }
         self.systems
             .values()
             .filter(|system| !system.quiet)
-            .map(System::quiet_at)
+            .map(|system| system.overdue_at(self.extra_wait))
             .min()
-            .map(|at| at.saturating_add(self.extra_wait))
+    }
+
+    /// When the first heartbeat is overdue.
+    fn first_within(&self) -> Duration {
+        FIRST_WITHIN.max(senders::promised_timeout(self.announced_interval))
     }
 
     /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.
@@ -420,7 +450,7 @@ impl Incidents {
             }
         }
         if self.systems.is_empty() {
-            if self.nobody || now < FIRST_WITHIN {
+            if self.nobody || now < self.first_within() {
                 return Vec::new();
             }
             self.nobody = true;
@@ -540,9 +570,12 @@ impl Incidents {
             let is_ok = heartbeat.status == Status::Ok;
             let is_disproved = |known: &KnownIncident| {
                 let ActiveIncident { check, group, severity, .. } = &known.incident;
-                let has_quorum = heartbeat.shows_every_peer_online()
-                    && heartbeat.groups.iter().any(|it| it.name == *group);
-                (heartbeat.calm && *severity == Severity::Critical) || (check == code::META_006 && has_quorum)
+                let has_quorum = heartbeat
+                    .groups
+                    .iter()
+                    .any(|it| it.name == *group && heartbeat.shows_every_peer_online(it));
+                (*severity == Severity::Critical && heartbeat.is_calm_in(group))
+                    || (check == code::META_006 && has_quorum)
             };
             let is_missing = |known: &KnownIncident| {
                 lists_nothing_about(heartbeat, &known.incident) && system.would_list(instance, &known.by, now)
@@ -602,6 +635,7 @@ impl Incidents {
             by: heartbeat.monitor.instance.clone(),
             order: MessageOrder::of(&heartbeat.epoch, &heartbeat.timestamp),
             ended_as_part: false,
+            reopened_at: None,
             at: now,
         });
         Missed { incident, before }
@@ -623,7 +657,11 @@ impl Incidents {
         Some(OtherSender::System { system, other })
     }
 
-    fn keep(&mut self, known: KnownIncident) {
+    fn keep(&mut self, mut known: KnownIncident) {
+        if let Some(before) = self.known.remove(&known.incident.incident) {
+            let reopens = before.incident.state == State::Resolved && known.incident.state != State::Resolved;
+            known.reopened_at = if reopens { Some(known.order.1.clone()) } else { before.reopened_at };
+        }
         self.known.insert(known.incident.incident.clone(), known);
         if self.known.len() > KNOWN_MAX {
             let age = |known: &KnownIncident| {

@@ -24,8 +24,9 @@ pub const AGAIN: Duration = Duration::from_secs(60);
 const PAGE_AGAIN: Duration = Duration::from_secs(10);
 /// How far ahead the end of an open alert is: as long as an Alertmanager itself waits (`resolve_timeout`).
 pub const AHEAD: Duration = Duration::from_secs(300);
-/// How long an end is repeated, because an Alertmanager that has just started may have missed it.
-pub const ENDS_TOLD: Duration = Duration::from_secs(300);
+/// How long an end is repeated, because an Alertmanager that has just started may have missed it. Each repetition
+/// keeps its group alive there, which delays the next page in that group.
+pub const ENDS_TOLD: Duration = Duration::from_secs(60);
 /// When an end is first repeated. An Alertmanager ignores one that lies ahead of its own clock.
 const END_AGAIN: Duration = Duration::from_secs(1);
 /// The largest number of alerts in one post.
@@ -97,7 +98,7 @@ impl PostedStates {
     fn planned_at(&self, alert: &AlertmanagerAlert, now: Stamp) -> Option<Stamp> {
         let Some((state, at)) = self.taken.get(&alert.identity).filter(|(state, _)| *state == alert.state)
         else {
-            return Some(now);
+            return alert.held_until.filter(|_| alert.ended.is_none()).or(Some(now));
         };
         debug_assert_eq!(*state, alert.state);
         let Some(ended) = alert.ended else {

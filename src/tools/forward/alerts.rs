@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::identity::AlertIdentity;
-use super::notice::{Annotations, Notice};
+use super::notice::{Annotations, Notice, moment};
 use super::receiver::{Receiver, ReceiverBacklog};
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;
@@ -23,9 +23,10 @@ impl Forward {
         if !begins_page {
             keep(&mut identity.peer, &known.identity.peer);
         }
-        // A page that is open would end if it were folded.
+        // A page that is open would end if it were folded, or got another count.
         if known.is_page() {
             identity.quorum_incident = None;
+            identity.flaps.clone_from(&known.identity.flaps);
         }
         identity
     }
@@ -53,18 +54,21 @@ impl Forward {
         }
         self.revision += 1;
         self.changes += 1;
+        // An Alertmanager counts its `group_wait` from this time, so a fault that returns needs a new one.
+        let since = self.incidents.reopened_at(&notice.incident).map_or(notice.since, |at| moment(at, now));
         let alert = self.alerts.entry(identity.clone()).or_insert_with(|| AlertmanagerAlert {
             identity: identity.clone(),
             annotations: Annotations::new(),
-            since: notice.since,
+            since,
             state: self.changes,
             ended: None,
             incidents: BTreeSet::new(),
             is_foreign: false,
+            held_until: None,
         });
-        alert.is_foreign = false;
+        (alert.is_foreign, alert.held_until) = (false, None);
         if alert.ended.take().is_some() {
-            alert.since = notice.since;
+            alert.since = since;
             alert.state = self.changes;
         }
         if alert.annotations != notice.annotations {
@@ -72,7 +76,11 @@ impl Forward {
             alert.state = self.changes;
         }
         alert.incidents.insert(notice.incident.clone());
-        self.followed.insert(notice.incident, OpenIncident::new(identity, notice.system));
+        let quorum_body = identity.is_quorum().then_some(notice.body);
+        let open = OpenIncident { quorum_body, ..OpenIncident::new(identity, notice.system, now) };
+        // PagerDuty does not get every update, so an update must not put off the next repetition.
+        let posted_at = self.followed.get(&notice.incident).map_or(now, |known| known.posted_at);
+        self.followed.insert(notice.incident, OpenIncident { posted_at, ..open });
         lines
     }
 
@@ -91,6 +99,7 @@ impl Forward {
                     ended: Some(now),
                     incidents: BTreeSet::new(),
                     is_foreign: true,
+                    held_until: None,
                 };
                 self.alerts.insert(end.identity, alert);
             }

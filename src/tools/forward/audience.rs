@@ -3,8 +3,10 @@
 //! A side without a quorum has an alert about every server that it cannot reach. Those name the incident of the lost
 //! quorum, and people get only that one.
 
+use super::Forward;
 use super::evidence::AlertSubject;
 use super::notice::Notice;
+use super::pacing::Priority;
 use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
 use super::webhook::Delivery;
 use crate::base::stamp::Stamp;
@@ -20,6 +22,14 @@ pub(super) struct Relevance {
     pub(super) is_about_a_page: bool,
 }
 
+impl Forward {
+    /// Lets a notice wait for PagerDuty alone.
+    pub(super) fn enqueue_at_pagers(&mut self, notice: &Notice, now: Stamp) {
+        let pagers = self.receivers.iter_mut().filter(|it| it.audience == ReceiverAudience::Pager);
+        pagers.for_each(|pager| pager.enqueue(notice, now));
+    }
+}
+
 impl Receiver {
     /// Lets a notice wait for this receiver, if it wants it. It always gets the end of what it saw begin.
     pub(super) fn enqueue_if_wanted(&mut self, notice: &Notice, relevance: Relevance, now: Stamp) {
@@ -27,7 +37,7 @@ impl Receiver {
         let open = self.open_summary(&self.lane_of(notice));
         let is_wanted = match self.audience {
             _ if self.wants_only_pages() => {
-                relevance.is_about_a_page && (is_end || open != Some(notice.summary()))
+                relevance.is_about_a_page && (is_end || notice.is_reminder || open != Some(notice.summary()))
             }
             ReceiverAudience::Chat => relevance.is_wanted && !relevance.is_part_of_lost_quorum,
             ReceiverAudience::Program | ReceiverAudience::Pager => relevance.is_wanted,
@@ -69,14 +79,30 @@ impl Receiver {
         if is_shared { notice.identity.quorum_key() } else { notice.incident.clone() }
     }
 
-    /// Lets the end of a page wait for this receiver, if it is PagerDuty.
-    pub(super) fn end_at_pager(&mut self, end: &Notice, now: Stamp) {
-        if self.audience == ReceiverAudience::Pager {
+    /// Lets the end of a page that another forwarder may have opened wait for this receiver, if it is PagerDuty.
+    pub(super) fn enqueue_precaution(&mut self, end: &Notice, now: Stamp) {
+        if self.audience != ReceiverAudience::Pager {
+            return;
+        }
+        if self.open_summary(&end.incident).is_some() {
             self.enqueue(end, now);
+        } else if self.backlog.queue().is_some_and(|queue| queue.last(&end.incident).is_none()) {
+            self.enqueue_as(Priority::Precaution, end, now);
         }
     }
 
     pub(super) fn enqueue(&mut self, notice: &Notice, now: Stamp) {
+        let lane = self.lane_of(notice);
+        let has_page = match self.backlog.queue().and_then(|queue| queue.last(&lane)) {
+            Some(waiting) => !waiting.is_end && waiting.priority == Priority::FollowUp,
+            None => self.open_summary(&lane).is_some(),
+        };
+        let is_paced =
+            self.audience == ReceiverAudience::Pager && (has_page || notice.state == State::Resolved);
+        self.enqueue_as(if is_paced { Priority::FollowUp } else { Priority::Immediate }, notice, now);
+    }
+
+    fn enqueue_as(&mut self, priority: Priority, notice: &Notice, now: Stamp) {
         let (lane, wants_only_pages) = (self.lane_of(notice), self.wants_only_pages());
         let is_end = notice.state == State::Resolved;
         let keeps_pages = wants_only_pages || self.audience == ReceiverAudience::Program;
@@ -93,6 +119,7 @@ impl Receiver {
             has_own_key: notice.has_own_key,
             writer: notice.writer.clone(),
             has_gap: notice.has_gap,
+            priority,
             lane,
         };
         // PagerDuty shows only the last state. At any pager, an end before a new beginning would close the page.

@@ -31,8 +31,6 @@ pub(super) struct HistoryCursor {
     /// The gaps that the last heartbeat with any showed.
     gaps: BTreeSet<(String, u64)>,
     ask_at: Option<Stamp>,
-    /// Until when nothing is posted, because it may be over.
-    pub(super) holds_until: Option<Stamp>,
 }
 
 impl Forward {
@@ -43,7 +41,7 @@ impl Forward {
         if is_news {
             self.catch_up.gaps = gaps;
         }
-        let is_back = self.systems.is_silent(&heartbeat.system);
+        let is_back = self.systems.is_silent(&heartbeat.system) && !heartbeat.is_blind();
         is_news || is_back || self.catch_up.ask_at.is_none_or(|at| now.has_reached(at))
     }
 
@@ -56,12 +54,11 @@ impl Forward {
 
     /// Handles the reply. Incidents that ended before the first reply of their system are not reported.
     pub(crate) fn catch_up(&mut self, reply: &HistoryReply, now: Stamp) -> Vec<Line> {
+        self.incidents.announced_interval = Duration::from_millis(reply.interval_ms.unwrap_or(0));
         let (Some(_), Some(told_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
             return Vec::new();
         };
-        let HistoryCursor { ask_at, holds_until, .. } = &mut self.catch_up;
-        *holds_until = None;
-        *ask_at = Some(now.plus(ASK_EVERY));
+        self.catch_up.ask_at = Some(now.plus(ASK_EVERY));
         let (known, told) =
             (self.systems.entry(&reply.system).history_known_until, Stamp::at_wall(told_ns, now));
         self.revision += u64::from(known.is_none());
@@ -97,30 +94,31 @@ impl Forward {
     }
 
     fn replay(&mut self, record: &IncidentRecord, now: Stamp) -> Vec<Line> {
-        let identity =
-            |forward: &Self| forward.followed.get(&record.incident).map(|followed| followed.identity.clone());
-        let before = identity(self);
         let mut lines = Vec::new();
         for raw in record.events.values() {
             let event = serde_json::from_str::<AlertEvent>(raw.get()).ok();
             let Some(event) = event.filter(|event| !self.incidents.is_past(event)) else { continue };
-            let unseen = identity(self)
-                .filter(|identity| event.state == State::Resolved && before.as_ref() != Some(identity));
             // The history can have an event before it is published. Only heartbeats show whether it is that new.
             let is_new = self.systems.get(&event.system).is_some_and(|system| system.last_beat_ms.is_some())
                 && now.since(self.started) > LATE_WAIT
                 && self.arrival_of(&event, now) == Arrival::InTime;
-            let arrival = if is_new { Arrival::InTime } else { Arrival::AfterGap };
+            let arrival = match (record.is_open(), is_new) {
+                (true, true) => Arrival::InTime,
+                (true, false) => Arrival::AfterGap,
+                (false, true)
+                    if event.state == State::Resolved && !self.held.contains_key(&event.incident) =>
+                {
+                    Arrival::InTime
+                }
+                (false, _) => Arrival::AlreadyOver,
+            };
             lines.extend(self.deduplicate(&event, raw.get(), arrival, now));
-            if let Some(identity) = unseen {
-                self.tell_belatedly(&identity, now);
-            }
         }
         lines
     }
 
     /// Lets an alert that has ended unseen fire for a while, as a warning, so that it wakes nobody.
-    fn tell_belatedly(&mut self, identity: &AlertIdentity, now: Stamp) {
+    pub(super) fn tell_belatedly(&mut self, identity: &AlertIdentity, now: Stamp) {
         let Some(mut alert) = self.alerts.get(identity).filter(|it| it.ended.is_some()).cloned() else {
             return;
         };

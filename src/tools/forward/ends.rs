@@ -2,9 +2,12 @@
 //!
 //! Two pages stand for other faults: a lost quorum, and missing heartbeats. When the quorum or the heartbeats return,
 //! servers may still be out, and their own pages take some seconds. The end waits for them, so that a pager never
-//! shows nothing during an outage. No timer is needed: it follows as soon as every critical alert has a page.
+//! shows nothing during an outage. It waits for the page of a critical alert as long as that takes, and for a verdict
+//! only for a while. The end of a lost quorum looks at its own group alone.
 
-use super::evidence::{AlertSubject, count_listed, has_peer_without_verdict};
+use std::time::Duration;
+
+use super::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
 use super::notice::Notice;
 use super::{Forward, OpenIncident};
 use crate::base::code;
@@ -15,78 +18,150 @@ use crate::publish::event::heartbeat::Status;
 use crate::publish::event::{EventGroup, Heartbeat};
 use crate::watcher::daemon::Line;
 
+/// An end that waits.
+#[derive(Clone, Debug)]
+pub(super) struct DeferredEnd {
+    pub(super) end: Notice,
+    /// The late notices of its incident, each with the state before it. Passed on alone, they would page.
+    earlier: Vec<(Notice, Option<State>)>,
+    /// For how long current heartbeats have supported it.
+    waited: Duration,
+}
+
+impl DeferredEnd {
+    fn concerns(&self, group: Option<&str>) -> bool {
+        self.end.identity.group.as_deref().is_none_or(|own| Some(own) == group)
+    }
+}
+
 impl Forward {
     /// Passes a notice on, unless it ends a page that stands for other faults. `before` is the previous state of its
     /// incident.
     pub(super) fn defer_end(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
+        self.defer_end_after(Vec::new(), notice, before, now)
+    }
+
+    /// The same, for a notice that follows earlier ones which were held.
+    pub(super) fn defer_end_after(
+        &mut self,
+        earlier: Vec<(Notice, Option<State>)>,
+        notice: Notice,
+        before: Option<State>,
+        now: Stamp,
+    ) -> Vec<Line> {
         let mut lines = self.release_end(&notice.incident, now);
         // Another forwarder may have opened the page.
         let may_be_open = self.is_page(&notice.incident) || notice.identity.is_critical();
         if notice.state == State::Resolved && notice.identity.check.stands_for_others() && may_be_open {
             self.revision += 1;
-            self.ending.insert(notice.incident.clone(), notice);
+            self.ending.insert(
+                notice.incident.clone(),
+                DeferredEnd { end: notice, earlier, waited: Duration::ZERO },
+            );
         } else {
-            lines.extend(self.fan_out(notice, before, now));
+            lines.extend(self.fan_out_after(earlier, notice, before, now));
         }
         lines
     }
 
+    fn fan_out_after(
+        &mut self,
+        earlier: Vec<(Notice, Option<State>)>,
+        last: Notice,
+        before: Option<State>,
+        now: Stamp,
+    ) -> Vec<Line> {
+        let identity =
+            |forward: &Self| forward.followed.get(&last.incident).map(|open| open.identity.clone());
+        let seen = identity(self);
+        let mut lines: Vec<Line> =
+            earlier.into_iter().flat_map(|(notice, before)| self.fan_out(notice, before, now)).collect();
+        let unseen = identity(self).filter(|identity| last.is_belated && seen.as_ref() != Some(identity));
+        lines.extend(self.fan_out(last, before, now));
+        if let Some(identity) = unseen {
+            self.tell_belatedly(&identity, now);
+        }
+        lines
+    }
+
+    /// Adds the time since the last heartbeat to the wait of the ends that this one supports.
+    pub(super) fn count_wait(&mut self, heartbeat: &Heartbeat, watched: Duration, now: Stamp) {
+        for DeferredEnd { end, waited, .. } in self.ending.values_mut() {
+            let subject = AlertSubject::of(&end.identity);
+            if self.systems.speaks_for(heartbeat, &end.system) && self.systems.allows_end(&subject, now) {
+                *waited = waited.saturating_add(watched);
+            }
+        }
+    }
+
     /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
-        let due = self.ending.values().filter(|end| {
-            let subject = AlertSubject::of(&end.identity);
-            // A heartbeat of a side without a quorum may not know who else is out.
-            self.systems.allows_end(&subject, now)
-                && !self.systems.expects_a_peer_alert(&subject)
-                && !self.is_still_needed(end, heartbeat)
-        });
-        let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
-        due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
+        self.release_ends_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now)
     }
 
     /// Passes on the ends for which no heartbeat will come. The others wait for the next message of a watcher,
     /// because the quorum may be lost again since the last one.
     pub(super) fn release_unwatched_ends(&mut self, now: Stamp) -> Vec<Line> {
-        let due = self.ending.values().filter(|end| {
-            !self.systems.expects_heartbeats(&AlertSubject::of(&end.identity))
-                && !self.is_still_needed(end, None)
-        });
-        let due: Vec<String> = due.map(|end| end.incident.clone()).collect();
+        let is_due = |forward: &Self, deferred: &DeferredEnd| {
+            !forward.systems.expects_heartbeats(&AlertSubject::of(&deferred.end.identity))
+                && forward.is_due(deferred, None, now)
+        };
+        self.release_ends_if(is_due, now)
+    }
+
+    fn release_ends_if(&mut self, is_due: impl Fn(&Self, &DeferredEnd) -> bool, now: Stamp) -> Vec<Line> {
+        let due = self.ending.iter().filter(|(_, deferred)| is_due(self, deferred));
+        let due: Vec<String> = due.map(|(incident, _)| incident.clone()).collect();
         due.iter().flat_map(|incident| self.release_end(incident, now)).collect()
     }
 
     pub(super) fn release_end(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
-        let end = self.ending.remove(incident);
-        end.map(|end| self.fan_out(end, Some(State::Firing), now)).unwrap_or_default()
+        let Some(DeferredEnd { end, earlier, .. }) = self.ending.remove(incident) else { return Vec::new() };
+        self.fan_out_after(earlier, end, Some(State::Firing), now)
     }
 
-    fn is_still_needed(&self, end: &Notice, heartbeat: Option<&Heartbeat>) -> bool {
+    fn is_due(&self, deferred: &DeferredEnd, heartbeat: Option<&Heartbeat>, now: Stamp) -> bool {
+        let DeferredEnd { end, waited, .. } = deferred;
+        let subject = AlertSubject::of(&end.identity);
+        let heartbeat = heartbeat.filter(|heartbeat| self.systems.speaks_for(heartbeat, &end.system));
+        let awaits_a_verdict = match heartbeat {
+            _ if end.identity.is_quorum() => self.systems.expects_a_peer_alert(&subject),
+            Some(heartbeat) => self.awaits_a_verdict(heartbeat),
+            // Only a heartbeat shows that the watchers are back.
+            None => return false,
+        };
+        self.systems.allows_end(&subject, now)
+            && !self.awaits_a_page(deferred, heartbeat)
+            && (!awaits_a_verdict || *waited >= VERDICT_WAIT)
+    }
+
+    /// Whether a critical alert that the page stands for has none of its own yet.
+    fn awaits_a_page(&self, deferred: &DeferredEnd, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
-            let lacks_page = |open: &OpenIncident| open.identity.is_critical() && !self.is_covered(open);
-            return end.identity.is_quiet()
-                || !self.held.is_empty()
-                || self.followed.values().any(lacks_page);
+            let open =
+                self.followed.values().filter(|open| open.identity.is_critical() && !self.is_covered(open));
+            let mut unpaged = open.map(|open| &open.identity).chain(self.held_identities());
+            return unpaged.any(|identity| deferred.concerns(identity.group.as_deref()));
         };
-        let lacks_page = |incident: &String| {
-            self.incidents.state_of(incident) != Some(State::Resolved)
-                && !self.followed.get(incident).is_some_and(|open| self.is_covered(open))
-        };
-        let mut critical = heartbeat.active.iter().filter(|listed| listed.severity == Severity::Critical);
-        critical.any(|listed| lacks_page(&listed.incident))
-            || (end.identity.is_quiet() && self.awaits_a_verdict(heartbeat))
+        heartbeat.active.iter().any(|listed| {
+            listed.severity == Severity::Critical
+                && deferred.concerns(Some(&listed.group))
+                && self.incidents.state_of(&listed.incident) != Some(State::Resolved)
+                && !self.followed.get(&listed.incident).is_some_and(|open| self.is_covered(open))
+        })
     }
 
     /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
-    /// server does not stand for others that are silent.
+    /// server does not stand for others that are silent. About a group of which nobody answers, no more will be known.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
-        if heartbeat.calm || heartbeat.status == Status::Ok || heartbeat.groups.is_empty() {
-            return false;
-        }
-        let lacks_alerts = |group: &EventGroup| {
-            count_listed(heartbeat, group, code::META_006, State::Firing) == 0
-                && has_peer_without_verdict(heartbeat, group)
+        let is_undecided = |group: &EventGroup| {
+            let has_page = self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name));
+            let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
+            !has_page || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
         };
-        self.lasting_pages().next().is_none() || heartbeat.groups.iter().any(lacks_alerts)
+        let mut unwell =
+            heartbeat.groups.iter().filter(|group| !group.is_dark() && !heartbeat.is_calm_in(&group.name));
+        heartbeat.status != Status::Ok && unwell.any(is_undecided)
     }
 
     /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.

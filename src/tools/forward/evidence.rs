@@ -2,9 +2,10 @@
 //!
 //! All forwarders share the receivers. An end that has waited in a queue or in a stalled connection can close a page
 //! that the other side of a cut has opened again since, and that side would never notice. So an end waits while no
-//! heartbeats arrive, while they show no quorum, and while they list its subject as open.
+//! heartbeats arrive, while they show no quorum, and while they list its subject as open. A doubt that does
+//! not become a page holds an end up only for a while.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,11 +16,14 @@ use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::decide::check::Severity;
+use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
 
 /// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
 const CURRENT_FOR_INTERVALS: u32 = 2;
+/// How long an end waits for other verdicts, while heartbeats are current.
+pub(super) const VERDICT_WAIT: Duration = Duration::from_secs(30);
 
 /// What an alert is about, whatever its severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,55 +49,92 @@ impl AlertSubject {
 /// What the last heartbeat of a system that arrived in time has shown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastHeartbeat {
-    /// When it arrived, or when a later end arrived in time; `None` if that was before our start.
+    /// When it arrived, or when a later end arrived in time; `None` if that was before our start, or if
+    /// the watcher hears no member.
     heard_at: Option<Stamp>,
     current_for: Duration,
     /// The other ids of its system. A page keeps the one under which it was opened.
     aliases: BTreeSet<Option<String>>,
-    groups_without_quorum: BTreeSet<String>,
     groups_awaiting_a_verdict: BTreeSet<String>,
-    /// The subjects that page, or that are suspected and may page on another side already. They name no system.
-    open: BTreeSet<AlertSubject>,
+    /// Each objection, with how long it has lasted without a critical alert behind it.
+    objections: BTreeMap<Objection, Duration>,
+}
+
+/// What speaks against an end.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Objection {
+    /// Less than a quorum of this group answers.
+    NoQuorum(String),
+    /// The subject pages, or is suspected and may page on another side already. It names no system.
+    Listed(AlertSubject),
+}
+
+impl LastHeartbeat {
+    /// Lets all ends wait for the next heartbeat.
+    pub(super) fn outdate(&mut self) {
+        self.heard_at = None;
+    }
+
+    /// Returns its age, if it is current.
+    fn current_age(&self, now: Stamp) -> Option<Duration> {
+        self.heard_at.map(|at| now.since(at)).filter(|age| *age <= self.current_for)
+    }
+
+    fn has(&self, objection: &Objection) -> bool {
+        self.objections.get(objection).is_some_and(|lasted| *lasted < VERDICT_WAIT)
+    }
+}
+
+/// Returns the objections in a heartbeat, each with whether a critical alert is behind it.
+fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> {
+    let is_critical = |it: &ActiveIncident| it.severity == Severity::Critical;
+    let short = heartbeat.groups.iter().filter(|group| !heartbeat.calm && group.lacks_quorum());
+    let short = short.map(move |group| {
+        (Objection::NoQuorum(group.name.clone()), heartbeat.incidents_in(group).any(is_critical))
+    });
+    let listed = heartbeat.active.iter().filter(move |it| is_critical(it) || it.state == State::Suspected);
+    short.chain(listed.map(move |it| {
+        let subject = AlertSubject::of(&AlertIdentity::of_incident(it, heartbeat));
+        (Objection::Listed(subject.in_any_system()), is_critical(it))
+    }))
 }
 
 impl Systems {
-    /// Takes in a heartbeat that has arrived in time.
-    pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) {
-        let short = heartbeat.groups.iter().filter(|group| {
-            !heartbeat.calm && group.answering.zip(group.quorum).is_some_and(|(has, needs)| has < needs)
+    /// Takes in a heartbeat that has arrived in time. Returns the time since the last one, or zero after a gap.
+    pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Duration {
+        let system = self.entry(&heartbeat.system);
+        let sees_nothing = system.had_meta_group() && heartbeat.hears_no_member();
+        let last = system.evidence.get_or_insert_default();
+        let watched = last.current_age(now).unwrap_or_default();
+        let objections = objections(heartbeat).map(|(objection, is_critical)| {
+            let before = last.objections.get(&objection).filter(|_| !is_critical);
+            (objection, before.map_or(Duration::ZERO, |lasted| lasted.saturating_add(watched)))
         });
         let undecided = heartbeat.groups.iter().filter(|group| has_peer_without_verdict(heartbeat, group));
-        let open = heartbeat
-            .active
-            .iter()
-            .filter(|it| it.severity == Severity::Critical || it.state == State::Suspected);
-        let last = LastHeartbeat {
-            heard_at: Some(now),
+        *last = LastHeartbeat {
+            heard_at: (!sees_nothing).then_some(now),
             current_for: Duration::from_millis(heartbeat.interval_ms).saturating_mul(CURRENT_FOR_INTERVALS),
             aliases: heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some).collect(),
-            groups_without_quorum: short.map(|group| group.name.clone()).collect(),
             groups_awaiting_a_verdict: undecided.map(|group| group.name.clone()).collect(),
-            open: open
-                .map(|it| AlertSubject::of(&AlertIdentity::of_incident(it, heartbeat)).in_any_system())
-                .collect(),
+            objections: objections.collect(),
         };
-        self.entry(&heartbeat.system).evidence = Some(last);
+        watched
     }
 
     /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
     pub(super) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
         if let Some(last) = last.filter(|last| last.heard_at.is_some()) {
-            last.open.remove(&subject.in_any_system());
+            last.objections.remove(&Objection::Listed(subject.in_any_system()));
             last.heard_at = Some(now);
         }
     }
 
     pub(super) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
-        let (Some(last), Some(group)) = (self.last_of(&subject.system), &subject.group) else { return true };
-        last.heard_at.is_some_and(|at| now.since(at) <= last.current_for)
-            && !last.groups_without_quorum.contains(group)
-            && !last.open.contains(&subject.in_any_system())
+        let Some(last) = self.last_of(&subject.system) else { return true };
+        last.current_age(now).is_some()
+            && !subject.group.clone().is_some_and(|group| last.has(&Objection::NoQuorum(group)))
+            && !last.has(&Objection::Listed(subject.in_any_system()))
     }
 
     /// Whether a peer of the subject's group may be about to page.
@@ -104,6 +145,13 @@ impl Systems {
 
     pub(super) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
         self.last_of(&subject.system).is_some()
+    }
+
+    /// Whether a heartbeat tells anything about a system. Any does if the system goes on under an unknown id.
+    pub(super) fn speaks_for(&self, heartbeat: &Heartbeat, system: &Option<String>) -> bool {
+        heartbeat.system == *system
+            || system.as_ref().is_some_and(|id| heartbeat.system_aliases.contains(id))
+            || self.last_of(system).is_none()
     }
 
     fn last_of(&self, system: &Option<String>) -> Option<&LastHeartbeat> {
@@ -121,6 +169,5 @@ pub(super) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup
 }
 
 pub(super) fn count_listed(heartbeat: &Heartbeat, group: &EventGroup, check: &str, state: State) -> u64 {
-    let of_group = heartbeat.active.iter().filter(|it| it.group == group.name);
-    of_group.filter(|it| it.check == check && it.state == state).count() as u64
+    heartbeat.incidents_in(group).filter(|it| it.check == check && it.state == state).count() as u64
 }

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use super::Forward;
+use super::identity::AlertIdentity;
 use super::notice::Notice;
+use super::receiver::ReceiverBacklog;
 use super::webhook::{LANE_MAX, LANES_MAX};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -23,6 +25,8 @@ pub(super) enum Arrival {
     Late,
     /// Its first event was missed.
     AfterGap,
+    /// The history has told it, and has its end too.
+    AlreadyOver,
 }
 
 /// The notices of one incident, each with the state before it.
@@ -50,7 +54,9 @@ impl Forward {
         now: Stamp,
     ) -> Vec<Line> {
         let (incident, is_end) = (notice.incident.clone(), notice.state == State::Resolved);
-        notice.has_gap = arrival == Arrival::AfterGap;
+        notice.is_belated = arrival == Arrival::AlreadyOver;
+        notice.has_gap = arrival == Arrival::AfterGap || notice.is_belated;
+        let uptime = now.since(self.started);
         // Heartbeats can overtake an event that waits for its replication.
         if arrival == Arrival::InTime
             && self.held.get(&incident).is_some_and(|held| held.stands_in_for(&notice))
@@ -61,12 +67,14 @@ impl Forward {
             Arrival::InTime => false,
             // Heartbeats contradict an end, so a true page may have been closed.
             Arrival::AfterGap if before == Some(State::Resolved) && notice.has_own_key => false,
-            Arrival::Late => true,
-            // The events of a young incident are missed while we move to another server, and what is open at our
-            // start may be of any age. Any other incident has probably begun behind a cut.
-            Arrival::AfterGap => now.since(notice.since).min(now.since(self.started)) > LATE_WAIT,
+            Arrival::Late | Arrival::AlreadyOver => true,
+            // The events of a young incident are missed while we move to another server. Any other incident has begun
+            // behind a cut, or before our start. If our host was down, its return may be about to end it.
+            Arrival::AfterGap => now.since(notice.since) > LATE_WAIT.min(uptime),
         };
-        let begins = may_be_outdated && !is_end && !self.is_page(&incident) && self.held.len() < LANES_MAX;
+        // Another forwarder may have ended a page that our state file has as open.
+        let has_paged = self.is_page(&incident) && uptime >= LATE_WAIT && !notice.is_belated;
+        let begins = may_be_outdated && !is_end && !has_paged && self.held.len() < LANES_MAX;
         if !begins && !self.held.contains_key(&incident) {
             return self.defer_end(notice, before, now);
         }
@@ -84,21 +92,29 @@ impl Forward {
         overdue.iter().flat_map(|incident| self.release(incident, now)).collect()
     }
 
+    pub(super) fn held_identities(&self) -> impl Iterator<Item = &AlertIdentity> {
+        self.held.values().flat_map(|held| &held.notices).map(|(notice, _)| &notice.identity)
+    }
+
     /// When the next wait is over.
     pub(super) fn held_until(&self) -> Option<Stamp> {
         self.held.values().map(|held| held.until).min_by_key(|at| at.steady_ns())
     }
 
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
-        let notices = self.held.remove(incident).map(|held| held.notices).unwrap_or_default();
-        notices.into_iter().flat_map(|(notice, before)| self.defer_end(notice, before, now)).collect()
+        let mut notices = self.held.remove(incident).map(|held| held.notices).unwrap_or_default();
+        let Some((last, before)) = notices.pop() else { return Vec::new() };
+        self.defer_end_after(notices, last, before, now)
     }
 
-    /// Lets the alerts of a state file wait like other late news, unless the watchers say sooner whether they are
-    /// still open. Call this after [`Self::restore`].
+    /// Lets the pages of a state file wait like other late news. Call this after [`Self::restore`].
     pub(crate) fn await_history(&mut self, now: Stamp) {
-        if self.systems.has_unheard() {
-            self.catch_up.holds_until = Some(now.plus(LATE_WAIT));
+        let until = now.plus(LATE_WAIT);
+        self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));
+        for receiver in &mut self.receivers {
+            if let ReceiverBacklog::Events(queue) = &mut receiver.backlog {
+                queue.park_pages(until);
+            }
         }
     }
 }

@@ -63,6 +63,9 @@ pub(super) struct AlertIdentity {
     pub(super) peer: Option<String>,
     /// The incident of the lost quorum that this alert is folded into.
     pub(super) quorum_incident: Option<String>,
+    /// How often a critical alert has begun again. An Alertmanager notifies at once only for a new group. In the group of
+    /// the last outage, the page would wait for `group_interval`, and a slow member of a cluster could end it.
+    pub(super) flaps: Option<String>,
 }
 
 impl AlertIdentity {
@@ -80,6 +83,7 @@ impl AlertIdentity {
             group: label_value(group),
             peer: peer.and_then(label_value),
             quorum_incident: None,
+            flaps: None,
         }
     }
 
@@ -90,6 +94,10 @@ impl AlertIdentity {
 
     pub(super) fn folded_into(self, quorum_incident: Option<&str>) -> Self {
         Self { quorum_incident: quorum_incident.and_then(label_value), ..self }
+    }
+
+    pub(super) fn after_flaps(self, flaps: u32) -> Self {
+        Self { flaps: (flaps > 0 && self.is_critical()).then(|| flaps.to_string()), ..self }
     }
 
     pub(super) fn is_quorum(&self) -> bool {
@@ -127,6 +135,7 @@ impl AlertIdentity {
     fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let labels = [
             ("alertname", self.check.code()),
+            ("flaps", self.flaps.as_deref()),
             ("group", self.group.as_deref()),
             ("peer", self.peer.as_deref()),
             ("quorum_incident", self.quorum_incident.as_deref()),

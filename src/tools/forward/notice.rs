@@ -7,13 +7,14 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::OpenIncident;
 use super::identity::{AlertIdentity, NAME_MAX};
-use super::link::LinkState;
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
+use super::silence::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
-use crate::decide::alert::State;
+use crate::decide::alert::{Reason, State};
 use crate::decide::check::{self, Severity};
 use crate::publish::event::brief::{HEADLINE_MAX, SummaryParts, clipped};
 use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
@@ -52,6 +53,10 @@ pub(super) struct Notice {
     pub(super) has_own_key: bool,
     /// Whether it is the second end of an incident, which says that the replicas have caught up.
     pub(super) is_catch_up: bool,
+    /// Whether a watcher repeats that the alert is still open.
+    pub(super) is_reminder: bool,
+    /// Whether it comes from the history of an incident that is over.
+    pub(super) is_belated: bool,
 }
 
 /// A time without heartbeats.
@@ -95,6 +100,36 @@ struct QuietDocument<'a> {
 }
 
 impl Notice {
+    /// Creates a notice that no watcher has written, and that begins now.
+    fn new(
+        id: String,
+        incident: String,
+        state: State,
+        identity: AlertIdentity,
+        title: &str,
+        body: &str,
+        now: Stamp,
+    ) -> Self {
+        Self {
+            annotations: annotations(body, title, &incident),
+            body: body.into(),
+            system: None,
+            since: now,
+            seq: 0,
+            writer: String::new(),
+            has_gap: false,
+            written_ns: now.wall_ns(),
+            has_own_key: false,
+            is_catch_up: false,
+            is_reminder: false,
+            is_belated: false,
+            id,
+            incident,
+            state,
+            identity,
+        }
+    }
+
     /// Creates the notice for an event. A webhook gets the event unchanged.
     pub(super) fn of_event(event: &AlertEvent, raw: &str, now: Stamp) -> Self {
         let peer = event.peer.as_ref().map(|peer| peer.name.as_deref().unwrap_or(&peer.id));
@@ -113,7 +148,8 @@ impl Notice {
         let details = Details::of_payload(raw.as_bytes());
         let identity =
             AlertIdentity::new(&event.check, event.severity, &event.group.name, peer, system.as_deref())
-                .folded_into(details.quorum_incident.as_deref());
+                .folded_into(details.quorum_incident.as_deref())
+                .after_flaps(event.flaps);
         Self {
             seq: event.seq,
             writer: event.monitor.instance.clone(),
@@ -121,6 +157,8 @@ impl Notice {
             written_ns: now.wall_ns(),
             has_own_key: false,
             is_catch_up: details.recovered_at.is_some(),
+            is_reminder: event.reason == Reason::Reminder,
+            is_belated: false,
             id: event.id.clone(),
             incident: event.incident.clone(),
             state: event.state,
@@ -170,28 +208,44 @@ impl Notice {
         };
         // Strings and numbers can always be serialized.
         let body = serde_json::to_string(&document).unwrap_or_default();
-        let identity = AlertIdentity::of_incident(incident, heartbeat).folded_into(quorum_incident);
-        Self {
-            seq: incident.seq,
-            writer: String::new(),
-            has_gap: false,
-            written_ns: now.wall_ns(),
-            has_own_key: false,
-            is_catch_up: false,
-            incident: incident.incident.clone(),
-            state: incident.state,
-            since: moment(&incident.since, now),
-            identity,
-            annotations: annotations(&body, &incident.check, &incident.incident),
-            body: body.into(),
-            id,
-            system,
-        }
+        let identity = AlertIdentity::of_incident(incident, heartbeat)
+            .folded_into(quorum_incident)
+            .after_flaps(listed.and_then(|listed| listed.flaps).unwrap_or(0));
+        let notice =
+            Self::new(id, incident.incident.clone(), incident.state, identity, &incident.check, &body, now);
+        Self { seq: incident.seq, since: moment(&incident.since, now), system, ..notice }
+    }
+
+    /// Creates the end of an incident whose system nobody has watched for too long. `name` is that of the system.
+    pub(super) fn of_given_up(known: &ActiveIncident, open: &OpenIncident, name: &str, now: Stamp) -> Self {
+        let ActiveIncident { incident, seq, check, group, .. } = known;
+        let about = open.identity.peer.clone().unwrap_or_else(|| format!("group {group}"));
+        let headline =
+            format!("{about}: {check} is closed without a known recovery, because nobody is watching");
+        let id = format!("{incident}.{seq}.resolved");
+        let document = IncidentDocument {
+            kind: INCIDENT_TYPE,
+            id: &id,
+            timestamp: &now.to_string(),
+            summary: &SummaryParts {
+                system: name,
+                headline: &printable(&headline),
+                ..SummaryParts::default()
+            }
+            .line(),
+            incident: &ActiveIncident { state: State::Resolved, ..known.clone() },
+            quorum_incident: open.identity.quorum_incident.as_deref(),
+            system: open.system.as_deref(),
+        };
+        let body = serde_json::to_string(&document).unwrap_or_default();
+        let notice =
+            Self::new(id, incident.clone(), State::Resolved, open.identity.clone(), check, &body, now);
+        Self { seq: *seq, system: open.system.clone(), ..notice }.revised(now)
     }
 
     /// Creates the notice that no heartbeat has arrived since `last`.
-    pub(super) fn of_quiet(silence: HeartbeatGap, link: LinkState, last: Stamp, now: Stamp) -> Self {
-        Self::about_quiet(silence, State::Firing, link.headline(), last, now)
+    pub(super) fn of_quiet(silence: HeartbeatGap, cause: SilenceCause, last: Stamp, now: Stamp) -> Self {
+        Self::about_quiet(silence, State::Firing, cause.headline(), last, now)
     }
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.
@@ -222,23 +276,9 @@ impl Notice {
         let body = json!({
             "id": id, "incident": incident, "check": code::META_006, "state": State::Resolved, "summary": summary,
         });
-        let body = body.to_string();
-        Self {
-            seq: 0,
-            writer: String::new(),
-            has_gap: false,
-            written_ns: now.wall_ns(),
-            has_own_key: true,
-            is_catch_up: false,
-            state: State::Resolved,
-            since: now,
-            annotations: annotations(&body, code::META_006, &incident),
-            body: body.into(),
-            identity,
-            id,
-            incident,
-            system,
-        }
+        let notice =
+            Self::new(id, incident, State::Resolved, identity, code::META_006, &body.to_string(), now);
+        Self { has_own_key: true, system, ..notice }
     }
 
     /// Creates the notice that somebody is watching again.
@@ -270,22 +310,8 @@ impl Notice {
             system: None,
         };
         let body = serde_json::to_string(&document).unwrap_or_default();
-        Self {
-            seq: 0,
-            writer: String::new(),
-            has_gap: false,
-            written_ns: now.wall_ns(),
-            has_own_key: false,
-            is_catch_up: false,
-            state: State::Firing,
-            since: now,
-            identity: AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None),
-            annotations: annotations(&body, "a test", &id),
-            body: body.into(),
-            incident: id.clone(),
-            id,
-            system: None,
-        }
+        let identity = AlertIdentity::new(code::META_001, Severity::Critical, "test", Some("test"), None);
+        Self::new(id.clone(), id, State::Firing, identity, "a test", &body, now)
     }
 
     /// Returns one sentence about what happened.
@@ -310,24 +336,10 @@ impl Notice {
         };
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let body = serde_json::to_string(&document).unwrap_or_default();
-        let mut annotations = annotations(&body, "no heartbeats of metawatch arrive", &incident);
-        annotations.insert("description".into(), QUIET_ADVICE.to_owned());
-        Self {
-            seq: 0,
-            writer: String::new(),
-            has_gap: false,
-            written_ns: now.wall_ns(),
-            has_own_key: false,
-            is_catch_up: false,
-            body: body.into(),
-            state,
-            since,
-            identity,
-            annotations,
-            id,
-            incident,
-            system,
-        }
+        let mut notice =
+            Self::new(id, incident, state, identity, "no heartbeats of metawatch arrive", &body, now);
+        notice.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
+        Self { since, system, ..notice }
     }
 }
 
@@ -385,6 +397,6 @@ fn annotations(document: &str, title: &str, incident: &str) -> Annotations {
 }
 
 /// Parses a time, or returns the current one if it cannot be read.
-fn moment(text: &str, now: Stamp) -> Stamp {
+pub(super) fn moment(text: &str, now: Stamp) -> Stamp {
     parse_wall_ns(text).map_or(now, |wall_ns| Stamp::at_wall(wall_ns, now))
 }

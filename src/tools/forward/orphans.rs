@@ -1,36 +1,39 @@
 //! Ends the pages that another forwarder has opened, in case its host is gone.
 //!
 //! A forwarder behind a cut pages about a lost quorum or missing heartbeats, and may keep a page open that our side
-//! has ended. We never hear of these pages, but we know their keys. So once a system is well after an outage, their
+//! has ended. We never hear of these pages, but we know their keys. So once a group is well after an outage, their
 //! ends go to PagerDuty and to the Alertmanagers. Both ignore the end of a page that is not open.
 
 use std::collections::BTreeSet;
 
 use super::notice::Notice;
+use super::systems::SystemId;
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::Stamp;
-use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::SYSTEMS_MAX;
+use crate::publish::event::{EventGroup, Heartbeat};
 
-/// What to end when a system is well again.
+/// What to end when the groups of a system are well again.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Orphans {
-    /// Whether it has had an outage since it was last well.
+    /// Whether the system has had an outage since our start.
     had_outage: bool,
-    /// Whether it has been well since our start.
-    was_well: bool,
+    /// The groups whose ends were posted after their last outage.
+    swept: BTreeSet<String>,
     /// The ends that another forwarder may have missed.
     ends: Vec<Notice>,
 }
 
 impl Orphans {
-    pub(super) fn note_outage(&mut self) {
+    /// Records an outage of a group, or of the whole system.
+    pub(super) fn note_outage(&mut self, group: Option<&str>) {
         self.had_outage = true;
+        self.swept.retain(|swept| group.is_some_and(|group| group != swept));
     }
 
-    /// Remembers the end of a page, to post it when its system is well.
+    /// Remembers the end of a page, to post it when its group is well.
     pub(super) fn note_end(&mut self, end: Notice) {
-        self.note_outage();
+        self.note_outage(end.identity.group.as_deref());
         self.ends.retain(|known| known.incident != end.incident);
         if self.ends.len() < ALERTS_MAX {
             self.ends.push(end);
@@ -39,39 +42,59 @@ impl Orphans {
 }
 
 impl Forward {
-    /// Posts the ends if this heartbeat, which has arrived in time, shows that its system is well, or
-    /// at least that all its peers are online.
+    /// Posts the ends for the groups that this heartbeat, which has arrived in time, shows to be well again.
     pub(super) fn end_orphans(&mut self, heartbeat: &Heartbeat, now: Stamp) {
         let aliases = heartbeat.system_aliases.iter().take(SYSTEMS_MAX).cloned().map(Some);
-        let ids: BTreeSet<Option<String>> = aliases.chain([heartbeat.system.clone()]).collect();
-        // An event can overtake a heartbeat that was written before it.
-        let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
-        let mut pages = self.followed.iter().filter(|(_, open)| open.is_page() && ids.contains(&open.system));
-        let is_overtaken = pages.any(|(incident, _)| heartbeat.calm || !is_listed(incident));
-        if is_overtaken || !(heartbeat.calm || heartbeat.shows_every_peer_online()) {
-            return;
+        let ids: Vec<SystemId> = [heartbeat.system.clone()].into_iter().chain(aliases).collect();
+        let mut orphans = std::mem::take(&mut self.systems.entry(&heartbeat.system).orphans);
+        for (_, former) in
+            self.systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id))
+        {
+            orphans.note_outage(None);
+            std::mem::take(&mut former.orphans).ends.into_iter().for_each(|end| orphans.note_end(end));
         }
-        let (mut is_after_outage, mut due) = (false, Vec::new());
-        for (_, system) in self.systems.iter_mut().filter(|(id, _)| ids.contains(id)) {
-            is_after_outage |= std::mem::take(&mut system.orphans.had_outage);
-            due.append(&mut system.orphans.ends);
+        // A group that is out of reach is only a warning here, while its own hosts may page.
+        for group in heartbeat.groups.iter().filter(|group| group.is_dark()) {
+            orphans.note_outage(Some(&group.name));
         }
-        let was_well = std::mem::replace(&mut self.systems.entry(&heartbeat.system).orphans.was_well, true);
-        if !is_after_outage && was_well {
-            return;
+        orphans.swept.retain(|name| heartbeat.groups.iter().any(|group| group.name == *name));
+        let unswept = heartbeat.groups.iter().filter(|group| !orphans.swept.contains(&group.name));
+        let well: Vec<String> = unswept
+            .filter(|group| self.is_well(group, heartbeat, &ids))
+            .map(|group| group.name.clone())
+            .collect();
+        let is_over = |end: &mut Notice| match &end.identity.group {
+            Some(name) if heartbeat.groups.iter().any(|group| group.name == *name) => well.contains(name),
+            Some(_) => heartbeat.calm && !self.followed.contains_key(&end.incident),
+            None => !well.is_empty(),
+        };
+        let mut due: Vec<Notice> = orphans.ends.extract_if(.., is_over).collect();
+        for id in ids.into_iter().filter(|_| !well.is_empty()) {
+            due.extend(well.iter().map(|group| Notice::of_quorum_end(id.clone(), group, now)));
+            due.push(Notice::of_return(self.heartbeat_gap(id, now), now));
         }
-        for system in ids {
-            let groups = heartbeat.groups.iter();
-            due.extend(groups.map(|group| Notice::of_quorum_end(system.clone(), &group.name, now)));
-            due.push(Notice::of_return(self.heartbeat_gap(system, now), now));
-        }
-        self.revision += 1;
         for end in due {
-            self.receivers.iter_mut().for_each(|receiver| receiver.end_at_pager(&end, now));
+            self.revision += 1;
+            self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&end, now));
             // An Alertmanager ends an alert by itself after minutes, so our start alone is no reason.
-            if is_after_outage {
+            if orphans.had_outage {
                 self.end_foreign_alert(end, now);
             }
         }
+        orphans.swept.extend(well);
+        self.systems.entry(&heartbeat.system).orphans = orphans;
+    }
+
+    /// Whether a group is calm, or at least has all its peers online.
+    fn is_well(&self, group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId]) -> bool {
+        // An event can overtake a heartbeat that was written before it.
+        let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
+        let mut pages = self.followed.iter().filter(|(_, open)| {
+            open.is_page()
+                && ids.contains(&open.system)
+                && open.identity.group.as_ref().is_none_or(|name| *name == group.name)
+        });
+        !pages.any(|(incident, _)| heartbeat.calm || !is_listed(incident))
+            && ((heartbeat.calm && !group.is_dark()) || heartbeat.shows_every_peer_online(group))
     }
 }

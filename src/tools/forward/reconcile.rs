@@ -2,9 +2,9 @@
 //!
 //! Events normally leave no difference. One remains if an event was missed or dropped, or if a receiver is new.
 
-use super::Forward;
 use super::notice::{Notice, lost_quorum};
 use super::receiver::ReceiverBacklog;
+use super::{Forward, TRIGGER_AGAIN};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
@@ -43,7 +43,7 @@ impl Forward {
         lines
     }
 
-    /// Whether an open alert was ended at the Alertmanagers while nobody was watching.
+    /// Whether an open alert was ended while nobody was watching.
     fn was_given_up(&self, listed: &ActiveIncident) -> bool {
         let id = &listed.incident;
         let is_known = self.followed.contains_key(id) || self.held.contains_key(id);
@@ -59,9 +59,15 @@ impl Forward {
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
     }
 
+    /// Posts an open page to the receivers that lack it. PagerDuty may lack a lost quorum although it has accepted it.
     fn post_missing_page(&mut self, page: &Notice, now: Stamp) {
-        let Some(open) = self.followed.get(&page.incident) else { return };
+        let Some(open) = self.followed.get_mut(&page.incident) else { return };
         let page = Notice { identity: open.identity.clone(), ..page.clone() };
+        if open.identity.is_quorum() && now.since(open.posted_at) >= TRIGGER_AGAIN {
+            open.posted_at = now;
+            let body = open.quorum_body.clone().unwrap_or_else(|| page.body.clone());
+            self.enqueue_at_pagers(&Notice { body, ..page.clone() }, now);
+        }
         for receiver in self.receivers.iter_mut().filter(|receiver| receiver.lacks(&page)) {
             receiver.enqueue(&page, now);
             self.revision += 1;
@@ -74,7 +80,8 @@ impl Forward {
             for incident in self.receivers[number].open_incidents() {
                 let Some(known) = self.incidents.of_system(&incident, &heartbeat.system) else { continue };
                 // An alert whose end was missed can have returned as a warning.
-                let is_no_page = wants_only_pages && heartbeat.calm && !self.is_page(&incident);
+                let is_no_page =
+                    wants_only_pages && heartbeat.is_calm_in(&known.group) && !self.is_page(&incident);
                 let is_waiting = self.ending.contains_key(&incident) || self.held.contains_key(&incident);
                 if (known.state == State::Resolved || is_no_page) && !is_waiting {
                     let ended = ActiveIncident { state: State::Resolved, ..known.clone() };

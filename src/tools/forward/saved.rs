@@ -95,15 +95,15 @@ impl Forward {
 
     /// Returns the state to save.
     pub fn save(&self) -> SavedForward {
-        // After a restart, all posts wait for the history instead.
+        // After a restart, all pages wait anew.
         if let Some(until) = self.held_until() {
             let mut released = self.clone();
             released.release_overdue(until);
             return released.save();
         }
-        if let Some((incident, end)) = self.ending.first_key_value() {
+        if let Some((incident, deferred)) = self.ending.first_key_value() {
             let mut released = self.clone();
-            released.release_end(incident, Stamp::at_wall(end.written_ns, self.started));
+            released.release_end(incident, Stamp::at_wall(deferred.end.written_ns, self.started));
             return released.save();
         }
         let system =
@@ -154,7 +154,8 @@ impl Forward {
             self.changes += 1;
             let identity = alert.identity.clone();
             for (incident, system) in &alert.incidents {
-                self.followed.insert(incident.clone(), OpenIncident::new(identity.clone(), system.clone()));
+                self.followed
+                    .insert(incident.clone(), OpenIncident::new(identity.clone(), system.clone(), now));
             }
             let alert = AlertmanagerAlert {
                 identity: alert.identity,
@@ -164,12 +165,12 @@ impl Forward {
                 ended: alert.ended_ns.map(|wall_ns| Stamp::at_wall(wall_ns, now)),
                 incidents: alert.incidents.into_iter().map(|(incident, _)| incident).collect(),
                 is_foreign: false,
+                held_until: None,
             };
             self.alerts.insert(identity, alert);
         }
         for (system, last) in saved.quiet {
-            self.systems.entry(&system).silence =
-                Some(Silence { since: Stamp::at_wall(last, now), is_restored: true });
+            self.systems.entry(&system).silence = Some(Silence::restored(Stamp::at_wall(last, now), now));
         }
         for open in self.followed.values().filter(|open| !open.identity.is_quiet()) {
             let system = self.systems.entry(&open.system);

@@ -1,19 +1,26 @@
 //! The page about missing heartbeats: when it begins, what it says, and when it ends.
 
+mod blind;
+mod cause;
+
 use std::time::Duration;
 
-use super::link::LinkState;
+use super::held::LATE_WAIT;
 use super::notice::{self, HeartbeatGap, Notice};
-use super::{Forward, OpenIncident};
+use super::systems::SystemState;
+use super::{Forward, TRIGGER_AGAIN};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::{Learned, Quiet};
 use crate::watcher::daemon::Line;
+pub(super) use blind::Blindness;
+pub(crate) use cause::{LinkState, SilenceCause};
 
-/// If one system is heard and another has been silent for this long, the silent one is renamed or gone.
-const GONE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// How long another cause must last before an open page gets other words. Watchers that have lost their connections
+/// too need this long to elect one that sends heartbeats.
+const REWORD_AFTER: Duration = Duration::from_secs(5);
 
 /// The open page about the missing heartbeats of a system.
 #[derive(Clone, Copy, Debug)]
@@ -22,21 +29,32 @@ pub(super) struct Silence {
     pub(super) since: Stamp,
     /// Whether the page was opened before our restart.
     pub(super) is_restored: bool,
+    /// What the page says.
+    cause: SilenceCause,
+    /// When it was last passed on.
+    posted_at: Stamp,
+}
+
+impl Silence {
+    pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
+        Self { since, is_restored: true, cause: SilenceCause::NoHeartbeats(LinkState::Up), posted_at: now }
+    }
 }
 
 impl Forward {
     /// Records the state of the connection on which alerts and heartbeats arrive.
     pub(crate) fn set_link(&mut self, link: LinkState, now: Stamp) {
-        self.link.set(link, now);
+        if std::mem::replace(&mut self.link, link) != link {
+            self.link_changed_at = now;
+        }
         self.allow_for_takeover();
     }
 
     /// Records that the system of a heartbeat is watched.
     pub(super) fn hear_system(&mut self, heartbeat: &Heartbeat, learned: &Learned, now: Stamp) -> Vec<Line> {
-        self.deaf = false;
         self.watchers = heartbeat.watchers;
         self.allow_for_takeover();
-        self.systems.entry(&heartbeat.system).is_unheard = false;
+        self.learn_name(heartbeat);
         let mut lines = Vec::new();
         // Also under another id, if that was reported before a restart.
         let aliases = heartbeat.system_aliases.iter().cloned().map(Some);
@@ -55,9 +73,9 @@ impl Forward {
             }
         }
         let system = self.systems.entry(&heartbeat.system);
-        // The heartbeat of a watcher that sees nothing names no cluster.
-        if heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
-            system.name = Some(notice::system_name(heartbeat));
+        (system.is_unheard, system.blindness) = (false, None);
+        if system.last_beat_ms.is_none() {
+            system.first_heard_at = Some(now);
         }
         let sent_ns = parse_wall_ns(&heartbeat.timestamp).unwrap_or(now.wall_ns());
         system.last_beat_ms = Some(sent_ns / 1_000_000);
@@ -70,6 +88,15 @@ impl Forward {
             lines.push(Line::warn(crate::present::report::lines::other_sender(other_sender)));
         }
         lines
+    }
+
+    fn learn_name(&mut self, heartbeat: &Heartbeat) {
+        let name = &mut self.systems.entry(&heartbeat.system).name;
+        let is_first = name.is_none() && !heartbeat.groups.is_empty();
+        // A group of which nobody answers names no cluster.
+        if is_first || heartbeat.groups.iter().any(|group| !group.clusters.is_empty()) {
+            *name = Some(notice::system_name(heartbeat));
+        }
     }
 
     pub(super) fn heartbeat_gap(&self, system: Option<String>, now: Stamp) -> HeartbeatGap {
@@ -95,41 +122,72 @@ impl Forward {
     /// lost quorum says more, and would be a further one. Beyond three watchers, only a reserve may be left.
     fn allow_for_takeover(&mut self) {
         self.incidents.extra_wait = Duration::from_secs(match self.watchers {
-            _ if self.link.state != LinkState::Up => 0,
+            _ if self.link != LinkState::Up => 0,
             0 | 1 => 0,
             2 | 3 => 5,
             4.. => 10,
         });
     }
 
-    /// Updates the alerts about missing heartbeats when the connection was lost or is back.
-    fn reword_silences(&mut self, now: Stamp) -> Vec<Line> {
-        if !self.link.outdates_at().is_some_and(|at| now.has_reached(at)) {
-            return Vec::new();
+    /// Returns why nothing is learned about a system, and since when that is the cause.
+    fn silence_cause(&self, blindness: Option<Blindness>, now: Stamp) -> (SilenceCause, Stamp) {
+        match blindness.filter(|it| self.link == LinkState::Up && !now.has_reached(it.until)) {
+            Some(blindness) => (blindness.cause, blindness.since.max(self.link_changed_at)),
+            None => (SilenceCause::NoHeartbeats(self.link), self.link_changed_at),
         }
-        self.link.told = self.link.state;
+    }
+
+    /// When the open page of a system needs other words, if it does.
+    fn reword_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
+        let (cause, since) = self.silence_cause(system.blindness, now);
+        (cause != system.silence?.cause).then(|| since.plus(REWORD_AFTER).max(self.started.plus(LATE_WAIT)))
+    }
+
+    /// When the open page of a system is next passed on.
+    pub(super) fn restate_at(&self, system: &SystemState, now: Stamp) -> Option<Stamp> {
+        let again = system.silence?.posted_at.plus(TRIGGER_AGAIN);
+        self.reword_at(system, now).into_iter().chain([again]).min_by_key(|at| at.steady_ns())
+    }
+
+    /// Tells all receivers if the cause of an open page has changed, and triggers it at PagerDuty once a minute.
+    fn restate_silences(&mut self, now: Stamp) -> Vec<Line> {
+        let is_due = |at: Option<Stamp>| at.is_some_and(|at| now.has_reached(at));
+        let due = self.systems.list(|system| {
+            let silence = system.silence.filter(|_| is_due(self.restate_at(system, now)))?;
+            Some((
+                silence,
+                is_due(self.reword_at(system, now)).then(|| self.silence_cause(system.blindness, now).0),
+            ))
+        });
         let mut lines = Vec::new();
-        for (system, last) in self.systems.list(|it| Some(it.silence?.since)) {
-            let notice = Notice::of_quiet(self.heartbeat_gap(system, now), self.link.state, last, now);
-            lines.extend(self.defer_end(notice.revised(now), Some(State::Firing), now));
+        for (id, (silence, new_cause)) in due {
+            let cause = new_cause.unwrap_or(silence.cause);
+            self.systems.entry(&id).silence = Some(Silence { cause, posted_at: now, ..silence });
+            let notice =
+                Notice::of_quiet(self.heartbeat_gap(id, now), cause, silence.since, now).revised(now);
+            if new_cause.is_some() {
+                lines.extend(self.defer_end(notice, Some(State::Firing), now));
+            } else {
+                self.enqueue_at_pagers(&notice, now);
+            }
         }
         lines
     }
 
     pub(super) fn miss_heartbeats(&mut self, now: Stamp) -> Vec<Line> {
-        let mut lines = self.reword_silences(now);
+        let mut lines = self.restate_silences(now);
         if !self.quiet_at().is_some_and(|at| now.has_reached(at)) {
             return lines;
         }
         self.stop_repeating_ends();
-        let link = self.link.state;
         for Quiet { system, since, .. } in self.incidents.quiet(now.since(self.started)) {
             // This was reported before a restart, and no heartbeat has been received since.
             if since.is_none() && self.systems.silences().any(|silence| silence.is_restored) {
                 continue;
             }
             let last = since.map_or(self.started, |since| self.started.plus(since));
-            lines.push(if link == LinkState::Up {
+            let (cause, _) = self.silence_cause(self.systems.get(&system).and_then(|it| it.blindness), now);
+            lines.push(if cause == SilenceCause::NoHeartbeats(LinkState::Up) {
                 let text = crate::present::report::lines::quiet(
                     system.as_deref(),
                     since.map(|_| last),
@@ -137,75 +195,16 @@ impl Forward {
                 );
                 Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
             } else {
-                Line::error(link.headline()).hint("check the servers, and the network and login of forward")
+                Line::error(cause.headline())
+                    .hint("check the servers, the network and the logins with metawatch doctor")
             });
-            self.link.told = link;
-            self.systems.entry(&system).silence = Some(Silence { since: last, is_restored: false });
+            self.systems.entry(&system).silence =
+                Some(Silence { since: last, is_restored: false, cause, posted_at: now });
             lines.extend(self.defer_end(
-                Notice::of_quiet(self.heartbeat_gap(system, now), link, last, now),
+                Notice::of_quiet(self.heartbeat_gap(system, now), cause, last, now),
                 None,
                 now,
             ));
-        }
-        lines
-    }
-
-    /// Ends the alerts about missing heartbeats for systems that are gone. `heard` is a system that is not.
-    fn forget_systems(&mut self, heard: &Option<String>, now: Stamp) -> Vec<Line> {
-        let gone_after = self.rules.keep.max(GONE_AFTER);
-        let mut gone = self.systems.list(|it| Some(it.silence?.since));
-        gone.retain(|(system, last)| system != heard && now.since(*last) >= gone_after);
-        if gone.is_empty() {
-            return Vec::new();
-        }
-        let mut lines = self.give_up(now);
-        for (system, last) in gone {
-            self.systems.entry(&system).silence = None;
-            let notice = Notice::of_gone(self.heartbeat_gap(system, now), last, now);
-            lines.push(Line::warn(notice.summary()));
-            lines.extend(self.defer_end(notice, Some(State::Firing), now));
-        }
-        lines
-    }
-
-    /// Stops waiting for the heartbeats of a system that has another name now, or was given up.
-    pub(super) fn forget_evidence(&mut self, now: Stamp) {
-        for (id, system) in self.systems.iter_mut() {
-            let is_awaited = match system.silence {
-                Some(silence) => now.since(silence.since) < self.rules.keep,
-                None => self.incidents.follows(id),
-            };
-            if !is_awaited {
-                system.evidence = None;
-            }
-        }
-    }
-
-    /// Ends the open alerts of systems that nobody has watched for too long.
-    pub(super) fn give_up(&mut self, now: Stamp) -> Vec<Line> {
-        let mut lines = Vec::new();
-        let is_too_long = |since: Stamp| now.since(since) >= self.rules.keep;
-        let mut given_up = Vec::new();
-        for (id, system) in self.systems.iter_mut() {
-            let was_never_heard = is_too_long(self.started) && std::mem::take(&mut system.is_unheard);
-            if was_never_heard || system.silence.is_some_and(|silence| is_too_long(silence.since)) {
-                given_up.push(id.clone());
-            }
-        }
-        for system in given_up {
-            let of_it = |followed: &OpenIncident| followed.system == system && !followed.identity.is_quiet();
-            let over: Vec<String> = self
-                .followed
-                .iter()
-                .filter(|(_, followed)| of_it(followed))
-                .map(|(incident, _)| incident.clone())
-                .collect();
-            if !over.is_empty() {
-                let text =
-                    format!("{} open alerts are ended: nobody has watched them for too long", over.len());
-                lines.push(Line::warn(text).hint("--keep sets how long they stay open"));
-            }
-            over.iter().for_each(|incident| self.leave(incident, now));
         }
         lines
     }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use super::ALERTS_MAX;
 use super::evidence::LastHeartbeat;
 use super::orphans::Orphans;
-use super::silence::Silence;
+use super::silence::{Blindness, Silence};
+use crate::base::stamp::Stamp;
 
 /// The id of a system; `None` for watchers that tell none.
 pub(super) type SystemId = Option<String>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SystemState {
-    /// What people call the system.
+    /// What people call the system; `None` until a heartbeat has shown a meta group.
     pub(super) name: Option<String>,
     /// The time in its last heartbeat, in milliseconds since 1970. All forwarders name a silence by it.
     pub(super) last_beat_ms: Option<i64>,
@@ -20,11 +21,20 @@ pub(super) struct SystemState {
     pub(super) evidence: Option<LastHeartbeat>,
     /// Set while the page about its missing heartbeats is open.
     pub(super) silence: Option<Silence>,
+    pub(super) blindness: Option<Blindness>,
+    /// When its first heartbeat arrived; `None` if that was before our restart.
+    pub(super) first_heard_at: Option<Stamp>,
     /// Whether it has open alerts from before our restart, and has not been heard since.
     pub(super) is_unheard: bool,
     /// Incidents that ended before this time need no report. It is in nanoseconds since 1970, by the watchers' clock.
     pub(super) history_known_until: Option<i64>,
     pub(super) orphans: Orphans,
+}
+
+impl SystemState {
+    pub(super) fn had_meta_group(&self) -> bool {
+        self.name.is_some()
+    }
 }
 
 /// The systems, by their ids.

@@ -18,6 +18,7 @@ use crate::watcher::daemon::Line;
 
 mod cuts;
 mod gaps;
+mod healing;
 mod only_critical;
 mod promises;
 mod refusals;
@@ -178,10 +179,7 @@ fn a_page_is_told_every_ten_seconds_with_an_end_ahead_and_its_end_for_a_while() 
     stage.run(1_000, &[], |_| OK);
     let ends = stage.alerts();
     assert!(ends.iter().all(|(_, _, end)| *end == wall(130)), "{ends:?}");
-    assert_eq!(
-        ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(),
-        [131, 132, 134, 138, 146, 162, 194, 254, 314, 374, 434]
-    );
+    assert_eq!(ends.iter().map(|(at, ..)| *at).collect::<Vec<_>>(), [131, 132, 134, 138, 146, 162, 194]);
     assert!(stage.lines.is_empty(), "{:?}", stage.lines);
 }
 

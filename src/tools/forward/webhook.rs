@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::answer::{RETRY_MAX, parked};
 use super::evidence::AlertSubject;
 use super::notice::with_own_id;
+use super::pacing::{Pacer, Priority};
 use super::systems::Systems;
 use crate::base::stamp::Stamp;
 
@@ -62,6 +63,8 @@ pub(super) struct Delivery {
     /// Set for an end that may close a page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ends_page_about: Option<AlertSubject>,
+    #[serde(default)]
+    pub(super) priority: Priority,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -71,13 +74,31 @@ struct Lane {
     order: u64,
     /// How often the receiver has refused its first event.
     refused: u32,
-    /// When to retry that event.
+    /// When to retry that event, or to post one from the state file.
     parked_until: Option<Stamp>,
     /// Whether that event was replaced while it was being sent, and so is not tried again.
     is_replaced: bool,
 }
 
 impl Lane {
+    fn priority(&self) -> Priority {
+        self.waiting.back().map(|last| last.priority).unwrap_or_default()
+    }
+
+    fn ready_at(&self, pacer: Pacer, now: Stamp) -> Stamp {
+        pacer.ready_at(self.priority(), now).max(self.parked_until.unwrap_or(now))
+    }
+
+    /// Orders the lanes. Paced events take turns, so that the repetitions of many pages hold up no end for ever.
+    fn rank(&self) -> (Priority, bool, bool, u64) {
+        match self.priority() {
+            Priority::Immediate => {
+                (Priority::Immediate, !self.leaves_a_page_open(), !self.is_critical(), self.order)
+            }
+            paced @ (Priority::FollowUp | Priority::Precaution) => (paced, false, false, self.order),
+        }
+    }
+
     fn is_critical(&self) -> bool {
         self.waiting.iter().any(|delivery| !delivery.is_warning)
     }
@@ -100,6 +121,7 @@ pub(super) struct WebhookQueue {
     /// The lane whose first event is being sent.
     on_the_way: Option<String>,
     number: u64,
+    pacer: Pacer,
     bytes: usize,
     /// How many events were replaced by a newer one of their incident.
     pub(super) overtaken: u64,
@@ -202,11 +224,10 @@ impl WebhookQueue {
 
     /// Returns the next event of the most severe lane that has waited longest, and counts it as being sent.
     pub(super) fn next(&mut self, systems: &Systems, now: Stamp) -> Option<Delivery> {
-        let ready = |lane: &&Lane| lane.parked_until.is_none_or(|until| now.has_reached(until));
+        let ready = |lane: &&Lane| now.has_reached(lane.ready_at(self.pacer, now));
         let lanes =
             self.lanes.iter().filter(|(_, lane)| ready(lane) && !lane.waits_for_evidence(systems, now));
-        let (name, lane) =
-            lanes.min_by_key(|(_, lane)| (!lane.leaves_a_page_open(), !lane.is_critical(), lane.order))?;
+        let (name, lane) = lanes.min_by_key(|(_, lane)| lane.rank())?;
         let delivery = lane.waiting.front()?.clone();
         self.on_the_way = Some(name.clone());
         Some(delivery)
@@ -228,6 +249,7 @@ impl WebhookQueue {
     /// Records that the current event was accepted. If `is_repeated` says so, it is posted again with an id of its own.
     pub(super) fn taken(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
         let Some(name) = self.on_the_way.take() else { return };
+        self.pacer.record(now);
         let first = self.lanes.get_mut(&name).and_then(|lane| lane.waiting.front_mut());
         let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
         self.bytes -= first.body.len();
@@ -281,10 +303,22 @@ impl WebhookQueue {
     pub(super) fn next_at(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
         let lanes = || self.lanes.values().filter(|lane| !lane.waits_for_evidence(systems, now));
         // Usually some lane is free, so there is no need to search all of them for the earliest time.
-        if lanes().any(|lane| lane.parked_until.is_none()) {
+        if lanes().any(|lane| now.has_reached(lane.ready_at(self.pacer, now))) {
             return Some(now);
         }
-        lanes().filter_map(|lane| lane.parked_until).min_by_key(|at| at.steady_ns())
+        lanes().map(|lane| lane.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
+    }
+
+    /// Lets the events that would open a page wait, unless a newer one of their incident comes.
+    pub(super) fn park_pages(&mut self, until: Stamp) {
+        for lane in self.lanes.values_mut().filter(|lane| lane.leaves_a_page_open()) {
+            lane.parked_until = Some(until);
+        }
+    }
+
+    /// Whether nothing waits that is worth delaying a shutdown for.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lanes.values().all(|lane| lane.priority() == Priority::Precaution)
     }
 
     /// Returns how many events wait.

@@ -1,7 +1,7 @@
 //! Keeps the history of incidents up to date, saved and shared.
 
 use super::{AuxState, Daemon};
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{Stamp, millis};
 use crate::publish::history::{HistoryQuery, HistoryReply, InvalidTime};
 
 /// How many of the newest waiting events are looked at: more than one epoch can add.
@@ -15,7 +15,8 @@ impl Daemon {
         limit: usize,
         now: Stamp,
     ) -> Result<HistoryReply, InvalidTime> {
-        self.incident_log.excerpt(query, limit, self.pipeline.system(), now)
+        let reply = self.incident_log.excerpt(query, limit, self.pipeline.system(), now)?;
+        Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
     }
 
     /// Events are taken from the outbox. Standbys have that before an event is published, so they know it even

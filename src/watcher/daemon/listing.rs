@@ -26,7 +26,8 @@ impl ListedSummaries {
             let summary = kept.map(|(_, summary)| summary).or_else(|| pipeline.summary_of(alert, step));
             self.0.extend(summary.clone().map(|summary| (alert.incident.clone(), (alert.sequence, summary))));
             let quorum_incident = alert.quorum_incident().map(str::to_owned);
-            details.0.insert(alert.incident.clone(), EntryDetails { summary, quorum_incident });
+            let flaps = (alert.flaps > 0).then_some(alert.flaps);
+            details.0.insert(alert.incident.clone(), EntryDetails { summary, quorum_incident, flaps });
         }
         details
     }

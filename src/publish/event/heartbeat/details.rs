@@ -20,6 +20,9 @@ pub(crate) struct EntryDetails {
     /// The incident of the lost quorum that this alert is part of. A pager pages for that one alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) quorum_incident: Option<String>,
+    /// How often the alert has begun again after an end, as in its events; absent if never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) flaps: Option<u32>,
 }
 
 /// The further fields of all entries, by incident.

@@ -68,6 +68,7 @@ mod tests {
         let entry = |summary: &str, quorum_incident: Option<&str>| EntryDetails {
             summary: Some(summary.repeat(9)),
             quorum_incident: quorum_incident.map(str::to_owned),
+            flaps: None,
         };
         let whole = ListDetails(
             [

@@ -11,7 +11,7 @@ use super::delay::DeliveryDelay;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::decide::alert::State;
 use crate::publish::event::EventGroup;
-use crate::publish::event::heartbeat::{Heartbeat, Status};
+use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
 
 /// The largest number of watchers of one system that are followed.
 const SENDERS_MAX: usize = 32;
@@ -49,6 +49,8 @@ pub(super) struct System {
     /// What the last heartbeat promised.
     last_promise: Option<Duration>,
     senders: BTreeMap<String, HeartbeatSender>,
+    /// When the first and the latest heartbeat of a blind watcher arrived, if only such have arrived since `last`.
+    blind: Option<(Duration, Duration)>,
 }
 
 /// What a listener keeps of a system over its own restart, so that it misses its heartbeats afterwards.
@@ -89,6 +91,7 @@ impl System {
             promised,
             last_promise: None,
             senders: BTreeMap::new(),
+            blind: None,
         }
     }
 
@@ -121,13 +124,29 @@ impl System {
     /// How long to wait for a heartbeat before it is overdue.
     pub(super) fn timeout(&self) -> Duration {
         let spacing = self.spacings.iter().max().copied().unwrap_or_default();
-        let promised = self.promised.min(INTERVAL_MAX).saturating_mul(4);
-        spacing.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(promised)
+        spacing.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(promised_timeout(self.promised))
     }
 
     /// When the next heartbeat is overdue.
     pub(super) fn quiet_at(&self) -> Duration {
-        self.last.saturating_add(self.timeout())
+        self.overdue_at(Duration::ZERO)
+    }
+
+    /// The same, with an extra wait for a watcher that takes over.
+    pub(super) fn overdue_at(&self, extra_wait: Duration) -> Duration {
+        let (first, latest) = self.blind.unwrap_or((self.last, self.last));
+        if latest.saturating_sub(first) >= BLIND_MAX {
+            return latest;
+        }
+        latest.saturating_add(self.timeout()).saturating_add(extra_wait)
+    }
+
+    /// Records the heartbeat of a blind watcher. Once they have lasted too long, further ones put nothing off.
+    pub(super) fn blind_beat(&mut self, now: Duration) {
+        let (first, latest) = self.blind.get_or_insert((now, now));
+        if latest.saturating_sub(*first) < BLIND_MAX {
+            *latest = now;
+        }
     }
 
     /// Whether a watcher of this system has made up `id` for `other`, as after a start without state behind a cut.
@@ -171,8 +190,9 @@ impl System {
         }
         let spacing = now.saturating_sub(std::mem::replace(&mut self.last, now));
         let back = std::mem::take(&mut self.quiet);
+        let was_blind = self.blind.take().is_some();
         // The length of a silence does not count as spacing, nor does a time in which we were suspended.
-        if !back && !is_late && !self.senders.is_empty() {
+        if !back && !was_blind && !is_late && !self.senders.is_empty() {
             if self.spacings.len() >= SPACINGS {
                 self.spacings.pop_front();
             }
@@ -289,6 +309,11 @@ impl System {
         let before = std::mem::replace(&mut sender.awaited, reported);
         before.intersection(&sender.awaited).cloned().collect()
     }
+}
+
+/// How long to wait for the heartbeat of a watcher with this interval, at least.
+pub(super) fn promised_timeout(interval: Duration) -> Duration {
+    interval.min(INTERVAL_MAX).saturating_mul(4)
 }
 
 impl HeartbeatSender {

@@ -78,7 +78,7 @@ fn heartbeats_fold_an_alert_and_page_for_it_if_it_outlasts_the_lost_quorum() {
     let peer = event("a", 1, State::Firing);
     let quorum = AlertEvent { check: "META_006".to_owned(), peer: None, ..event("q", 1, State::Firing) };
     stage.run(200, &[&quorum, &peer], |_| OK);
-    assert_eq!((stage.keys_at(0).len(), stage.keys_at(2)), (2, vec!["q.1"]));
+    assert_eq!((stage.keys_at(0).len(), stage.keys_at(2)), (2, vec!["q.1"; 4]), "once a minute");
     stage.run(300, &[&peer], |_| OK);
     let about_the_peer = stage.keys_at(2).into_iter().filter(|key| key.starts_with("a.1."));
     assert_eq!(about_the_peer.count(), 1, "{:?}", stage.keys_at(2));

@@ -39,7 +39,7 @@ fn a_first_start_posts_what_is_open_in_full_and_nothing_that_is_over() {
 impl Stage {
     /// Checks that no receiver has been told of a critical alert as an open one.
     #[track_caller]
-    fn assert_nobody_is_woken(&self) {
+    pub(super) fn assert_nobody_is_woken(&self) {
         for (_, post) in self.posts.iter().filter(|(_, post)| post.key.is_some()) {
             let message = Message::new(&post.body, post.key.iter().all(|key| self.over.contains(key)));
             assert!(message.for_pagerduty("key").contains(r#""event_action":"resolve""#), "{}", post.body);

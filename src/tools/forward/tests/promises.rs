@@ -6,13 +6,13 @@ use super::cuts::{PAGER, with_audiences};
 use super::*;
 use crate::publish::event::heartbeat::{EntryDetails, ListDetails};
 
-fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
+pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
     AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
 }
 
 impl Stage {
     /// Returns the `dedup_key` of each page that is open at PagerDuty, and whether there was a time without any.
-    fn at_pagerduty(&self) -> (Vec<String>, bool) {
+    pub(super) fn at_pagerduty(&self) -> (Vec<String>, bool) {
         let (mut open, mut was_empty) = (BTreeSet::new(), false);
         for (key, is_trigger) in self.pagerduty_posts() {
             if is_trigger {
@@ -24,7 +24,7 @@ impl Stage {
         (open.into_iter().collect(), was_empty)
     }
 
-    fn pagerduty_posts(&self) -> Vec<(String, bool)> {
+    pub(super) fn pagerduty_posts(&self) -> Vec<(String, bool)> {
         let read = |(_, post): &(u64, Post)| {
             let body: Value = serde_json::from_str(&Message::of(&post.body).for_pagerduty("key")).unwrap();
             (body["dedup_key"].as_str().unwrap().to_owned(), body["event_action"] == "trigger")
@@ -32,7 +32,7 @@ impl Stage {
         self.posts.iter().filter(|(_, post)| post.receiver == PAGER).map(read).collect()
     }
 
-    fn publish(&mut self, event: &AlertEvent) {
+    pub(super) fn publish(&mut self, event: &AlertEvent) {
         self.raw(&json!(AlertEvent { timestamp: wall(self.now), ..event.clone() }));
         self.post(|_| OK);
     }
@@ -44,7 +44,10 @@ impl Stage {
         (beat.calm, beat.groups) = (status == "ok", vec![event("a", 1, State::Firing).group]);
         let entry = |event: &&AlertEvent| {
             let quorum_incident = parts.contains(&event.incident.as_str()).then(|| "q".to_owned());
-            (event.incident.clone(), EntryDetails { summary: Some(event.summary.clone()), quorum_incident })
+            (
+                event.incident.clone(),
+                EntryDetails { summary: Some(event.summary.clone()), quorum_incident, flaps: None },
+            )
         };
         self.forward.heartbeat_with_details(
             &beat,

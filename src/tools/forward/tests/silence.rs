@@ -35,7 +35,7 @@ fn invented_systems_that_fall_silent_have_a_limit() {
         stage.tell(lines);
         stage.post(|_| OK);
     }
-    assert_eq!(stage.forward.systems.silences().count(), 1_000);
+    assert_eq!(stage.forward.systems.iter().count(), 1_000);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn when_nobody_watches_that_is_an_alert_and_open_ones_stay_open_for_a_while() {
     let last_ahead = ends.iter().filter(ahead).map(|(at, ..)| *at).max().unwrap();
     assert!((540..=620).contains(&last_ahead), "{last_ahead}");
     assert!(ends.iter().any(|(at, _, end)| *end == wall(*at) && (615..=625).contains(at)), "{ends:?}");
-    assert_eq!(stage.all_keys().len(), 2, "{:?}", stage.all_keys());
+    assert_eq!(stage.keys(), ["a.1", "a.1.resolved.1795380842000"]);
     assert!(stage.all_keys()[1].starts_with("quiet.sys.firing."), "{:?}", stage.all_keys());
     // A watcher is active again, and the peer is still down.
     stage.posts.clear();
@@ -122,12 +122,12 @@ fn when_nobody_watches_that_is_an_alert_and_open_ones_stay_open_for_a_while() {
         alerts.iter().any(|(at, name, end)| name == "MetawatchQuiet/critical" && *end == wall(*at)),
         "{alerts:?}"
     );
-    assert!(stage.all_keys()[0].starts_with("quiet.sys.resolved."), "{:?}", stage.all_keys());
+    assert!(stage.all_keys().last().unwrap().starts_with("quiet.sys.resolved."), "{:?}", stage.all_keys());
     assert!(
         alerts.iter().any(|(at, name, end)| name == "META_001/critical" && *end == wall(at + 300)),
         "it is open again: {alerts:?}"
     );
-    assert_eq!(stage.all_keys().len(), 1, "a webhook knows of it: {:?}", stage.all_keys());
+    assert_eq!(stage.keys(), ["a.1", "a.1.1795381124000"], "a webhook knows the first key");
 }
 
 #[test]

@@ -1,0 +1,75 @@
+//! What a receiver may conclude from a heartbeat.
+
+use std::time::Duration;
+
+use super::{ActiveIncident, Heartbeat, Status};
+use crate::base::code;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::EventGroup;
+
+/// A watcher that is blind for this long counts as none. Servers that start together answer sooner.
+pub(crate) const BLIND_MAX: Duration = Duration::from_secs(60);
+
+impl EventGroup {
+    /// Whether none of its members answers.
+    pub(crate) fn is_dark(&self) -> bool {
+        self.answering == Some(0)
+    }
+
+    /// Whether fewer members answer than a quorum needs.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.answering.zip(self.quorum).is_some_and(|(has, needs)| has < needs)
+    }
+}
+
+impl Heartbeat {
+    /// Whether no member of any meta group has answered the watcher.
+    pub(crate) fn hears_no_member(&self) -> bool {
+        if self.groups.is_empty() {
+            self.status == Status::Unknown && !self.left_out.contains_key("groups")
+        } else if self.left_out.contains_key("groups") {
+            // The groups that are well are cut from the list first.
+            self.epoch.heard == 0
+        } else {
+            self.groups.iter().all(EventGroup::is_dark)
+        }
+    }
+
+    /// Whether the watcher sees nothing, and lists nothing that pages.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.hears_no_member() && self.active.iter().all(|it| it.severity != Severity::Critical)
+    }
+
+    /// Returns the listed incidents of a group.
+    pub(crate) fn incidents_in(&self, group: &EventGroup) -> impl Iterator<Item = &ActiveIncident> {
+        self.active.iter().filter(|it| it.group == group.name)
+    }
+
+    /// Whether every peer of a group answers and follows a leader, so that no side of a cut is left that could lack a
+    /// quorum. Other critical alerts may be open, such as a crash loop.
+    pub(crate) fn shows_every_peer_online(&self, group: &EventGroup) -> bool {
+        // The list has the critical alerts first.
+        let lists_all_pages = self.active.len() as u64 == self.incidents
+            || self.active.last().is_some_and(|last| last.severity != Severity::Critical);
+        lists_all_pages
+            && group.leader.is_some()
+            && group.size.is_some()
+            && [group.online, group.answering] == [group.size; 2]
+            && !self.incidents_in(group).any(|it| it.check == code::META_001 || it.check == code::META_006)
+    }
+
+    /// Whether nothing is critical in a group. `calm` is about the whole system, so it stays false for as long as any
+    /// other group is in trouble.
+    pub(crate) fn is_calm_in(&self, group: &str) -> bool {
+        let is_well = |group: &EventGroup| {
+            self.shows_every_peer_online(group)
+                && self
+                    .incidents_in(group)
+                    .all(|it| it.state == State::Firing && it.severity != Severity::Critical)
+        };
+        self.calm
+            || (self.groups.iter().any(|it| it.name == group && is_well(it))
+                && !self.groups.iter().all(is_well))
+    }
+}

@@ -1,0 +1,54 @@
+//! Keeps three forwarders within PagerDuty's limit of 120 events a minute for each key.
+//!
+//! A new page never waits. Each forwarder posts at most 30 other events a minute, which leaves 30 for pages.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::stamp::Stamp;
+
+/// The time that each post uses up.
+const SPACING: Duration = Duration::from_secs(3);
+/// How many follow-ups can be posted at once after a pause.
+const BURST: u32 = 10;
+
+/// How urgent a post is, the most urgent first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Priority {
+    /// A new page, or any post to a receiver that is not paced.
+    #[default]
+    Immediate,
+    /// An update, a repetition or the end of a page.
+    FollowUp,
+    /// The end of a page that is probably not open.
+    Precaution,
+}
+
+/// A leaky bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pacer {
+    /// When the bucket is empty again.
+    drained_at: Option<Stamp>,
+}
+
+impl Pacer {
+    /// When a post of this priority may be sent. Precautions leave half of the bucket to the follow-ups.
+    pub(super) fn ready_at(self, priority: Priority, now: Stamp) -> Stamp {
+        let burst = match priority {
+            Priority::Immediate => return now,
+            Priority::FollowUp => BURST,
+            Priority::Precaution => BURST / 2,
+        };
+        now.plus(self.level(now).saturating_sub(SPACING * (burst - 1)))
+    }
+
+    /// Records an accepted post. Many pages at once fill the bucket, and no more, so that their ends need not wait long.
+    pub(super) fn record(&mut self, now: Stamp) {
+        self.drained_at = Some(now.plus((self.level(now) + SPACING).min(SPACING * BURST)));
+    }
+
+    fn level(self, now: Stamp) -> Duration {
+        self.drained_at.map_or(Duration::ZERO, |at| at.since(now))
+    }
+}

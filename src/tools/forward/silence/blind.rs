@@ -1,0 +1,62 @@
+//! A watcher that sees nothing counts as none. Its heartbeats end no page, and a minute of them opens one.
+
+use std::time::Duration;
+
+use super::super::Forward;
+use super::super::systems::SystemId;
+use super::cause::SilenceCause;
+use crate::base::stamp::Stamp;
+use crate::publish::event::Heartbeat;
+use crate::publish::event::heartbeat::BLIND_MAX;
+
+/// The heartbeats of a blind watcher, while no others arrive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Blindness {
+    pub(super) cause: SilenceCause,
+    /// When the first of them arrived.
+    pub(super) since: Stamp,
+    /// When the watcher counts as gone, unless it is heard again.
+    pub(super) until: Stamp,
+}
+
+impl Forward {
+    /// Handles a heartbeat if its watcher is blind, and returns whether it is. A watcher of a system that never had a
+    /// meta group has nothing to see.
+    pub(crate) fn take_if_blind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
+        if !heartbeat.is_blind() {
+            return false;
+        }
+        let mut unseen = self.systems_behind(heartbeat);
+        if unseen.is_empty() && !heartbeat.groups.is_empty() {
+            self.learn_name(heartbeat);
+            unseen.push(heartbeat.system.clone());
+        }
+        let interval = Duration::from_millis(heartbeat.interval_ms);
+        for id in &unseen {
+            let system = self.systems.entry(id);
+            let first = Blindness { cause: SilenceCause::of_blind(heartbeat), since: now, until: now };
+            let blindness = system.blindness.get_or_insert(first);
+            blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
+            // An open page keeps its words, because each change of them is a post.
+            if system.silence.is_none() {
+                blindness.cause = first.cause;
+                self.incidents.blind_heartbeat(id, interval, now.since(self.started));
+            }
+            system.evidence.get_or_insert_default().outdate();
+        }
+        !unseen.is_empty()
+    }
+
+    /// Returns the systems that have had a meta group, and that the watcher of a heartbeat should see. A watcher
+    /// without its state knows no id until it has seen the servers, so it may belong to any of them.
+    fn systems_behind(&self, heartbeat: &Heartbeat) -> Vec<SystemId> {
+        let is_new = !self.incidents.follows(&heartbeat.system);
+        let is_other_id = |id: &SystemId| {
+            let may_be_same = heartbeat.system.is_none()
+                || id.as_ref().is_some_and(|id| heartbeat.system_aliases.contains(id));
+            is_new && may_be_same && (self.incidents.follows(id) || self.systems.is_silent(id))
+        };
+        let ids = self.systems.iter().filter(|(_, system)| system.had_meta_group()).map(|(id, _)| id);
+        ids.filter(|id| **id == heartbeat.system || is_other_id(id)).cloned().collect()
+    }
+}
