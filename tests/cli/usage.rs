@@ -292,3 +292,14 @@ fn what_is_told_is_one_json_object_a_line_where_that_is_asked_for() {
     assert!(said.err.starts_with("error: "), "why it failed is told whatever the log shows: {said:?}");
     check(&["check", "--log-format", "xml"], "", 3, &[], &["possible values: text, json"]);
 }
+
+#[test]
+fn a_log_that_cannot_be_written_ends_no_command() {
+    let mut command = metawatch(&["schema", "--log-format", "json"]);
+    // An invalid filter is logged as a warning.
+    command.env("METAWATCH_LOG", "metawatch=loud");
+    assert!(!command.output().unwrap().stderr.is_empty());
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    assert_eq!(command.stderr(writer).output().unwrap().status.code(), Some(0));
+}

@@ -197,6 +197,9 @@ pub fn trace(output: &OutputFlags, env: &Env) {
     AS_JSON.store(json, Ordering::Relaxed);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log_writer);
     let subscriber = subscriber.with_ansi(color && !json).with_target(false);
+    // The logger would report a failed write with `eprintln!`, which then panics. A full disk under the log
+    // must not end a watcher.
+    let subscriber = subscriber.log_internal_errors(false);
     // Only a test can set a second subscriber; the first one stays.
     drop(match json {
         true => subscriber.json().flatten_event(true).with_span_list(false).try_init(),
