@@ -255,6 +255,20 @@ async fn orderly_stops_of_another_server_that_a_killed_watcher_missed_are_no_loo
 }
 
 #[tokio::test]
+async fn a_peer_that_stays_away_after_all_hosts_were_down_is_named() {
+    let mut cluster = three().await;
+    sidecar_of(&cluster, "s1").await.kill().unwrap();
+    cluster.names().iter().for_each(|name| cluster.kill(name).unwrap());
+    cluster.boot("s1").unwrap();
+    cluster.boot("s2").unwrap();
+    answers_through(&cluster, "s1", 2).await;
+    let mut watch = cluster.observe(at(&cluster, "s1")).await.unwrap();
+    let _sidecar = sidecar_of(&cluster, "s1").await;
+    let event = watch.expect_peer("s3", State::Firing).await.event;
+    assert!(event.summary.contains(" s3 "), "{event:?}");
+}
+
+#[tokio::test]
 async fn a_sidecar_that_restarts_with_the_servers_sees_their_empty_volumes() {
     let mut cluster = with_streams(tested_version().as_deref()).await;
     sidecar_of(&cluster, "s1").await.kill().unwrap();

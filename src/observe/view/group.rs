@@ -183,7 +183,7 @@ impl MergeContext<'_> {
         }
         let opinions = Opinions::new(&members, authority.as_ref());
         let ids = peer_ids(group, &members, &list, &opinions);
-        learn_names(group, &members, &ids);
+        learn_names(group, &members, &ids, self.history);
         let mut view = self.frame(key, group, &members, authority);
         view.heard = heard;
         view.claimants = claimants.iter().map(|(reply, _)| reply.server.name.clone()).collect();

@@ -2,6 +2,7 @@
 
 mod answers;
 mod domains;
+mod names;
 mod plan;
 mod recall;
 mod runs;
@@ -77,6 +78,7 @@ pub struct History {
     pub(crate) stores: Stores,
     pub(crate) total_outages: TotalOutages,
     recalled: BTreeMap<Name, runs::RestoredRuns>,
+    pub(super) recalled_names: names::RecalledNames,
 }
 
 /// One server, whether it is a member or not.

@@ -276,19 +276,29 @@ pub(super) fn peer_ids(
     ids
 }
 
-/// Names the peers that neither answered nor were named by a leader, using any member's list. A name is
-/// accepted only if the peer's id is derived from it.
-pub(super) fn learn_names(group: &mut GroupHistory, members: &MemberReplies<'_>, ids: &[PeerId]) {
+/// Names the peers that neither answered nor were named by a leader, using any member's list or the saved
+/// names. A name is accepted only if the peer's id is derived from it.
+pub(super) fn learn_names(
+    group: &mut GroupHistory,
+    members: &MemberReplies<'_>,
+    ids: &[PeerId],
+    history: &History,
+) {
     if group.peers.len() == ids.len() && group.peers.values().all(|peer| peer.name.is_some()) {
         return;
     }
     for row in
         members.values().flat_map(|(_, meta)| &meta.rows).filter(|row| ids.binary_search(&row.peer).is_ok())
     {
-        let history = group.peers.entry(row.peer).or_default();
-        if history.name.is_none() {
+        let peer = group.peers.entry(row.peer).or_default();
+        if peer.name.is_none() {
             let named = row.name.as_ref().filter(|name| PeerId::of_server(name.as_str()) == row.peer);
-            history.name = named.cloned();
+            peer.name = named.cloned();
+        }
+    }
+    for id in ids {
+        if let Some(name) = history.recalled_names.get(*id) {
+            group.peers.entry(*id).or_default().name.get_or_insert_with(|| name.clone());
         }
     }
 }

@@ -1,11 +1,11 @@
-//! What must outlive a watcher that restarts together with its server: the last run of each member, what it
-//! stored, and the recent restarts. Without it, such a watcher sees no crash loop, no emptied volume and
+//! What must outlive a watcher that restarts together with its server: the name and the last run of each member,
+//! what it stored, and the recent restarts. Without it, such a watcher sees no crash loop, no emptied volume and
 //! no total outage.
 //!
 //! Every watcher saves its own copy, and adds those of the others to it. A restart is known by the run that it
 //! ended, so it counts once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,9 @@ pub(crate) struct SavedRuns {
     /// Whether its watcher was stopped. It may then have missed the announcement of its server.
     stopped: bool,
     groups: BTreeMap<Name, GroupRuns>,
+    /// The names of the peers of all groups. Releases up to 0.5.0 neither write nor read them.
+    #[serde(default)]
+    names: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -81,6 +84,7 @@ impl SavedRuns {
         };
         Duration::from_nanos(self.at_ns.abs_diff(last.at_ns)) >= RENEWED_AFTER
             || self.stopped != last.stopped
+            || self.names != last.names
             || !self.groups.keys().eq(last.groups.keys())
             || !self.groups.values().zip(last.groups.values()).all(same)
     }
@@ -105,11 +109,15 @@ impl History {
             ))
         };
         let groups: BTreeMap<_, _> = self.groups().map(of).collect::<Option<_>>()?;
+        let peers = self.groups().flat_map(|(_, group)| group.peers.values());
+        // Without a leader, no server may list a peer that is away. Its name must outlast the next restart too.
+        let names = self.recalled_names.merged_with(peers.filter_map(|peer| peer.name.as_ref()));
         (!groups.is_empty()).then_some(SavedRuns {
             at_ns: now.wall_ns(),
             confirmed_ns: None,
             stopped,
             groups,
+            names,
         })
     }
 
@@ -118,6 +126,7 @@ impl History {
         let at = |wall_ns: i64| Stamp::at_wall(wall_ns.min(now.wall_ns()), now);
         let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
         let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed, now });
+        self.recalled_names.add(&saved.names);
         self.recalled.clear();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();

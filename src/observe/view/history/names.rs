@@ -1,0 +1,71 @@
+//! The names of peers that an earlier run of this watcher, or another watcher, knew.
+//!
+//! Servers store only the ids of their peers. After all of them have restarted, none can name a peer that stays
+//! away. An id is a hash of the name, so a saved name is right at any age and in any group. It only labels a peer
+//! that the servers list, and never makes one a member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::name::{Name, PeerId};
+use crate::observe::view::mesh::MESH_MAX;
+
+/// At most this many names are kept. Those of servers that no longer exist give way to newer ones.
+const NAMES_MAX: usize = 2 * MESH_MAX;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::observe::view) struct RecalledNames(BTreeMap<PeerId, Name>);
+
+impl RecalledNames {
+    pub(in crate::observe::view) fn get(&self, peer: PeerId) -> Option<&Name> {
+        self.0.get(&peer)
+    }
+
+    /// Adds the names of a saved copy. The known ones stay, because the copy's watcher may have known fewer.
+    pub(super) fn add(&mut self, saved: &BTreeSet<Name>) {
+        let names = self.merged_with(saved.iter());
+        self.0 = names.into_iter().map(|name| (PeerId::of_server(name.as_str()), name)).collect();
+    }
+
+    /// Returns the newer names, and as many recalled ones as fit beside them.
+    pub(super) fn merged_with<'a>(&'a self, newer: impl Iterator<Item = &'a Name>) -> BTreeSet<Name> {
+        let mut names = BTreeSet::new();
+        for name in newer.chain(self.0.values()) {
+            if names.len() == NAMES_MAX {
+                break;
+            }
+            names.insert(name.clone());
+        }
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::base::stamp::Stamp;
+    use crate::observe::view::History;
+
+    /// Recalls a copy that is decades old.
+    fn recall(history: &mut History, mut copy: Value) {
+        (copy["at_ns"], copy["stopped"], copy["groups"]) = (json!(0), json!(false), json!({}));
+        history.recall_runs(serde_json::from_value(copy).unwrap(), Stamp::new(0, 1 << 60));
+    }
+
+    fn knows(history: &History, name: &str) -> bool {
+        history.recalled_names.get(PeerId::of_server(name)).is_some_and(|known| known.as_str() == name)
+    }
+
+    #[test]
+    fn a_name_outlasts_any_time_and_copies_that_lack_it_until_newer_names_need_its_room() {
+        let mut history = History::default();
+        for copy in [json!({"names": ["old"]}), json!({}), json!({"names": ["other"]})] {
+            recall(&mut history, copy);
+            assert!(knows(&history, "old"));
+        }
+        let newer: Vec<String> = (0..NAMES_MAX).map(|number| format!("s{number}")).collect();
+        recall(&mut history, json!({"names": newer}));
+        assert!(newer.iter().all(|name| knows(&history, name)) && !knows(&history, "old"));
+    }
+}
