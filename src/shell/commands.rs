@@ -19,6 +19,7 @@ mod invocation;
 mod listen;
 mod observe;
 mod ok_to_stop;
+mod panic;
 mod planned;
 mod record;
 pub(crate) mod replay;
@@ -170,12 +171,14 @@ impl Action {
     }
 }
 
-/// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command.
+/// Runs the program: parses its arguments, sets up logging, and returns the exit code of the command. From then
+/// on, a panic in any thread ends the process.
 #[doc(hidden)]
 pub fn main(words: &[OsString], env: &Env) -> u8 {
     match CommandLine::read(words) {
         Ok(line) => {
             report::trace(&line.output, env);
+            panic::exit_on_panic(line.action.as_ref().map_or(1, Action::failure_code));
             execute(line, env)
         }
         Err(Refused { error, code }) => {

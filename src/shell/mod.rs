@@ -1,5 +1,8 @@
 //! The I/O layer: connections, files, HTTP and the command line. Decisions are made in [`crate::daemon`] and
 //! [`crate::pipeline`].
+//!
+//! A panic in any task or thread ends the program (`commands::panic`). So a `JoinError` only ever means that its
+//! task was cancelled, and a detached task needs no supervisor.
 
 pub mod atomic_file;
 pub mod clock;

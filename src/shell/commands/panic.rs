@@ -1,0 +1,71 @@
+//! Ends the process when any task or thread panics.
+//!
+//! By default a panic ends only its own task. A watcher without its publisher, or a forwarder that waits for a
+//! dead post, would look alive and page nobody. A hook also covers the tasks that nobody joins, such as those of
+//! the NATS client.
+
+use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::terminal::report;
+
+/// Makes every later panic end the process with this exit code.
+///
+/// Nothing is saved or handed over, because the state may be half changed. The next start recovers as it does
+/// after a kill.
+#[expect(clippy::disallowed_methods, reason = "the orderly end may need the task that has panicked")]
+pub(super) fn exit_on_panic(code: u8) {
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+        let hint = "start it again, and report this bug with the lines above";
+        report::failed(&Failure::new(FailureKind::Io, "metawatch stops after an internal error", hint));
+        std::process::exit(code.into());
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+    use std::process::Command;
+
+    use crate::shell::commands::main;
+    use crate::shell::commands::runtime::block_on;
+    use crate::shell::nats::config::Env;
+
+    /// Tells a copy of the test program where to panic, and after which command line.
+    const CASE: &str = "METAWATCH_TEST_PANIC";
+
+    /// Starts as the program does, then panics in a place whose result is ignored.
+    fn ignore_a_panic(place: &str, line: &str) {
+        fn fail() {
+            panic!("the test's own panic");
+        }
+        main(&line.split(' ').map(OsString::from).collect::<Vec<_>>(), &Env::default());
+        let ignoring = async {
+            match place {
+                "task" => drop(tokio::spawn(async { fail() }).await),
+                "blocking task" => drop(tokio::task::spawn_blocking(fail).await),
+                _ => drop(std::thread::spawn(fail).join()),
+            }
+            Ok(())
+        };
+        block_on(ignoring).unwrap();
+    }
+
+    #[test]
+    fn a_panic_anywhere_ends_the_process_with_the_failure_code_of_its_command() {
+        if let Ok(case) = std::env::var(CASE) {
+            let (place, line) = case.split_once(": ").unwrap();
+            return ignore_a_panic(place, line);
+        }
+        for place in ["task", "blocking task", "thread"] {
+            for (line, code) in [("metawatch example", 1), ("metawatch check --from -", 3)] {
+                let mut copy = Command::new(std::env::current_exe().unwrap());
+                copy.args(["a_panic_anywhere_ends_the_process", "--nocapture"]);
+                let output = copy.env(CASE, format!("{place}: {line}")).output().unwrap();
+                let log = String::from_utf8_lossy(&output.stderr);
+                assert_eq!(output.status.code(), Some(code), "{place}: {log}");
+                assert!(log.contains("the test's own panic") && log.contains("internal error"), "{log}");
+            }
+        }
+    }
+}
