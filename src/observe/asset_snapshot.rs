@@ -103,7 +103,8 @@ pub(crate) struct Asset {
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
-    /// The consumers of a replicated queue by name, the ephemeral ones too.
+    /// The consumers of a replicated queue by name, the ephemeral ones too. A list without configurations has those of
+    /// every replicated stream.
     pub(super) readers: BTreeMap<Arc<str>, ConsumerProgress>,
     /// What the samples after the snapshot show of a stream.
     pub(super) samples: Vec<sample::SampledCounts>,
@@ -115,6 +116,8 @@ pub(super) struct ConsumerProgress {
     /// The highest of its replicas, as a sequence of the stream. If it gives messages up: the last one delivered.
     /// Before its first acknowledgement: where it was told to start.
     pub(super) ack_floor: u64,
+    /// The sequence of the stream up to which it needs no message any more, by its replica that is furthest behind.
+    pub(super) finished: Option<u64>,
     /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
     pub(super) waiting: Option<(PeerId, u64)>,
     /// Its filter subjects; `None` if it takes every message.

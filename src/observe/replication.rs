@@ -18,7 +18,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::{AssetCondition, Availability};
-pub(crate) use holes::{Explanation, sample_wanted};
+pub(crate) use holes::{Explanation, HoleDoubt, sample_wanted};
 use holes::{Holes, Lists};
 
 use super::asset_snapshot::{
@@ -77,8 +77,7 @@ pub(crate) struct JudgedReplica {
     pub(crate) sequence: u64,
     /// How many messages it lacks, if it is behind or has holes.
     pub(crate) lacks: u64,
-    /// Whether it seems to lack messages, while traffic keeps the lists from showing that for certain.
-    pub(crate) may_have_holes: bool,
+    pub(crate) doubt: Option<HoleDoubt>,
 }
 
 /// Why an asset cannot be judged yet.
@@ -116,6 +115,8 @@ pub(crate) struct JudgedAsset<'a> {
     pub(crate) explanation: Option<Explanation>,
     /// Whether another list could show a hole, or that there is none.
     is_unsettled: bool,
+    /// Whether that list must have the consumers.
+    wants_consumers: bool,
     pub(crate) is_mirror: bool,
     /// Whether another stream mirrors it, or takes it as a source.
     pub(crate) is_origin: bool,
@@ -131,7 +132,7 @@ pub(crate) struct JudgedAsset<'a> {
 pub(crate) fn doubts(snapshot: &AssetSnapshot) -> Option<ListDetail> {
     let doubtful = judge(snapshot, snapshot).filter(JudgedAsset::is_doubtful);
     doubtful
-        .map(|asset| if asset.key.consumer.is_some() { ListDetail::Consumers } else { ListDetail::Streams })
+        .map(|asset| if asset.wants_consumers { ListDetail::Consumers } else { ListDetail::Streams })
         .max()
 }
 
@@ -222,8 +223,10 @@ impl<'a> Evidence<'a> {
         let is_replicated = members.len().max(config.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
         let (mut replicas, mut explanation, mut is_unsettled) = (BTreeMap::new(), None, false);
+        let mut wants_consumers = key.consumer.is_some();
         for peer in members.iter().copied() {
             let holes = Lists::new(before, asset, earlier, latest).holes(peer);
+            wants_consumers |= holes.wants_consumers;
             replicas.insert(peer, self.replica(peer, leader, target, holes, is_replicated));
             (explanation, is_unsettled) =
                 (explanation.max(holes.explanation), is_unsettled || holes.is_unsettled);
@@ -255,6 +258,7 @@ impl<'a> Evidence<'a> {
             target,
             explanation,
             is_unsettled,
+            wants_consumers,
             is_mirror: config.is_mirror,
             is_origin: earlier.is_origin(key),
             in_memory: config.in_memory,
@@ -275,7 +279,7 @@ impl<'a> Evidence<'a> {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, lacks: 0, may_have_holes: false };
+            return JudgedReplica { state, sequence: 0, lacks: 0, doubt: None };
         };
         let fault = self.fault(peer);
         let (state, lacks) = match leader {
@@ -301,7 +305,7 @@ impl<'a> Evidence<'a> {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
             lacks,
-            may_have_holes: holes.is_suspected,
+            doubt: holes.doubt,
         }
     }
 

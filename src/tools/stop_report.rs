@@ -92,7 +92,7 @@ impl<'a> StopReport<'a> {
         );
         let lists = [
             ("Blocking", blocking),
-            ("Being created, scaled, moved or deleted, or too busy to compare", changing),
+            ("Being created, scaled, moved or deleted, or with replicas that differ", changing),
             ("Unavailable during the stop", interrupted),
             ("Ignored, and may fail during the stop", ignored),
         ];
@@ -114,6 +114,10 @@ impl<'a> StopReport<'a> {
             && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
         {
             let way_on = "Give these three replicas if there is room for that, or accept the loss:\n--ignore ACCOUNT/STREAM.";
+            lines.push(format!("\n{way_on}"));
+        } else if changing.iter().any(|entry| entry.may_have_holes) {
+            let way_on = "Let the consumers catch up, and ask again. If the replicas still differ, see\n\
+                          `metawatch explain differing`, or accept the risk: --ignore ACCOUNT/STREAM.";
             lines.push(format!("\n{way_on}"));
         }
         lines.extend(self.checked());

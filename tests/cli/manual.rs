@@ -54,7 +54,7 @@ fn every_link_leads_somewhere_and_every_page_is_linked() {
 #[test]
 fn every_entry_that_a_page_names_can_be_printed() {
     let named =
-        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|evacuate|interest|lost-store|rebuild|rejoin|restart|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
+        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|differing|evacuate|interest|lost-store|rebuild|rejoin|restart|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
     let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {

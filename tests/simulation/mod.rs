@@ -7,6 +7,7 @@ mod domains;
 mod election;
 mod gate;
 mod grey;
+mod holes;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
 pub(crate) mod player;

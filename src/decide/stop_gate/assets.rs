@@ -12,7 +12,9 @@ use crate::decide::asset_words::{
 };
 use crate::decide::impact::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
-use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
+use crate::observe::replication::{
+    self, Change, HoleDoubt, JudgedAsset, JudgedReplica, ReplicaState, quorum,
+};
 use crate::observe::view::GroupView;
 
 /// A new stream whose replicas that stay lack more messages than this is being filled, as from a backup or by a mirror.
@@ -101,7 +103,7 @@ impl AssetDecision {
 
 /// Whether nothing speaks against a replica but a suspected hole.
 fn is_suspected(replica: &JudgedReplica) -> bool {
-    replica.state == ReplicaState::InSync && replica.may_have_holes
+    replica.state == ReplicaState::InSync && replica.doubt.is_some()
 }
 
 /// An asset without the servers that stop.
@@ -227,6 +229,7 @@ impl<'a> RemainingReplicas<'a> {
             asset: AffectedAsset::new(asset.key, &case.lists.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: case.group.key.clone(), in_sync, needed, because },
             loses_messages,
+            may_have_holes: self.staying.iter().any(|(_, own)| is_suspected(own)),
             broken: replication::AssetCondition::of(asset).is_broken()
                 || asset.members(|state| state == ReplicaState::Full).next().is_some(),
         }
@@ -240,9 +243,15 @@ impl<'a> RemainingReplicas<'a> {
             (ReplicaState::Offline, _) => {
                 case.lists.cannot_write(peer).or_else(|| case.group.peer(peer).map(absence)).unwrap_or(words)
             }
-            (ReplicaState::InSync, _) => {
-                format!("{name} may lack messages, but the counts change too fast to tell")
-            }
+            (ReplicaState::InSync, _) => match own.doubt {
+                Some(HoleDoubt::Unproved(fewer)) => format!(
+                    "{name} has {} fewer than another replica, and the counts cannot show whether that matters",
+                    counted(fewer, "message")
+                ),
+                Some(HoleDoubt::Blurred) | None => {
+                    format!("{name} may lack messages, but the counts change too fast to tell")
+                }
+            },
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }

@@ -77,6 +77,9 @@ pub(crate) struct AssetQuorum {
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
     pub(crate) broken: bool,
+    /// Whether a replica that stays has fewer messages than another one, and may or may not need them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_have_holes: bool,
 }
 
 /// A stream whose replicas hold different messages. The reason is that of the asset.

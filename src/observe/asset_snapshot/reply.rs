@@ -270,6 +270,14 @@ impl ConsumerConfig {
 impl ConsumerProgress {
     fn add(&mut self, server: PeerId, consumer: &Consumer) {
         self.ack_floor = self.ack_floor.max(consumer.ack_floor.stream_seq);
+        // A message that was given up can hold the floor back, although nothing waits.
+        let own = if consumer.num_ack_pending == 0 && consumer.num_pending == 0 {
+            consumer.delivered.stream_seq
+        } else {
+            0
+        };
+        let own = own.max(consumer.ack_floor.stream_seq);
+        self.finished = Some(self.finished.map_or(own, |other| other.min(own)));
         self.is_established |= consumer.ack_floor.stream_seq > 0
             || consumer.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
@@ -355,12 +363,12 @@ impl AssetSnapshot {
             for Origin { name, external } in config.mirror.iter().chain(config.sources.iter().flatten()) {
                 self.origins.insert((external.is_none().then(|| key.account.clone()), name.clone()));
             }
-            if config.retention() != Retention::Limits && !cluster.replicas.is_empty() {
-                let readers = &mut self.assets.entry(key.clone()).or_default().readers;
-                consumer_detail
-                    .iter()
-                    .for_each(|it| readers.entry(it.name.clone()).or_default().add(server, it));
-            }
+        }
+        if config.as_ref().is_none_or(|config| config.retention() != Retention::Limits)
+            && !cluster.replicas.is_empty()
+        {
+            let readers = &mut self.assets.entry(key.clone()).or_default().readers;
+            consumer_detail.iter().for_each(|it| readers.entry(it.name.clone()).or_default().add(server, it));
         }
         let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         for Consumer { name, cluster: own, config, delivered, ack_floor, .. } in

@@ -2,9 +2,11 @@
 //!
 //! Servers only give counts, and those of a busy stream change between two replies. So two replicas are compared
 //! in the two snapshots and, where that settles nothing, in further samples: a hole has the same size in most of
-//! them, and traffic does not. A difference is a hole unless expiry or an [`Explanation`] explains it.
+//! them, and traffic does not. A lasting difference is harmless only if the counts prove that ([`proof`]). One that
+//! merely has a likely [`Explanation`] raises no alert, and allows no stop that depends on it. Any other is a hole.
 
 mod explanation;
+mod proof;
 #[cfg(test)]
 mod tests;
 
@@ -51,12 +53,22 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
 pub(super) struct Holes {
     /// How many messages another replica has beyond its own, without an explanation.
     pub(super) lacks: u64,
-    /// Why a difference from another replica does not count.
+    /// Why a difference from another replica is not taken for a hole.
     pub(super) explanation: Option<Explanation>,
     /// Whether another list could change this.
     pub(super) is_unsettled: bool,
-    /// Whether the lists point to a hole, without showing its size.
-    pub(super) is_suspected: bool,
+    /// Whether the positions of the consumers in a later list could prove a difference harmless.
+    pub(super) wants_consumers: bool,
+    pub(super) doubt: Option<HoleDoubt>,
+}
+
+/// Why a replica is neither known to be whole, nor to have a hole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HoleDoubt {
+    /// The lists point to a hole, but traffic keeps them from showing its size.
+    Blurred,
+    /// It has so many messages fewer than another replica, for a reason that is likely but not proved.
+    Unproved(u64),
 }
 
 /// All lists of one stream.
@@ -72,6 +84,7 @@ pub(super) struct Lists<'a> {
 struct Pair<'a> {
     lists: Lists<'a>,
     peer: PeerId,
+    other: PeerId,
     /// The counts of both in each list that has both, the earliest first. There is at least one.
     counts: Vec<(ReplicaCounts, ReplicaCounts)>,
 }
@@ -105,17 +118,34 @@ impl<'a> Lists<'a> {
         let pairs: Vec<Pair<'_>> = others.filter_map(|other| self.pair(peer, other.server)).collect();
         let shortfalls: Vec<(u64, bool)> = pairs.iter().map(Pair::shortfall).collect();
         let mut holes = Holes::default();
-        for (pair, (shortfall, is_settled)) in pairs.iter().zip(&shortfalls) {
-            if !is_settled && pair.explanation(pair.largest_hole(), &[]).is_none() {
-                holes.is_unsettled = true;
-                holes.is_suspected |= pair.stays_lower();
+        let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
+        for (pair, (shortfall, is_settled)) in pairs.iter().zip(shortfalls) {
+            if let Some(fewer) = pair.lasting_shortfall_in_front() {
+                holes.explanation = Some(Explanation::Expired);
+                holes.doubt = holes.doubt.max(Some(HoleDoubt::Unproved(fewer)));
             }
-            if *shortfall > 0 {
-                let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
-                match pair.explanation(*shortfall, &all) {
-                    Some(explanation) => holes.explanation = Some(explanation),
-                    None => holes.lacks = holes.lacks.max(*shortfall),
+            if is_settled && shortfall == 0 {
+                continue;
+            }
+            if pair.is_proved_harmless() {
+                holes.explanation =
+                    holes.explanation.max((shortfall > 0).then_some(Explanation::Acknowledged));
+                continue;
+            }
+            if !is_settled {
+                let largest = pair.largest_hole();
+                holes.is_unsettled = true;
+                holes.wants_consumers |=
+                    largest > 0 && pair.explanation(largest, &all) == Some(Explanation::Acknowledged);
+                holes.doubt = holes.doubt.max(pair.stays_lower().then_some(HoleDoubt::Blurred));
+            }
+            match pair.explanation(shortfall, &all) {
+                _ if shortfall == 0 => {}
+                Some(explanation) => {
+                    holes.explanation = Some(explanation);
+                    holes.doubt = holes.doubt.max(Some(HoleDoubt::Unproved(shortfall)));
                 }
+                None => holes.lacks = holes.lacks.max(shortfall),
             }
         }
         if holes.is_unsettled && holes.lacks == 0 && !self.asset.samples.is_empty() {
@@ -134,7 +164,7 @@ impl<'a> Lists<'a> {
         });
         let second = (!std::ptr::eq(self.before, self.asset)).then_some(now);
         let counts = [then].into_iter().chain(second).chain(sampled).collect();
-        (now.1.last >= then.0.last).then_some(Pair { lists: self, peer, counts })
+        (now.1.last >= then.0.last).then_some(Pair { lists: self, peer, other, counts })
     }
 }
 
@@ -243,6 +273,18 @@ impl Pair<'_> {
             (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(apart.max(TTL_STEP).as_millis())
         });
         in_front.saturating_add(u64::try_from(in_a_step).unwrap_or(u64::MAX))
+    }
+
+    /// Returns how many messages the replica has fewer, if only their own time to live excuses its later beginning, and
+    /// the other has not removed its first message in the time that this takes.
+    fn lasting_shortfall_in_front(&self) -> Option<u64> {
+        let ((own, other), (_, other_now)) = (self.earliest(), self.latest());
+        let lasts = self.lists.before.config.has_ttls
+            && self.lists.apart > TTL_STEP
+            && own.front() > other.front()
+            && other_now.front() == other.front();
+        let fewer = self.counts.iter().map(|(own, other)| difference(*own, *other).0).min()?;
+        u64::try_from(fewer).ok().filter(|fewer| lasts && *fewer > 0)
     }
 
     /// Returns how many messages the replica lacked in the first snapshot that the other still has in the second.

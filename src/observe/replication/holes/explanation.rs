@@ -1,4 +1,5 @@
-//! Why a replica can have fewer messages than another one, and lack nothing.
+//! Why a replica can have fewer messages than another one, and lack nothing. These reasons are only likely: they
+//! keep an alert back, and never allow a stop.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ impl Explanation {
     /// Returns it as a clause about a stream.
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Self::Acknowledged => "a replica keeps messages that no consumer waits for",
+            Self::Acknowledged => "a replica seems to keep messages that no consumer waits for",
             Self::Purged => "a replica has more revisions of the same keys, as after a purge and a crash",
             Self::Expired => "a replica keeps messages whose time to live may be over",
             Self::Traffic => "its counts change too fast to rule out a small hole",
@@ -58,11 +59,16 @@ impl Pair<'_> {
 
     /// Returns the consumers whose messages a replica must have. Each server creates and expires an ephemeral one at
     /// its own time, so the replicas of an interest stream differ around every reader that only comes and goes.
-    fn readers(&self) -> impl Iterator<Item = &ConsumerProgress> {
+    pub(super) fn named_readers(&self) -> impl Iterator<Item = (&str, &ConsumerProgress)> {
         let before = self.lists.before;
         let is_selective = before.config.retention == Retention::Interest
             && before.readers.values().any(|reader| reader.is_established);
-        before.readers.values().filter(move |reader| reader.is_established || !is_selective)
+        let readers = before.readers.iter().map(|(name, reader)| (&**name, reader));
+        readers.filter(move |(_, reader)| reader.is_established || !is_selective)
+    }
+
+    pub(super) fn readers(&self) -> impl Iterator<Item = &ConsumerProgress> {
+        self.named_readers().map(|(_, reader)| reader)
     }
 
     /// Whether a replica of an interest stream has all that the consumers wait for, and the rest is unwanted. A
@@ -85,18 +91,20 @@ impl Pair<'_> {
             *most = waiting.max(*most);
         }
         let awaited = by_filter.into_values().fold(0, u64::saturating_add);
-        let (least, most) = self.held();
         let keeps_unwanted = self.earliest().0.messages >= awaited.saturating_add(shortfall);
         let lacks_only_subjects = self.counts.iter().any(|(own, other)| other.subjects > own.subjects)
-            && most.saturating_add(most - least) >= awaited
+            && self.held_at_most() >= awaited
             && !(is_alone && has_counted_itself);
         self.lists.before.config.retention == Retention::Interest && (keeps_unwanted || lacks_only_subjects)
     }
 
-    /// Returns the lowest and the highest count of the replica's messages.
-    fn held(&self) -> (u64, u64) {
-        let held = || self.counts.iter().map(|(own, _)| own.messages);
-        (held().min().unwrap_or(0), held().max().unwrap_or(0))
+    /// Returns how many messages the replica may have held when the consumers of the first list were counted. Their
+    /// leaders answered at another moment, so what was on its way to it, or was being removed, is added.
+    fn held_at_most(&self) -> u64 {
+        let ((own, _), (now, _)) = (self.earliest(), self.latest());
+        let highest = self.lists.before.replicas.iter().map(|replica| replica.sequence).max().unwrap_or(0);
+        let in_flight = highest.saturating_sub(own.last);
+        own.messages.saturating_add(in_flight).saturating_add(now.removed().saturating_sub(own.removed()))
     }
 
     /// Whether the other replica keeps messages that are acknowledged. `is_alone` tells that every other one has more.
@@ -124,7 +132,7 @@ impl Pair<'_> {
         self.holds_what_is_awaited() && (!is_alone || (floor_covers_all && has_swept))
     }
 
-    /// Whether the replica has as many messages as the consumers wait for, within the swing of its count.
+    /// Whether the replica may have as many messages as the consumers wait for.
     fn holds_what_is_awaited(&self) -> bool {
         let before = self.lists.before;
         let waiting = self.readers().filter_map(|reader| reader.waiting).map(|(_, waiting)| waiting);
@@ -133,8 +141,7 @@ impl Pair<'_> {
             Retention::WorkQueue => waiting.fold(0, u64::saturating_add),
             Retention::Interest | Retention::Limits => waiting.max().unwrap_or(0),
         };
-        let (least, most) = self.held();
-        most.saturating_add(most - least) >= awaited
+        self.held_at_most() >= awaited
     }
 
     /// A purge leaves a marker, so undoing it brings back no key. Each crash undoes other purges, whereas the

@@ -349,12 +349,22 @@ fn a_hole_that_starved_servers_blur_is_no_ok_and_a_queue_that_drains_is_one() {
 }
 
 #[test]
-fn a_few_purged_revisions_in_a_busy_bucket_need_no_sample() {
-    let found = compare(bucket, |world, list| {
-        let last = 10_000 + 600 * list as u64;
-        store(world, [[1, last + 9, 1_014], [1, last, 1_018], [1, last + 4, 1_016 + list as u64 % 2]]);
-    });
-    assert_eq!((found.holed, found.samples), (vec![], 0));
+fn a_difference_that_is_only_likely_to_be_harmless_is_no_hole_and_no_ok() {
+    type Counts = fn(usize) -> Stores;
+    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let cases: [(&str, Edit, Counts); 3] = [
+        ("purged revisions", bucket, |list| {
+            [1_014, 1_018, 1_016].map(|messages| [1, 10_000 + 600 * list as u64, messages])
+        }),
+        ("expired messages", ttls, |_| [476, 484, 476].map(|messages| [6, 2_680, messages])),
+        ("expired or lost at the front", ttls, |_| [[1, 900, 900], [1, 900, 900], [301, 900, 600]]),
+    ];
+    for (what, setup, stores) in cases {
+        assert_eq!(compare(setup, |world, list| store(world, stores(list))).holed, [0; 0], "{what}");
+        let decision = gate(setup, stores);
+        assert_eq!(decision.safety(), Safety::Unknown, "{what}");
+        assert!(decision.changing[0].may_have_holes, "{what}");
+    }
 }
 
 #[test]
