@@ -22,7 +22,8 @@ route:
       # group, so that its page does not wait for the `group_interval` of the old one.
       group_by: [alertname, system, job, instance, check, group, peer, flaps]
       group_wait: 1s
-      # An end waits up to this long, and so does a page whose group has just had an end.
+      # An end waits up to this long, and so does a page whose group has just had an end. A test alert is over
+      # before that, so leave 3 minutes between two tests.
       # It must exceed the wait of a cluster's last member, or that member pages again for what has ended. Each member
       # waits 15 s longer than the one before (--cluster.peer-timeout), so 35s fits three members, and 65s fits five.
       # With a single Alertmanager, write 2s.
