@@ -51,6 +51,7 @@ pub(super) struct Way {
     /// Whether alerts use the observing connection.
     pub(super) shared: bool,
     pub(super) flap_window: Duration,
+    pub(super) remind: Duration,
     pub(super) planned_grace: Option<Duration>,
     pub(super) has_inventory: bool,
 }
@@ -104,7 +105,7 @@ impl Node {
         files: AuxStateFiles,
         way: Way,
     ) -> Self {
-        let life = AlertRules { flap_window: way.flap_window, ..AlertRules::default() };
+        let life = AlertRules { flap_window: way.flap_window, remind: way.remind, ..AlertRules::default() };
         let rules = Rules { interval: way.interval, ..Rules::default() };
         let monitor = Monitor { name: name.into(), version: "0".into(), instance: format!("{name}run{run}") };
         let settings = Settings { rules, life, monitor, prefix: PREFIX.into() };

@@ -98,6 +98,7 @@ impl Story {
             interval,
             shared,
             flap_window: Duration::ZERO,
+            remind: metawatch::alert::AlertRules::default().remind,
             planned_grace: None,
             has_inventory: false,
         });

@@ -60,9 +60,9 @@ pub(crate) struct Server {
     pub(super) minor: u32,
     pub(crate) run: u32,
     pub(crate) process: Process,
-    pub(super) jetstream: bool,
+    pub(crate) jetstream: bool,
     /// Whether a write to its meta log has failed in this run.
-    pub(super) write_failed: bool,
+    pub(crate) write_failed: bool,
     /// When it starts to answer.
     pub(super) ready_at: Ms,
     pub(super) raft: Raft,

@@ -1,22 +1,27 @@
 //! Overlapping faults that have lost a page, or left one open, on real servers.
 
+use super::counts::Counts;
 use super::faults::{Fault, StateFile, TimedFault, isolate};
-use super::judge::Counts;
 use super::receivers::Receiver;
-use super::site::Site;
+use super::site::{Setup, Site};
+
+#[track_caller]
+fn keeps_the_promises(seed: u64, hosts: usize, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
+    keeps_the_promises_in(Setup::new(seed, hosts, 15), faults)
+}
 
 /// Plays one outage, which must page.
 #[track_caller]
-fn keeps_the_promises(seed: u64, hosts: usize, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
+pub(super) fn keeps_the_promises_in(setup: Setup, faults: impl IntoIterator<Item = TimedFault>) -> Counts {
     let (faults, mut counts) = (Vec::from_iter(faults), Counts::default());
-    if let Err(report) = Site::new(seed, hosts, 15).outage(&faults, &mut counts) {
+    if let Err(report) = Site::new(setup).outage(&faults, &mut counts) {
         panic!("{report}");
     }
     assert_eq!(counts.with_a_page, 1);
     counts
 }
 
-fn cut_off(host: usize, from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
+pub(super) fn cut_off(host: usize, from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
     isolate(host, 3).map(move |cut| cut.during(from, to))
 }
 

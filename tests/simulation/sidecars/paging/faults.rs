@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use super::receivers::Receiver;
 use crate::support::Random;
 
+/// The end of a fault that does not heal.
+pub(super) const NEVER: i64 = i64::MAX;
+
 /// Whether a program finds its state file when it starts again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StateFile {
@@ -36,6 +39,16 @@ pub(super) enum Fault {
     ReceiverRefusesOnce(Receiver, Option<u16>),
     /// It is down, and has no alerts afterwards.
     AlertmanagerRestarts,
+    /// The server restarts with a configuration that has no JetStream. The repair restarts it again.
+    ServerLacksJetStream(usize),
+    /// Its login may not use `$SYS.>`. It can still publish alerts and heartbeats.
+    WatcherLacksRights(usize),
+    /// No server of this leaf cluster answers. That is only a warning.
+    LeafIsDark(usize),
+    /// PagerDuty accepts triggers, and opens no page for them.
+    MaintenanceWindow,
+    /// A person, or the forwarder of another system with the same name, resolves all open pages.
+    PagerDutyResolvesAll,
 }
 
 /// A fault with its time, in milliseconds since the beginning of the outage.
@@ -49,6 +62,44 @@ pub(super) struct TimedFault {
 impl Fault {
     pub(super) fn during(self, from: i64, to: i64) -> TimedFault {
         TimedFault { fault: self, from, to }
+    }
+
+    pub(super) fn at(self, time: i64) -> TimedFault {
+        self.during(time, time)
+    }
+
+    pub(super) fn stops_watcher(self, host: usize) -> bool {
+        matches!(self, Self::HostFreezes(it) | Self::HostDies(it, _) | Self::WatcherDies(it, _) if it == host)
+    }
+
+    /// Whether anything is promised if it never heals. Nothing is at a receiver that stays away.
+    pub(super) fn may_last(self) -> bool {
+        match self {
+            Self::ServerCrashes(_)
+            | Self::ServerFreezes(_)
+            | Self::ServerLacksJetStream(_)
+            | Self::DiskBreaks(_)
+            | Self::HostFreezes(_)
+            | Self::HostDies(..)
+            | Self::WatcherDies(..)
+            | Self::WatcherLacksRights(_)
+            | Self::ForwarderDies(..)
+            | Self::Cut(..)
+            | Self::LeafIsDark(_) => true,
+            Self::CutFromReceivers(_)
+            | Self::ReceiverIsDown(_)
+            | Self::ReceiverIsUnreachable(_)
+            | Self::ReceiverRefusesOnce(..)
+            | Self::AlertmanagerRestarts
+            | Self::MaintenanceWindow
+            | Self::PagerDutyResolvesAll => false,
+        }
+    }
+}
+
+impl TimedFault {
+    pub(super) fn last_change(&self) -> i64 {
+        if self.to == NEVER { self.from } else { self.to }
     }
 }
 
@@ -64,7 +115,8 @@ enum Program {
     Forwarder,
 }
 
-/// Draws the outages of one story.
+/// Draws the outages of one story. The seeds that once broke a promise depend on these very draws, so a new kind of
+/// fault belongs into [`super::complications`].
 pub(super) struct Plan {
     random: Random,
     /// How often each server has restarted. A third time would be a crash loop, which pages for minutes.

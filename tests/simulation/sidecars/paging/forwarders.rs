@@ -44,8 +44,9 @@ struct OpenPost {
 impl Site {
     pub(super) fn start_forwarder(&mut self, host: usize) {
         let now = self.stamp(host);
+        self.judge.started_at.insert(host, self.story.now);
         let receivers = Receiver::ALL.map(|receiver| (receiver.kind(), format!("{receiver:?}")));
-        let rules = ForwardRules { only_firing: false, keep: Duration::from_secs(3_600) };
+        let rules = ForwardRules { only_firing: false, keep: Duration::from_millis(self.setup.keep as u64) };
         let mut forward = Forward::new(receivers.into(), rules, now);
         for (number, receiver) in Receiver::ALL.into_iter().enumerate() {
             forward.identify(number, &format!("{receiver:?}"));
@@ -125,6 +126,9 @@ impl Site {
         } else if let Some(status) = self.refusals.remove(&(host, receiver)) {
             self.judge.forwarder_is_refused(host, receiver);
             status.map_or_else(|| failed("closed"), |code| Answer::Status { code, retry_after: None })
+        } else if receiver == Receiver::PagerDuty && !self.receivers.is_within_rate_limit(self.story.now) {
+            // The forwarders have caused this themselves, so the judge grants no more time.
+            Answer::Status { code: 429, retry_after: None }
         } else {
             self.judge.receiver_takes(receiver, began - TICK);
             let changes = self.receivers.take(request, self.story.now);

@@ -1,23 +1,28 @@
 //! Compares the open pages with the truth.
 //!
-//! 1. While a server is out or the quorum is lost, a page about that is open at every receiver that a running
-//!    forwarder reaches. It may take 15 s from the time at which that forwarder both reaches the receiver and could
-//!    know: a watcher that it hears has called the fault critical, or it has heard no watcher for 10 s. The page
-//!    about a lost quorum and that about missing heartbeats count for every server. A page that has named the fault
-//!    must not end, unless its end was on the way before any forwarder could know of the fault. Nobody can call a
-//!    post back, so the next page is then due within the same 15 s, and this is counted.
-//! 2. No page is open 60 s after all is well.
-//! 3. Each fault pages once, and a cut once more from its other side. This is only counted.
+//! 1. While a server is out, the quorum is lost or no watcher sees the servers, a page about that is open at every
+//!    receiver that a running forwarder reaches. It may take 15 s from the time at which that forwarder both reaches
+//!    the receiver and should know.
+//!    - It should know after 20 s, whatever the watchers say. Up to a minute in which it hears only blind watchers
+//!      does not count. It knows sooner if a watcher calls the fault critical, or if it hears none for 10 s.
+//!    - The page about a lost quorum and that about missing heartbeats count for every server. While the watchers
+//!      are blind, any page does.
+//!    - If PagerDuty has forgotten one of those two pages, it may take a minute more. Any other is due with the next
+//!      reminder.
+//!    - A page that has named the fault must not end, unless its end was on the way before any forwarder could know
+//!      of the fault. Nobody can call a post back, so the next page is then due within the same 15 s. This is counted.
+//! 2. No page is open 60 s after the last repair, unless it is about a fault that lasts.
+//! 3. A forwarder that starts and hears a watcher opens no page for a fault that is over. Each fault pages once, and a
+//!    cut once more from its other side. Further pages are counted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use metawatch::alert::State;
 use metawatch::check::Severity;
 use metawatch::name::PeerId;
 
 use super::network::Message;
-use super::receivers::{Page, QUIET, Receiver, Receivers};
+use super::receivers::{Page, PageChange, QUIET, Receiver, Receivers};
 use super::servers::Servers;
 use crate::base::code;
 
@@ -27,11 +32,27 @@ pub(super) const ENDS_WITHIN: i64 = 60_000;
 const QUIET_AFTER: i64 = 10_000;
 /// A heartbeat this early in a fault may still list the alert of the one before, which is about to end.
 const LISTED_AFTER: i64 = 3_000;
+/// The watchers have this long to call a fault critical. They may have to move and to elect another one first.
+const DETECTED_WITHIN: i64 = 20_000;
+/// The watchers have this long to see that a fault is over.
+const RESOLVED_WITHIN: i64 = 10_000;
+/// A heartbeat is current for two intervals.
+const HEARD_FOR: i64 = 4_000;
+/// Blind watchers page after this long.
+const BLIND_FOR: i64 = 60_000;
+/// The time between two triggers for a lost quorum or for missing heartbeats.
+const REPEATED_EVERY: i64 = 60_000;
+/// A forwarder counts as starting until it has waited for late news, and has posted them.
+const STARTS_FOR: i64 = 20_000;
+/// After this long, every fault must have a page, unless PagerDuty has forgotten it.
+pub(super) const PAGED_WITHIN: i64 = BLIND_FOR + DETECTED_WITHIN + OPENS_WITHIN;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Server(String),
     Quorum,
+    /// No watcher sees the servers.
+    Watchers,
 }
 
 impl Subject {
@@ -40,11 +61,46 @@ impl Subject {
             // After a restart, neither the servers nor a watcher without its state know the name of an absent peer.
             Self::Server(name) => name == peer || PeerId::of_server(name).as_str() == peer,
             Self::Quorum => check == code::META_006,
+            Self::Watchers => false,
         }
     }
 
     fn is_covered_by(&self, page: &Page) -> bool {
-        self.is_named_by(&page.check, &page.peer) || [code::META_006, QUIET].contains(&page.check.as_str())
+        self.is_named_by(&page.check, &page.peer) || stands_for_all(page)
+    }
+}
+
+fn stands_for_all(page: &Page) -> bool {
+    [code::META_006, QUIET].contains(&page.check.as_str())
+}
+
+/// What a running forwarder has heard.
+struct Listener {
+    /// When it has started or thawed.
+    started: i64,
+    /// The check and the name of each critical alert in the last heartbeat.
+    listed: Vec<(String, String)>,
+    /// When the last heartbeat came.
+    heard_at: Option<i64>,
+    /// The last time in which all heartbeats came from blind watchers. Its end is `None` while it lasts.
+    blind: Option<(i64, Option<i64>)>,
+}
+
+impl Listener {
+    fn hears_only_blind_watchers(&self) -> bool {
+        self.blind.is_some_and(|(_, end)| end.is_none())
+    }
+
+    /// Returns when it should know of a fault that began at `since`, if no watcher tells it.
+    fn should_know_at(&self, since: i64) -> i64 {
+        let since = since.max(self.started);
+        let by_heartbeats = match self.blind {
+            None => since + DETECTED_WITHIN,
+            Some((from, None)) => since.max(from + BLIND_FOR),
+            Some((_, Some(end))) => since.max(end) + DETECTED_WITHIN,
+        };
+        let by_silence = since.max(self.heard_at.unwrap_or(since)) + QUIET_AFTER;
+        by_heartbeats.min(by_silence).min(since + BLIND_FOR + DETECTED_WITHIN)
     }
 }
 
@@ -61,8 +117,16 @@ struct Trouble {
 #[derive(Default)]
 pub(super) struct Judge {
     troubles: BTreeMap<Subject, Trouble>,
-    /// When each running forwarder has started or last heard a heartbeat.
-    heard_at: BTreeMap<usize, i64>,
+    /// The time between two reminders of the watchers.
+    remind: i64,
+    /// When a page about each subject was last true, on any side of a cut.
+    true_at: BTreeMap<Subject, i64>,
+    /// When a page about a subject has last ended at a receiver.
+    ended_at: BTreeMap<(Subject, Receiver), i64>,
+    /// When the process of each forwarder has started. One that thaws does not start.
+    pub(super) started_at: BTreeMap<usize, i64>,
+    /// The running forwarders, by host.
+    listeners: BTreeMap<usize, Listener>,
     /// Since when the forwarder of a host has reached a receiver.
     reaches: BTreeMap<(usize, Receiver), i64>,
     /// How many pages the faults so far justify at each receiver.
@@ -74,13 +138,30 @@ pub(super) struct Judge {
 }
 
 impl Judge {
+    pub(super) fn new(remind: i64) -> Self {
+        Self { remind, ..Self::default() }
+    }
+
     /// Takes in a message that is published now, and that nothing keeps from this forwarder.
-    pub(super) fn forwarder_hears(&mut self, host: usize, message: &Message, now: i64) {
-        let Some(heard_at) = self.heard_at.get_mut(&host) else { return };
+    pub(super) fn forwarder_hears(&mut self, host: usize, message: &Message, is_blind: bool, now: i64) {
+        let Some(listener) = self.listeners.get_mut(&host) else { return };
         let pages =
             |state: State, severity: Severity| state == State::Firing && severity == Severity::Critical;
-        if let Message::Heartbeat(..) = message {
-            *heard_at = now;
+        if let Message::Heartbeat(heartbeat, _) = message {
+            let critical = heartbeat.active.iter().filter(|it| pages(it.state, it.severity));
+            listener.listed = critical.map(|it| (it.check.clone(), it.name.clone())).collect();
+            let silence = now - listener.heard_at.replace(now).unwrap_or(listener.started);
+            // This silence was too short to owe a page, and the minute of a blind watcher follows it.
+            if is_blind && (QUIET_AFTER..QUIET_AFTER + OPENS_WITHIN).contains(&silence) {
+                for trouble in self.troubles.values_mut() {
+                    trouble.known.retain(|who, at| *who != host || *at <= now - silence);
+                }
+            }
+            match (&mut listener.blind, is_blind) {
+                (Some((_, end @ None)), false) => *end = Some(now),
+                (None | Some((_, Some(_))), true) => listener.blind = Some((now, None)),
+                (Some((_, None)), true) | (None | Some((_, Some(_))), false) => {}
+            }
         }
         for (subject, trouble) in &mut self.troubles {
             let is_told = match message {
@@ -106,6 +187,11 @@ impl Judge {
         self.reaches.remove(&(host, receiver));
     }
 
+    /// The time for the next trigger begins now.
+    pub(super) fn pagerduty_forgets(&mut self) {
+        self.reaches.retain(|(_, receiver), _| *receiver != Receiver::PagerDuty);
+    }
+
     pub(super) fn receiver_takes(&mut self, receiver: Receiver, sent_at: i64) {
         self.taken.push((receiver, sent_at));
     }
@@ -120,23 +206,38 @@ impl Judge {
             }
         }
         if reached.is_none() {
-            self.heard_at.remove(&host);
+            self.listeners.remove(&host);
             self.troubles.values_mut().for_each(|trouble| trouble.known.retain(|known, _| *known != host));
             return;
         }
-        let heard_at = *self.heard_at.entry(host).or_insert(now);
-        for trouble in self.troubles.values_mut().filter(|it| now >= heard_at.max(it.since) + QUIET_AFTER) {
+        let listener = self.listeners.entry(host).or_insert(Listener {
+            started: now,
+            listed: Vec::new(),
+            heard_at: None,
+            blind: None,
+        });
+        for trouble in self.troubles.values_mut().filter(|it| now >= listener.should_know_at(it.since)) {
             trouble.known.entry(host).or_insert(now);
         }
     }
 
-    pub(super) fn see_servers(&mut self, servers: &Servers, now: i64) {
+    pub(super) fn see_servers(&mut self, servers: &Servers, is_watched: bool, now: i64) {
         let out = servers.all().filter(|who| servers.is_out(*who));
-        // A server that is out although it takes part is cut off, and its side has lost the quorum.
-        let pages = |who| 1 + usize::from(servers.system.takes_part(who));
+        let pages = |who| 1 + usize::from(servers.is_cut_off(who));
         let mut wrong: BTreeMap<Subject, usize> =
             out.map(|who| (Subject::Server(servers.system.servers[who].name.clone()), pages(who))).collect();
         wrong.extend(servers.lack_a_quorum().then_some((Subject::Quorum, 1)));
+        wrong.extend((!is_watched).then_some((Subject::Watchers, 0)));
+        self.true_at.extend(wrong.keys().map(|subject| (subject.clone(), now)));
+        // Before 2.14, a leader that cannot write still takes part. A page about it is true, but is not owed.
+        let unwritable = servers.system.servers.iter().filter(|server| server.write_failed);
+        self.true_at.extend(unwritable.map(|server| (Subject::Server(server.name.clone()), now)));
+        if !servers.agree_on_a_leader() || servers.all().any(|who| servers.is_cut_off(who)) {
+            self.true_at.insert(Subject::Quorum, now);
+        }
+        // A shorter gap, such as a move to another server, justifies no page.
+        let unwatched = self.troubles.get(&Subject::Watchers);
+        self.justified += usize::from(unwatched.is_some_and(|it| now == it.since + QUIET_AFTER));
         self.troubles.retain(|subject, _| wrong.contains_key(subject));
         for (subject, pages) in wrong {
             self.troubles.entry(subject).or_insert_with(|| {
@@ -149,6 +250,7 @@ impl Judge {
     /// Judges the first promise.
     pub(super) fn pages_are_open(&mut self, receivers: &Receivers, now: i64) -> Result<(), String> {
         let taken = std::mem::take(&mut self.taken);
+        let is_blind = self.listeners.values().any(Listener::hears_only_blind_watchers);
         for (subject, trouble) in &mut self.troubles {
             for receiver in Receiver::ALL {
                 let open =
@@ -162,8 +264,19 @@ impl Judge {
                 if open().any(|page| subject.is_named_by(&page.check, &page.peer)) {
                     trouble.paged.insert(receiver);
                 }
-                if open().any(|page| subject.is_covered_by(page)) {
+                let covers = |page: &Page| is_blind || subject.is_covered_by(page);
+                if open().any(covers) {
                     continue;
+                }
+                let forgotten = receivers
+                    .forgotten
+                    .values()
+                    .filter(|page| receiver == Receiver::PagerDuty && covers(page));
+                let repeated_within = forgotten
+                    .map(|page| if stands_for_all(page) { REPEATED_EVERY } else { self.remind })
+                    .min();
+                if repeated_within.is_some() {
+                    trouble.paged.remove(&receiver);
                 }
                 let was_unknown = |sent_at: &i64| trouble.known.values().all(|known| sent_at < known);
                 if taken.iter().any(|(at, sent_at)| *at == receiver && was_unknown(sent_at)) {
@@ -174,7 +287,7 @@ impl Judge {
                         "the page about {subject:?} has ended at {receiver:?}, and the fault lasts"
                     ));
                 }
-                if now > owed_since + OPENS_WITHIN {
+                if now > owed_since + repeated_within.unwrap_or(0) + OPENS_WITHIN {
                     return Err(format!(
                         "no page about {subject:?} is open at {receiver:?}, owed since {owed_since} ms"
                     ));
@@ -183,38 +296,51 @@ impl Judge {
         }
         Ok(())
     }
-}
 
-#[derive(Default)]
-pub(super) struct Counts {
-    pub(super) outages: u64,
-    pub(super) with_a_page: u64,
-    pub(super) with_a_lost_page: u64,
-    pub(super) with_an_endless_page: u64,
-    /// The outages after which the webhook kept a page whose key only a lost state file had.
-    pub(super) with_an_orphan: u64,
-    pub(super) with_a_surplus_page: u64,
-    /// The outages in which an earlier end arrived after the fault had begun, so that the page was opened again.
-    pub(super) with_a_crossed_end: u64,
-}
+    /// Whether a page that PagerDuty has forgotten is the only one about a fault that lasts.
+    pub(super) fn awaits_a_repetition(&self, receivers: &Receivers) -> bool {
+        let open = || receivers.open.iter().filter(|((at, _), _)| *at == Receiver::PagerDuty);
+        self.troubles.keys().any(|subject| {
+            receivers.forgotten.values().any(|page| subject.is_covered_by(page))
+                && !open().any(|(_, page)| subject.is_covered_by(page))
+        })
+    }
 
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            outages,
-            with_a_page,
-            with_a_lost_page,
-            with_an_endless_page,
-            with_an_orphan,
-            with_a_surplus_page,
-            with_a_crossed_end,
-        } = self;
-        let share = 100.0 * *with_a_surplus_page as f64 / (*outages).max(1) as f64;
-        write!(
-            f,
-            "{outages} outages, {with_a_page} paged. Promise 1 broken: {with_a_lost_page}. Promise 2 broken: \
-             {with_an_endless_page}. Left open at the webhook by a lost host: {with_an_orphan}. With a surplus page: \
-             {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_crossed_end}."
-        )
+    /// Returns when a page last had a reason to be open. Without a quorum or a watcher every page has, because nobody
+    /// knows that its fault is over.
+    pub(super) fn last_true(&self, page: &Page) -> i64 {
+        let reasons = self.true_at.iter().filter(|(subject, _)| match subject {
+            Subject::Server(_) => subject.is_named_by(&page.check, &page.peer),
+            Subject::Quorum | Subject::Watchers => true,
+        });
+        reasons.map(|(_, at)| *at).max().unwrap_or(0)
+    }
+
+    /// Judges the pages that starting forwarders have opened.
+    pub(super) fn pages_are_current(&mut self, changes: &[PageChange], now: i64) -> Result<(), String> {
+        for PageChange { host, receiver, page, opens } in changes {
+            let named = self.true_at.keys().find(|it| it.is_named_by(&page.check, &page.peer));
+            let Some(subject) = named.or((page.check == QUIET).then_some(&Subject::Watchers)) else {
+                continue;
+            };
+            let (key, over_since) = ((subject.clone(), *receiver), self.last_true(page));
+            if !opens {
+                self.ended_at.insert(key, now);
+                continue;
+            }
+            let listener = &self.listeners[host];
+            let is_starting = now < self.started_at[host] + STARTS_FOR;
+            // The watchers keep an alert that flaps open for longer, and a forwarder must believe them.
+            let could_know = listener.heard_at.is_some_and(|at| now < at + HEARD_FOR)
+                && !listener.listed.iter().any(|(check, name)| subject.is_named_by(check, name));
+            let has_ended = self.ended_at.get(&key).is_some_and(|at| *at > over_since);
+            if is_starting && could_know && (has_ended || now > over_since + RESOLVED_WITHIN) {
+                return Err(format!(
+                    "forwarder {} starts, and pages about {subject:?} at {receiver:?}, over since {over_since} ms",
+                    host + 1
+                ));
+            }
+        }
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@ use metawatch::election::{Audience, PeerMessage};
 use metawatch::event::{AlertEvent, Heartbeat};
 
 use super::faults::Fault;
+use super::leaves::LeafServer;
 use super::servers::Servers;
 use super::site::Site;
 use crate::publish::event::heartbeat::ListDetails;
@@ -127,9 +128,20 @@ impl Connection {
 }
 
 impl Site {
+    /// Returns the leaf servers that answer a request through `via`. They are connected to the first server that runs.
+    pub(super) fn leaf_servers(&self, via: usize) -> impl Iterator<Item = &LeafServer> {
+        let hub = self.servers.all().find(|who| self.servers.system.runs(*who));
+        let is_linked = hub.is_some_and(|hub| self.servers.answers(via, hub));
+        self.servers
+            .of_leaves
+            .iter()
+            .filter(move |it| is_linked && !self.faults.contains(&Fault::LeafIsDark(it.leaf)))
+    }
+
     /// Publishes a message on a server. `from` is the host of the sender.
     pub(super) fn publish(&mut self, from: usize, via: usize, message: Message) {
         let message = Rc::new(message);
+        let is_blind = matches!(*message, Message::Heartbeat(..)) && !self.watcher_sees(from);
         for (host, (watcher, forwarder)) in self.watchers.iter_mut().zip(&mut self.forwarders).enumerate() {
             let (to_watcher, to_forwarder) = match &*message {
                 Message::Event(..) => (false, true),
@@ -138,7 +150,7 @@ impl Site {
                     it.audience == Audience::All || self.story.nodes[host].subscribes_to_all || host == from,
                     false,
                 ),
-                Message::Announcement(..) => (true, false),
+                Message::Announcement(..) => (!self.faults.contains(&Fault::WatcherLacksRights(host)), false),
             };
             if to_watcher {
                 watcher.connection.offer(&self.servers, via, &message);
@@ -147,7 +159,7 @@ impl Site {
                 forwarder.connection.offer(&self.servers, via, &message);
                 let view = HostView { host, servers: &self.servers, faults: &self.faults };
                 if forwarder.connection.working(&view).is_some_and(|own| self.servers.answers(via, own)) {
-                    self.judge.forwarder_hears(host, &message, self.story.now);
+                    self.judge.forwarder_hears(host, &message, is_blind, self.story.now);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Models of the receivers. Each reads the bodies that the real one would get, and knows which pages are open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use metawatch::stamp::parse_wall_ns;
 use serde_json::Value;
@@ -10,6 +10,8 @@ use crate::tools::forward::message::Message;
 use crate::tools::forward::{Post, ReceiverAudience, ReceiverKind};
 
 pub(super) const QUIET: &str = "MetawatchQuiet";
+/// How many events PagerDuty accepts for one key in a minute.
+const EVENTS_IN_A_MINUTE: usize = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Receiver {
@@ -50,7 +52,7 @@ impl Request {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Page {
     pub(super) check: String,
     /// The name of its peer. Without one, it is empty or the name of the group.
@@ -75,7 +77,23 @@ pub(super) struct Receivers {
     pub(super) open: BTreeMap<(Receiver, String), Page>,
     /// How many pages each has opened.
     pub(super) opened: BTreeMap<Receiver, usize>,
+    /// The pages that have opened or ended in this step.
+    pub(super) changes: Vec<PageChange>,
+    /// The pages that PagerDuty has accepted and does not show, by key.
+    pub(super) forgotten: BTreeMap<String, Page>,
+    pub(super) is_in_maintenance: bool,
+    pub(super) was_over_rate_limit: bool,
+    /// When PagerDuty has accepted the events of the last minute.
+    accepted_at: VecDeque<i64>,
     webhook_keys: BTreeSet<String>,
+}
+
+pub(super) struct PageChange {
+    /// The host whose forwarder has posted it.
+    pub(super) host: usize,
+    pub(super) receiver: Receiver,
+    pub(super) page: Page,
+    pub(super) opens: bool,
 }
 
 fn text(value: &Value) -> &str {
@@ -102,11 +120,35 @@ impl Receivers {
         }
     }
 
+    /// Counts an event against PagerDuty's limit, unless that is used up.
+    pub(super) fn is_within_rate_limit(&mut self, now: i64) -> bool {
+        self.accepted_at.retain(|at| now < at + 60_000);
+        let is_within = self.accepted_at.len() < EVENTS_IN_A_MINUTE;
+        self.accepted_at.extend(is_within.then_some(now));
+        self.was_over_rate_limit |= !is_within;
+        is_within
+    }
+
+    /// A page that returns after this is not one too many.
+    pub(super) fn resolve_all_at_pagerduty(&mut self) {
+        let opened = self.opened.entry(Receiver::PagerDuty).or_default();
+        for ((_, key), page) in self.open.extract_if(.., |(at, _), _| *at == Receiver::PagerDuty) {
+            *opened = opened.saturating_sub(1);
+            self.forgotten.insert(key, page);
+        }
+    }
+
     fn take_at_pagerduty(&mut self, request: &Request, body: &Value) -> Option<String> {
         let (key, payload) = (text(&body["dedup_key"]), &body["payload"]);
+        self.forgotten.remove(key);
         match text(&body["event_action"]) {
             "trigger" => {
-                self.fire(request, key, Page::new(&payload["class"], &payload["source"], &payload["summary"]))
+                let page = Page::new(&payload["class"], &payload["source"], &payload["summary"]);
+                if self.is_in_maintenance && !self.open.contains_key(&(Receiver::PagerDuty, key.to_owned())) {
+                    self.forgotten.insert(key.to_owned(), page);
+                    return Some(format!("DROPS {key}"));
+                }
+                self.fire(request, key, page)
             }
             "resolve" => self.end(request, key),
             other => panic!("PagerDuty knows no action {other}"),
@@ -168,6 +210,7 @@ impl Receivers {
         }
         let line = format!("OPENS {key} ({})", page.summary);
         page.known_to.insert(request.host);
+        self.changes.push(PageChange { host: request.host, receiver, page: page.clone(), opens: true });
         self.open.insert((receiver, key.to_owned()), page);
         *self.opened.entry(receiver).or_default() += 1;
         Some(line)
@@ -175,7 +218,10 @@ impl Receivers {
 
     /// Returns a line if the page was open.
     fn end(&mut self, request: &Request, key: &str) -> Option<String> {
-        self.open.remove(&(request.receiver(), key.to_owned())).map(|_| format!("ENDS {key}"))
+        let receiver = request.receiver();
+        let page = self.open.remove(&(receiver, key.to_owned()))?;
+        self.changes.push(PageChange { host: request.host, receiver, page, opens: false });
+        Some(format!("ENDS {key}"))
     }
 
     /// Ends the alerts whose `endsAt` has passed, and returns their labels.

@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::leaves::{self, LeafServer};
+use super::site::Setup;
 use crate::observe::asset_snapshot::{AssetListReply, TargetServer};
 use crate::simulation::virtual_system::replies::Replies;
 use crate::simulation::virtual_system::system::System;
@@ -13,14 +15,16 @@ const CATCH_UP_SPEED: u64 = 5;
 pub(super) struct Servers {
     pub(super) system: System,
     pub(super) replies: Replies,
+    pub(super) of_leaves: Vec<LeafServer>,
     /// The last sequence of the replicated stream on each server.
     stored: Vec<u64>,
 }
 
 impl Servers {
-    pub(super) fn new(seed: u64, count: usize, minor: u32) -> Self {
+    pub(super) fn new(Setup { seed, hosts: count, minor, leaves, .. }: Setup) -> Self {
+        let of_leaves = (0..leaves).flat_map(|leaf| leaves::cluster(leaf, minor)).collect();
         let system = System::with_versions(seed, &vec![minor; count]);
-        let mut servers = Self { system, replies: Replies::default(), stored: vec![100; count] };
+        let mut servers = Self { system, replies: Replies::default(), of_leaves, stored: vec![100; count] };
         (0..10).for_each(|_| servers.tick());
         servers.system.announced.clear();
         servers
@@ -69,10 +73,15 @@ impl Servers {
         !members().any(|who| self.is_majority(members().filter(|it| self.system.is_open(who, *it)).count()))
     }
 
-    /// Whether all servers follow one leader.
-    pub(super) fn are_well(&self) -> bool {
+    /// Whether all servers that are not out follow one leader.
+    pub(super) fn agree_on_a_leader(&self) -> bool {
         let leader = self.system.leader();
-        leader.is_some() && self.all().all(|who| !self.is_out(who) && self.system.leader_of(who) == leader)
+        leader.is_some() && self.all().all(|who| self.is_out(who) || self.system.leader_of(who) == leader)
+    }
+
+    /// Whether a server is out although it takes part. Its side of the cut has lost the quorum.
+    pub(super) fn is_cut_off(&self, who: usize) -> bool {
+        self.is_out(who) && self.system.takes_part(who)
     }
 
     fn has_own_stream(&self, who: usize) -> bool {

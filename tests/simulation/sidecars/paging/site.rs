@@ -8,11 +8,12 @@ use metawatch::stamp::Stamp;
 
 use super::super::node::{Way, stamp};
 use super::super::story::Story;
-use super::faults::{Fault, StateFile, TimedFault};
+use super::counts::Counts;
+use super::faults::{Fault, NEVER, StateFile, TimedFault};
 use super::forwarders::Forwarder;
-use super::judge::{Counts, ENDS_WITHIN, Judge};
+use super::judge::{ENDS_WITHIN, Judge, PAGED_WITHIN};
 use super::network::{HostView, Message};
-use super::receivers::{Receiver, Receivers};
+use super::receivers::{Page, Receiver, Receivers};
 use super::servers::Servers;
 use super::watchers::Watcher;
 use crate::base::code;
@@ -28,7 +29,34 @@ const WARM_UP: i64 = 8_000;
 /// into the next outage.
 const SETTLED_AFTER: i64 = 12_000;
 
+/// What a site consists of. Times are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) seed: u64,
+    pub(super) hosts: usize,
+    /// The minor version of the servers.
+    pub(super) minor: u32,
+    /// The number of leaf clusters.
+    pub(super) leaves: usize,
+    /// The watchers' `--remind`.
+    pub(super) remind: i64,
+    /// The forwarders' `--keep`.
+    pub(super) keep: i64,
+}
+
+impl Setup {
+    pub(super) const fn new(seed: u64, hosts: usize, minor: u32) -> Self {
+        Self { seed, hosts, minor, leaves: 0, remind: 900_000, keep: 3_600_000 }
+    }
+
+    /// These reminders are still too rare to stand in for the triggers that come once a minute.
+    pub(super) fn with_quick_reminders(self) -> Self {
+        Self { remind: 120_000, ..self }
+    }
+}
+
 pub(super) struct Site {
+    pub(super) setup: Setup,
     /// The watchers with their files, and the time.
     pub(super) story: Story,
     pub(super) servers: Servers,
@@ -47,14 +75,16 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Returns a calm system with servers of this minor version.
-    pub(super) fn new(seed: u64, hosts: usize, minor: u32) -> Self {
+    /// Returns a calm system.
+    pub(super) fn new(setup: Setup) -> Self {
+        let Setup { seed, hosts, remind, .. } = setup;
         let (interval, flap_window) = (Duration::from_secs(2), Duration::from_secs(120));
         let way = |usual| Way {
             mode: Mode::Core,
             shared: true,
             interval,
             flap_window,
+            remind: Duration::from_millis(remind as u64),
             has_inventory: true,
             ..usual
         };
@@ -62,16 +92,17 @@ impl Site {
         story.rough = false;
         story.nodes.iter_mut().for_each(|node| node.running = false);
         let mut site = Self {
+            setup,
             story,
-            servers: Servers::new(seed, hosts, minor),
+            servers: Servers::new(setup),
             watchers: (0..hosts).map(|_| Watcher::starting()).collect(),
             forwarders: (0..hosts).map(|_| Forwarder::default()).collect(),
             receivers: Receivers::default(),
             faults: Vec::new(),
             refusals: BTreeMap::new(),
-            judge: Judge::default(),
+            judge: Judge::new(remind),
             leader_crashes: 0,
-            log: vec![format!("{hosts} hosts with nats-server 2.{minor}")],
+            log: vec![format!("{setup:?}")],
         };
         (0..hosts).for_each(|host| site.start_forwarder(host));
         (0..WARM_UP / TICK).for_each(|_| site.tick());
@@ -112,9 +143,11 @@ impl Site {
         counts.outages += 1;
         (self.judge.justified, self.receivers.opened) = (0, BTreeMap::new());
         self.note("an outage begins".to_owned());
-        let last = faults.iter().map(|it| it.to).max().unwrap_or(0);
+        let last = faults.iter().map(TimedFault::last_change).max().unwrap_or(0);
+        let heals = faults.iter().all(|it| it.to != NEVER || matches!(it.fault, Fault::LeafIsDark(_)));
         let (began, mut unwell_at, mut paged_at) = (self.story.now, self.story.now, self.story.now);
-        while self.story.now < unwell_at.max(paged_at) + SETTLED_AFTER {
+        let judged_for = if heals { 0 } else { PAGED_WITHIN };
+        while self.story.now < (unwell_at + judged_for).max(paged_at) + SETTLED_AFTER {
             let elapsed = self.story.now - began;
             faults.iter().filter(|it| it.from == elapsed).for_each(|it| self.apply(it.fault, Change::Begins));
             faults.iter().filter(|it| it.to == elapsed).for_each(|it| self.apply(it.fault, Change::Ends));
@@ -124,17 +157,30 @@ impl Site {
                 counts.with_a_lost_page += 1;
                 return Err(self.report(&format!("promise 1: {broken}")));
             }
-            if elapsed <= last || !self.servers.are_well() {
-                unwell_at = now;
-                assert!(elapsed < last + 300_000, "{}", self.report("the servers do not recover"));
+            if let Err(broken) =
+                self.judge.pages_are_current(&std::mem::take(&mut self.receivers.changes), now)
+            {
+                counts.with_a_stale_page += 1;
+                return Err(self.report(&format!("promise 3: {broken}")));
             }
-            if !self.receivers.open.is_empty() {
+            let is_well =
+                self.servers.agree_on_a_leader() && !self.servers.all().any(|who| self.servers.is_out(who));
+            if elapsed <= last || (heals && !is_well) {
+                unwell_at = now;
+            }
+            if elapsed > last + 600_000 {
+                return Err(self.report("the outage does not settle"));
+            }
+            if self.judge.awaits_a_repetition(&self.receivers) {
                 paged_at = now;
-                if now > unwell_at + self.crash_loop_lasts() + ENDS_WITHIN {
-                    self.judge_open_pages(counts)?;
-                }
+            }
+            if self.receivers.open.values().any(|page| self.judge.last_true(page) < now) {
+                paged_at = now;
+                self.judge_open_pages(unwell_at, counts)?;
             }
         }
+        counts.over_the_rate_limit += u64::from(std::mem::take(&mut self.receivers.was_over_rate_limit));
+        self.receivers.forgotten.clear();
         let most = self.receivers.opened.values().copied().max().unwrap_or(0);
         counts.with_a_page += u64::from(most > 0);
         counts.with_a_surplus_page += u64::from(most > self.judge.justified);
@@ -142,24 +188,29 @@ impl Site {
         Ok(())
     }
 
-    /// Three crashes of leaders are a crash loop, and the system is well only when that is over. Returns for how long
-    /// after the last crash this explains all open pages.
-    fn crash_loop_lasts(&self) -> i64 {
-        let is_only_page = self.receivers.open.values().all(|page| page.check == code::META_103);
-        if self.leader_crashes >= 3 && is_only_page { LOOP_WINDOW.as_millis() as i64 } else { 0 }
+    /// Whether a page should have ended. Three crashes of leaders are a crash loop, and the system is well only when
+    /// that is over.
+    fn is_overdue(&self, page: &Page, unwell_at: i64) -> bool {
+        let is_crash_loop = self.leader_crashes >= 3 && page.check == code::META_103;
+        let lasts = if is_crash_loop { LOOP_WINDOW.as_millis() as i64 } else { 0 };
+        self.story.now > self.judge.last_true(page).max(unwell_at + lasts) + ENDS_WITHIN
     }
 
     /// Judges the second promise. Nobody can end a page at the webhook whose key is lost, so a person does.
-    fn judge_open_pages(&mut self, counts: &mut Counts) -> Result<(), String> {
-        let open = &mut self.receivers.open;
-        open.retain(|(receiver, _), page| *receiver != Receiver::Webhook || !page.known_to.is_empty());
-        if open.is_empty() {
-            counts.with_an_orphan += 1;
+    fn judge_open_pages(&mut self, unwell_at: i64, counts: &mut Counts) -> Result<(), String> {
+        let overdue = self.receivers.open.iter().filter(|(_, page)| self.is_overdue(page, unwell_at));
+        let (orphans, endless): (Vec<_>, Vec<_>) = overdue.partition(|((receiver, _), page)| {
+            *receiver == Receiver::Webhook && !page.known_to.iter().any(|host| self.forwarder_runs(*host))
+        });
+        if endless.is_empty() {
+            let keys: Vec<_> = orphans.into_iter().map(|(key, _)| key.clone()).collect();
+            counts.with_an_orphan += u64::from(!keys.is_empty());
+            self.receivers.open.retain(|key, _| !keys.contains(key));
             return Ok(());
         }
         counts.with_an_endless_page += 1;
         let pages: Vec<_> =
-            open.iter().map(|((at, key), page)| format!("{key} at {at:?} ({})", page.summary)).collect();
+            endless.iter().map(|((at, key), page)| format!("{key} at {at:?} ({})", page.summary)).collect();
         Err(self.report(&format!("promise 2: still open: {}", pages.join(", "))))
     }
 
@@ -167,7 +218,11 @@ impl Site {
         self.story.now += TICK;
         self.servers.tick();
         let now = self.story.now;
-        self.judge.see_servers(&self.servers, now);
+        let is_watched = self.servers.all().any(|host| self.watcher_sees(host));
+        self.judge.see_servers(&self.servers, is_watched, now);
+        if self.receivers.is_in_maintenance {
+            self.judge.pagerduty_forgets();
+        }
         for host in self.servers.all() {
             let reached = Receiver::ALL.map(|it| !self.drops_packets(host, it) && !self.is_down(it));
             self.judge.see_forwarder(host, self.forwarder_runs(host).then_some(reached), now);
@@ -229,7 +284,21 @@ impl Site {
             }
             Fault::ReceiverRefusesOnce(receiver, _) => self.refusals.retain(|(_, at), _| *at != receiver),
             Fault::AlertmanagerRestarts => self.receivers.restart_alertmanager(),
-            Fault::CutFromReceivers(_) | Fault::ReceiverIsDown(_) | Fault::ReceiverIsUnreachable(_) => {}
+            Fault::ServerLacksJetStream(host) => {
+                system.apply(&What::Crashes(host), Change::Begins);
+                system.apply(&What::Crashes(host), Change::Ends);
+                system.servers[host].jetstream = !begins;
+            }
+            Fault::MaintenanceWindow => self.receivers.is_in_maintenance = begins,
+            Fault::PagerDutyResolvesAll => {
+                self.receivers.resolve_all_at_pagerduty();
+                self.judge.pagerduty_forgets();
+            }
+            Fault::WatcherLacksRights(_)
+            | Fault::LeafIsDark(_)
+            | Fault::CutFromReceivers(_)
+            | Fault::ReceiverIsDown(_)
+            | Fault::ReceiverIsUnreachable(_) => {}
         }
     }
 

@@ -12,6 +12,7 @@ use super::super::node::Pending;
 use super::faults::Fault;
 use super::network::{Connection, HostView, LinkChange, Message};
 use super::site::Site;
+use crate::observe::asset_snapshot::AssetListReply;
 use crate::observe::inventory::InventoryRefresh;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::simulation::virtual_system::replies::Replies;
@@ -42,6 +43,8 @@ struct OpenEpoch {
     number: u64,
     /// The servers that have yet to answer, each with whether it was asked for `STATSZ`.
     asked: Vec<(usize, bool)>,
+    /// Whether the leaf servers were asked for `STATSZ`; `None` when they have answered.
+    asked_leaves: Option<bool>,
 }
 
 impl Watcher {
@@ -92,6 +95,19 @@ impl Site {
     /// Returns the server of a watcher, if messages pass now.
     pub(super) fn server_of_watcher(&self, host: usize) -> Option<usize> {
         self.watchers[host].connection.working(&self.view(host))
+    }
+
+    /// Returns the server of a watcher, if that passes on its requests to `$SYS.>`.
+    fn server_to_ask(&self, host: usize) -> Option<usize> {
+        self.server_of_watcher(host).filter(|_| !self.faults.contains(&Fault::WatcherLacksRights(host)))
+    }
+
+    /// Whether a watcher runs, and a member of the hosts' meta group would answer it.
+    pub(super) fn watcher_sees(&self, host: usize) -> bool {
+        let servers = &self.servers;
+        let hears_a_member =
+            |via| servers.all().any(|who| servers.answers(via, who) && servers.system.servers[who].jetstream);
+        self.story.nodes[host].moves() && self.server_to_ask(host).is_some_and(hears_a_member)
     }
 
     /// Follows `shell::nats::failover`: a watcher leaves a server that hears too little, and returns to its own.
@@ -204,7 +220,8 @@ impl Site {
 
     /// Logs what a heartbeat lists, if that differs from the last one of its watcher.
     fn note_listing(&mut self, host: usize, heartbeat: &Heartbeat, details: &ListDetails) {
-        let mut listing = format!("{:?}", heartbeat.groups.first().and_then(|group| group.answering));
+        let mut listing =
+            format!("{:?}", Vec::from_iter(heartbeat.groups.iter().map(|group| group.answering)));
         for it in &heartbeat.active {
             let is_part = details.0.get(&it.incident).is_some_and(|entry| entry.quorum_incident.is_some());
             let (state, part) = (it.state.as_str(), if is_part { " (part)" } else { "" });
@@ -228,24 +245,27 @@ impl Site {
         let own = watcher.connection.server;
         let asks_statsz = |who| plan.ask_statsz || (plan.learning && Some(who) == own);
         let asked = self.servers.all().map(|who| (who, asks_statsz(who))).collect();
+        let asked_leaves = Some(plan.ask_statsz);
         let mut epoch = Epoch::open_after(plan, now, std::mem::take(&mut watcher.last_replies));
         if let Some(own) = own {
             epoch.receive(now, EpochInput::ConnectedTo(&self.servers.system.servers[own].name));
         }
-        watcher.epoch = Some(OpenEpoch { epoch, number, asked });
+        watcher.epoch = Some(OpenEpoch { epoch, number, asked, asked_leaves });
         self.poll(host);
     }
 
     /// Lets the servers answer the open epoch, and closes it when it has ended.
     fn poll(&mut self, host: usize) {
-        let Some(OpenEpoch { mut epoch, number, mut asked }) = self.watchers[host].epoch.take() else {
+        let Some(OpenEpoch { mut epoch, number, mut asked, mut asked_leaves }) =
+            self.watchers[host].epoch.take()
+        else {
             return;
         };
         let now = self.stamp(host);
         for (at, subject, payload) in std::mem::take(&mut self.story.nodes[host].announcements) {
             epoch.receive(now, EpochInput::Event { at, subject: &subject, payload: payload.as_bytes() });
         }
-        if let Some(via) = self.server_of_watcher(host) {
+        if let Some(via) = self.server_to_ask(host) {
             asked.retain(|(who, asks_statsz)| {
                 if !self.servers.answers(via, *who) {
                     return self.servers.system.holds_route(via, *who);
@@ -257,12 +277,25 @@ impl Site {
                 }
                 false
             });
+            if let Some(asks_statsz) = asked_leaves.take() {
+                for server in self.leaf_servers(via) {
+                    epoch.receive(now, EpochInput::Jsz { epoch: number, payload: server.jsz.as_bytes() });
+                    if asks_statsz {
+                        epoch.receive(
+                            now,
+                            EpochInput::Statsz { epoch: number, payload: server.statsz.as_bytes() },
+                        );
+                    }
+                }
+            }
+        } else if self.server_of_watcher(host).is_some() {
+            epoch.receive(now, EpochInput::Denied);
         } else if self.watchers[host].connection.server.is_none() {
             epoch.receive(now, EpochInput::Disconnected);
         }
         match epoch.ended(now) {
             Some(ended) => self.close_epoch(host, epoch, ended, now),
-            None => self.watchers[host].epoch = Some(OpenEpoch { epoch, number, asked }),
+            None => self.watchers[host].epoch = Some(OpenEpoch { epoch, number, asked, asked_leaves }),
         }
     }
 
@@ -275,16 +308,21 @@ impl Site {
     }
 
     fn refresh_assets(&mut self, host: usize, refresh: &InventoryRefresh) {
-        let (mut snapshot, via) = (refresh.begin(self.stamp(host)), self.server_of_watcher(host));
+        let (mut snapshot, via) = (refresh.begin(self.stamp(host)), self.server_to_ask(host));
         for target in &refresh.targets {
             let via = via.ok_or_else(|| "no connection".to_owned());
-            snapshot.add(target, via.and_then(|via| self.servers.list_assets(via, target)));
+            let reply = via.and_then(|via| {
+                let of_leaf = self.leaf_servers(via).find(|it| it.name == target.name.as_str());
+                let reply = of_leaf.map(|it| AssetListReply::read(it.jsz.as_bytes()));
+                reply.unwrap_or_else(|| self.servers.list_assets(via, target))
+            });
+            snapshot.add(target, reply);
         }
         self.story.process(host, Input::AssetsRefreshed(refresh.clone().finish(&snapshot, &snapshot)));
     }
 
     fn ask(&mut self, host: usize, follow_up: FollowUp) {
-        let (mut replies, via) = (diagnosis::Replies::default(), self.server_of_watcher(host));
+        let (mut replies, via) = (diagnosis::Replies::default(), self.server_to_ask(host));
         for question in &follow_up.questions {
             for who in self.servers.all() {
                 let is_routed = via.is_some_and(|via| self.servers.answers(via, who));

@@ -1,0 +1,77 @@
+//! Adds to a random outage what makes it harder to page: a dark leaf cluster, blind watchers, a PagerDuty that
+//! forgets, and faults that never heal.
+//!
+//! These have their own random numbers, so that a new one does not change what [`super::faults::Plan`] draws.
+
+use super::faults::{Fault, NEVER, StateFile, TimedFault};
+use super::site::Setup;
+use crate::support::Random;
+
+pub(super) struct Complications {
+    random: Random,
+    pub(super) setup: Setup,
+}
+
+impl Complications {
+    pub(super) fn new(plain: Setup) -> Self {
+        let mut random = Random::new(plain.seed ^ 0x1eaf);
+        let setup = Setup { leaves: usize::from(random.one_in(2)), ..plain.with_quick_reminders() };
+        Self { random, setup }
+    }
+
+    /// Only the last outage of a story leaves a host broken, because each one begins with healthy hosts.
+    pub(super) fn add_to(&mut self, faults: &mut Vec<TimedFault>, is_last: bool) {
+        let (first, hosts) = (faults[0], 0..self.setup.hosts);
+        let from = if self.random.one_in(2) { 0 } else { self.below(first.to) };
+        let to = from + 5_000 + self.below(30_000);
+        match self.random.below(10) {
+            0 | 1 => faults.push(Fault::MaintenanceWindow.during(from, to)),
+            2 => faults.push(Fault::PagerDutyResolvesAll.at(to)),
+            3 => faults.push(Fault::WatcherLacksRights(self.random.below(hosts.end)).during(from, to)),
+            4 => {
+                let to = to + self.below(90_000);
+                faults.extend(hosts.map(|host| Fault::WatcherLacksRights(host).during(from, to)));
+            }
+            5 => {
+                let free = hosts.filter(|host| !faults.iter().any(|it| it.fault.stops_watcher(*host)));
+                let stops = free.map(|host| Fault::WatcherDies(host, StateFile::Kept).during(from, to));
+                faults.extend(Vec::from_iter(stops));
+            }
+            _ => {}
+        }
+        if self.setup.leaves > 0 && self.random.one_in(2) {
+            let to = if self.random.one_in(2) { NEVER } else { to + self.below(40_000) };
+            faults.push(Fault::LeafIsDark(0).during(self.below(from), to));
+        }
+        if is_last {
+            self.leave_broken(faults);
+        }
+    }
+
+    fn leave_broken(&mut self, faults: &mut Vec<TimedFault>) {
+        // Beside a leaf cluster that answers, this is one of the stated exceptions.
+        if self.setup.leaves == 0 && self.random.one_in(4) {
+            let from = faults.iter().map(TimedFault::last_change).max().unwrap() + 1_000;
+            return faults.extend(return_without_jetstream(self.setup.hosts, from, NEVER));
+        }
+        // The cuts that isolate a host begin together, and stay together.
+        let from = faults[self.random.below(faults.len())].from;
+        faults.iter_mut().filter(|it| it.from == from && it.fault.may_last()).for_each(|it| it.to = NEVER);
+    }
+
+    fn below(&mut self, most: i64) -> i64 {
+        self.random.below(most as usize / 100) as i64 * 100
+    }
+}
+
+/// All servers and watchers are down for 25 s, and then the servers run without JetStream until `to`.
+pub(super) fn return_without_jetstream(hosts: usize, from: i64, to: i64) -> impl Iterator<Item = TimedFault> {
+    let back = from + 25_000;
+    (0..hosts).flat_map(move |host| {
+        [
+            Fault::ServerCrashes(host).during(from, back),
+            Fault::WatcherDies(host, StateFile::Kept).during(from, back),
+            Fault::ServerLacksJetStream(host).during(back, to),
+        ]
+    })
+}

@@ -1,0 +1,45 @@
+//! How many outages had which result.
+
+use std::fmt;
+
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) outages: u64,
+    pub(super) with_a_page: u64,
+    pub(super) with_a_lost_page: u64,
+    pub(super) with_an_endless_page: u64,
+    /// The outages after which the webhook kept a page whose key only a lost state file had.
+    pub(super) with_an_orphan: u64,
+    pub(super) with_a_surplus_page: u64,
+    /// The outages in which an earlier end arrived after the fault had begun, so that the page was opened again.
+    pub(super) with_a_crossed_end: u64,
+    /// The outages for which a forwarder that started has paged when they were over.
+    pub(super) with_a_stale_page: u64,
+    /// The outages in which PagerDuty has answered 429.
+    pub(super) over_the_rate_limit: u64,
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            outages,
+            with_a_page,
+            with_a_lost_page,
+            with_an_endless_page,
+            with_an_orphan,
+            with_a_surplus_page,
+            with_a_crossed_end,
+            with_a_stale_page,
+            over_the_rate_limit,
+        } = self;
+        let share = 100.0 * *with_a_surplus_page as f64 / (*outages).max(1) as f64;
+        write!(
+            f,
+            "{outages} outages, {with_a_page} paged. Promise 1 broken: {with_a_lost_page}. Promise 2 broken: \
+             {with_an_endless_page}. Left open at the webhook by a lost host: {with_an_orphan}. With a surplus page: \
+             {with_a_surplus_page} ({share:.1} %). Closed by an end that was on its way: {with_a_crossed_end}. \
+             Paged by a starting forwarder when it was over: {with_a_stale_page}. Over PagerDuty's rate limit: \
+             {over_the_rate_limit}."
+        )
+    }
+}

@@ -1,0 +1,90 @@
+//! The exceptions that `docs/forwarding.md` lists. Each must still break its promise, or the manual is out of date.
+
+use super::cases::cut_off;
+use super::complications::return_without_jetstream;
+use super::counts::Counts;
+use super::faults::{Fault, StateFile, TimedFault};
+use super::site::{Setup, Site};
+
+#[track_caller]
+fn breaks(mut site: Site, faults: impl IntoIterator<Item = TimedFault>, broken: &str) {
+    let report = site.outage(&Vec::from_iter(faults), &mut Counts::default()).unwrap_err();
+    assert!(report.lines().next().unwrap().contains(broken), "{report}");
+}
+
+/// The watchers have restarted too, and know only the leaf's group. They see that one, so they are not blind.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn servers_that_return_without_jetstream_lose_their_page_if_a_leaf_cluster_answers() {
+    let site = Site::new(Setup { leaves: 1, ..Setup::new(1, 3, 15) });
+    breaks(site, return_without_jetstream(3, 0, 110_000), "promise 1: no page about");
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_page_stays_open_if_all_hosts_lose_its_key_with_their_state_files() {
+    let deaths = [(2, 600, 12_300), (0, 11_200, 28_900), (1, 12_200, 43_700)];
+    let faults = deaths.map(|(host, from, to)| Fault::HostDies(host, StateFile::Lost).during(from, to));
+    breaks(Site::new(Setup::new(7095, 3, 10)), faults, "promise 2: still open: metawatch.");
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_follower_that_hides_its_write_error_has_no_page_until_a_leader_misses_it() {
+    let faults = [
+        // These make s3 the leader.
+        Fault::ServerFreezes(1).during(700, 37_800),
+        Fault::HostFreezes(0).during(17_100, 44_800),
+        Fault::HostDies(1, StateFile::Lost).during(58_800, 67_400),
+        // The Raft node of s1 stops without a word, and the leader is gone before it has noticed.
+        Fault::DiskBreaks(0).during(91_500, 128_800),
+        Fault::DiskBreaks(2).during(95_900, 99_000),
+        Fault::ServerCrashes(1).during(97_000, 118_200),
+    ];
+    breaks(Site::new(Setup::new(7362, 3, 10)), faults, r#"promise 1: no page about Server("s1") is open"#);
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_leader_that_is_cut_off_and_then_crashes_counts_for_a_crash_loop() {
+    let (mut site, mut counts) = (Site::new(Setup::new(1, 3, 14)), Counts::default());
+    let leader = |site: &Site| site.servers.system.leader().unwrap();
+    site.outage(&[Fault::ServerCrashes(leader(&site)).during(0, 15_000)], &mut counts).unwrap();
+    let unseen = Fault::ServerCrashes(leader(&site)).during(25_000, 39_000);
+    site.outage(&Vec::from_iter(cut_off(leader(&site), 0, 40_000).chain([unseen])), &mut counts).unwrap();
+    let third = Fault::ServerCrashes(leader(&site)).during(0, 15_000);
+    breaks(site, [third], "are in a crash loop");
+}
+
+/// s2 answers again and still has its alert, while s1 is silent and has none. A heartbeat only counts them.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn the_alert_of_a_server_that_is_back_can_pass_for_that_of_a_silent_one() {
+    let faults = [
+        Fault::HostDies(0, StateFile::Lost).during(1_700, 30_000),
+        Fault::WatcherDies(2, StateFile::Lost).during(12_900, 29_200),
+        Fault::CutFromReceivers(0).during(28_000, 52_400),
+        Fault::ServerFreezes(1).during(69_400, 109_200),
+        Fault::ServerFreezes(2).during(86_700, 115_300),
+        Fault::HostDies(0, StateFile::Kept).during(87_800, 125_000),
+    ];
+    let site = Site::new(Setup::new(4637, 3, 14));
+    breaks(
+        site,
+        cut_off(0, 28_000, 52_400).chain(faults),
+        r#"promise 1: no page about Server("s1") is open"#,
+    );
+}
+
+/// The hosts that knew of the page lose their state. The third knows an earlier end of its incident, which closes the
+/// page at PagerDuty. At an Alertmanager, that end has another label `flaps`.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn only_an_alertmanager_keeps_a_page_whose_count_of_flaps_is_lost() {
+    let report = super::play(super::plain_story(2805), &mut Counts::default()).unwrap_err();
+    let broken = report.lines().next().unwrap();
+    assert!(
+        broken.contains("promise 2") && broken.contains("flaps") && !broken.contains("PagerDuty"),
+        "{report}"
+    );
+}

@@ -1,0 +1,30 @@
+//! Leaf clusters, each with its own domain and meta group. They are well, or do not answer at all.
+
+use crate::simulation::model::{Group, server};
+
+/// A server of a leaf cluster, with its replies. They never change.
+pub(super) struct LeafServer {
+    pub(super) leaf: usize,
+    pub(super) name: String,
+    pub(super) jsz: String,
+    pub(super) statsz: String,
+}
+
+/// Returns the three servers of the leaf cluster with this number.
+pub(super) fn cluster(leaf: usize, minor: u32) -> Vec<LeafServer> {
+    let (domain, mut group) = (format!("leaf{leaf}"), Group::default());
+    for number in 1..=3 {
+        let mut server = server(&format!("{domain}-{number}"), &domain, &domain, minor);
+        server.tells.extend(["streams", "consumers"].map(|field| (field.to_owned(), 0.into())));
+        group.members.insert(server.name.clone());
+        group.servers.push(server);
+    }
+    group.leader = group.members.first().cloned();
+    let servers = group.servers.iter().map(|server| LeafServer {
+        leaf,
+        name: server.name.clone(),
+        jsz: group.jsz(server).unwrap(),
+        statsz: group.statsz(server, 0, false).unwrap(),
+    });
+    servers.collect()
+}
