@@ -29,6 +29,9 @@ pub const AHEAD: Duration = Duration::from_secs(300);
 pub const ENDS_TOLD: Duration = Duration::from_secs(60);
 /// When an end is first repeated. An Alertmanager ignores one that lies ahead of its own clock.
 const END_AGAIN: Duration = Duration::from_secs(1);
+/// How far an end is dated back until an answer has shown the Alertmanager's clock, in nanoseconds. If that clock is
+/// behind ours, it would take the end for an alert that still fires, and page.
+const UNKNOWN_SKEW_NS: i64 = 10_000_000_000;
 /// The largest number of alerts in one post.
 const POST_MAX: usize = 64;
 
@@ -133,9 +136,11 @@ impl PostedStates {
         let skew_ns = self.skew_ns.unwrap_or(0);
         let shifted = |by_ns: i64| Stamp::at_wall(now.wall_ns().saturating_add(by_ns), now);
         let (earlier, later) = (shifted(skew_ns.min(0)), shifted(skew_ns.max(0)));
+        let is_first = self.skew_ns.is_none() && self.taken.is_empty();
+        let past = if is_first { shifted(-UNKNOWN_SKEW_NS) } else { earlier };
         let alert = |alert: &&'_ AlertmanagerAlert| {
             let end = match alert.ended {
-                Some(ended) if now.has_reached(ended) => min_by_key(ended, earlier, |at| at.wall_ns()),
+                Some(ended) if now.has_reached(ended) => min_by_key(ended, past, |at| at.wall_ns()),
                 Some(_) | None => later.plus(AHEAD),
             };
             // An Alertmanager refuses an alert that starts after its end, which can happen if clocks differ.

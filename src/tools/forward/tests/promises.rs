@@ -161,7 +161,8 @@ fn a_forwarder_without_state_ends_the_pages_of_its_predecessor() {
     stage.beat("ok", &[], &[]);
     let ends = ["a", "quorum.sys.default", "quiet.sys"].map(|key| (format!("metawatch.{key}"), false));
     assert_eq!(stage.pagerduty_posts(), ends);
-    assert!(stage.alerts().contains(&(102, "META_001/critical".to_owned(), wall(102))));
+    // The Alertmanager's clock is not known yet, and may be behind.
+    assert!(stage.alerts().contains(&(102, "META_001/critical".to_owned(), wall(92))));
 }
 
 #[test]
