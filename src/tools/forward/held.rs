@@ -104,6 +104,12 @@ impl Forward {
     fn release(&mut self, incident: &str, now: Stamp) -> Vec<Line> {
         let mut notices = self.held.remove(incident).map(|held| held.notices).unwrap_or_default();
         let Some((last, before)) = notices.pop() else { return Vec::new() };
+        // The page may be open from before our start, and a watcher with an outdated state file may use the id of an
+        // earlier end again. A beginning that is already over is not recorded, so `accepted` cannot notice that.
+        let may_be_used = now.since(self.started) <= 2 * LATE_WAIT
+            && notices.iter().any(|(held, _)| held.has_gap && !held.is_belated && held.writer != last.writer);
+        let needs_own_key = may_be_used && last.state == State::Resolved && !last.has_own_key;
+        let last = if needs_own_key { last.revised(now) } else { last };
         self.defer_end_after(notices, last, before, now)
     }
 
