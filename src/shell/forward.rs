@@ -98,11 +98,7 @@ pub(crate) async fn run(
     tokio::pin!(shutdown);
     let (options, receivers) = (&config.options, receivers(config, env)?);
     let clock = Clock::new();
-    let usual = || {
-        saver::inherit(&names(&receivers), |names| {
-            StateLocation::usual_of_forward(env, connection, &options.prefix, names)
-        })
-    };
+    let usual = || saver::usual_location(env, connection, &options.prefix, &names(&receivers));
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
     let connection = &connection.beside_state(saver.path.as_deref());
     let status = StatusLine::of(env);

@@ -109,7 +109,7 @@ async fn the_real_alertmanager_takes_events_with_odd_times_names_and_lengths() {
 }
 
 #[tokio::test]
-async fn the_queue_in_the_default_file_survives_adding_and_removing_receivers() {
+async fn the_queue_in_the_default_file_survives_a_change_of_the_receivers_and_the_servers() {
     let cluster = alone(Layout::cluster(1)).await;
     let folder = tempfile::tempdir().unwrap();
     let home = [("XDG_STATE_HOME", folder.path().to_str().unwrap())];
@@ -125,6 +125,7 @@ async fn the_queue_in_the_default_file_survives_adding_and_removing_receivers() 
     forwarder.stop().await;
     let mock = Mock::default();
     mock.listen_on(&address).await;
-    let _forwarder = Forwarder::start_in(&cluster, &["--webhook", &old], &home);
+    let servers = format!("{},{}", cluster.urls(), cluster.urls().replace("127.0.0.1", "localhost"));
+    let _forwarder = Forwarder::start_in(&cluster, &["--webhook", &old, "--server", &servers], &home);
     assert_eq!(mock.sent(1).await[0].1, event(1, "firing"));
 }

@@ -53,6 +53,9 @@ fn inventory_options(text: &str) -> Result<InventoryOptions, String> {
 /// Watches until SIGINT or SIGTERM.
 pub(super) fn run(RunArgs { flags, watcher }: &RunArgs, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let (config, options) = run_options(flags, invocation)?;
+    if let Some(system) = &options.system {
+        options.state.inherit(&config, &options.settings.prefix, system.as_str());
+    }
     block_on(async {
         let run = RunConfig {
             options,

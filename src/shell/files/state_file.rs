@@ -5,6 +5,8 @@
 //! crash, sees the old or the new content and never a part of it. A foreign or damaged file is set aside,
 //! never overwritten. **Invariant:** disk problems neither delay nor stop a running watcher.
 
+mod inherit;
+
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -50,15 +52,12 @@ impl StateLocation {
     /// otherwise in `$XDG_STATE_HOME` or `~/.local/state`. Its name depends on the servers and the prefix, so
     /// that the state of one system is never taken for that of another.
     pub fn usual(env: &Env, config: &ConnectConfig, prefix: &str) -> Self {
-        let parts = [prefix, &config.name, config.context.as_deref().unwrap_or_default()];
-        Self::among_ours::<ReplicatedState>(env, config, &parts, "state")
+        Self::among_ours::<ReplicatedState>(env, config, prefix, &[], "state")
     }
 
     /// The same for `forward`. The file name also depends on the names of the receivers.
     pub fn usual_of_forward(env: &Env, config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> Self {
-        let parts =
-            [&[prefix, &config.name, config.context.as_deref().unwrap_or_default()], receivers].concat();
-        Self::among_ours::<SavedForward>(env, config, &parts, "forward")
+        Self::among_ours::<SavedForward>(env, config, prefix, receivers, "forward")
     }
 
     /// Returns the location that the user chose: a file, or `none`.
@@ -66,7 +65,13 @@ impl StateLocation {
         if path.as_os_str() == "none" { Self::Nowhere } else { Self::In(path.to_owned()) }
     }
 
-    fn among_ours<T: Persistent>(env: &Env, config: &ConnectConfig, parts: &[&str], ending: &str) -> Self {
+    fn among_ours<T: Persistent>(
+        env: &Env,
+        config: &ConnectConfig,
+        prefix: &str,
+        receivers: &[&str],
+        ending: &str,
+    ) -> Self {
         let given = env.variable("STATE_DIRECTORY").and_then(|list| list.split(':').next());
         let own = || {
             let named = env.variable("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
@@ -78,14 +83,24 @@ impl StateLocation {
             tracing::warn!(hint, "no folder for a state file, because HOME is not set: {}", T::WITHOUT);
             return Self::Nowhere;
         };
-        let mut hash = Sha256::new();
-        for part in config.servers.iter().map(|address| address.as_url_str()).chain(parts.iter().copied()) {
-            hash.update(part);
-            hash.update([0]);
-        }
-        let which: String = base62(&hash.finalize()).take(8).map(char::from).collect();
+        let which = file_stem(&urls(config), config, prefix, receivers);
         Self::IfPossible(folder.join(format!("{which}.{ending}")))
     }
+}
+
+fn urls(config: &ConnectConfig) -> Vec<String> {
+    config.servers.iter().map(|address| address.as_url_str().to_owned()).collect()
+}
+
+/// Returns the name of the default file that a process would have with these servers.
+fn file_stem(servers: &[String], config: &ConnectConfig, prefix: &str, receivers: &[&str]) -> String {
+    let parts = [prefix, &config.name, config.context.as_deref().unwrap_or_default()];
+    let mut hash = Sha256::new();
+    for part in servers.iter().map(String::as_str).chain(parts).chain(receivers.iter().copied()) {
+        hash.update(part);
+        hash.update([0]);
+    }
+    base62(&hash.finalize()).take(8).map(char::from).collect()
 }
 
 /// The content of a state file.

@@ -1,6 +1,5 @@
 //! Saves what `forward` continues with after a restart.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use crate::base::stamp::Stamp;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::files::state_file::{StateFile, StateLocation, StateWriter};
+use crate::shell::nats::config::{ConnectConfig, Env};
 use crate::tools::forward::{Forward, ReceiverKind, SavedForward};
 
 /// The shortest pause between two saves. The first change is saved at once.
@@ -113,31 +113,17 @@ impl Saver {
     }
 }
 
-/// Returns the default location for these receivers, which `usual` derives from their names. If there is no
-/// file yet, that of a stopped forwarder of the same system that shares a receiver is moved there.
-pub(super) fn inherit(
+/// Returns the default location. If there is no file yet, that of this forwarder's last configuration is moved there.
+pub(super) fn usual_location(
+    env: &Env,
+    connection: &ConnectConfig,
+    prefix: &str,
     receivers: &[(ReceiverKind, String)],
-    usual: impl Fn(&[&str]) -> StateLocation,
 ) -> StateLocation {
     let names: Vec<&str> = receivers.iter().map(|(_, name)| name.as_str()).collect();
     let alertmanagers = receivers.iter().take_while(|(kind, _)| *kind == ReceiverKind::Alertmanager).count();
-    let location = usual(&names);
-    let StateLocation::IfPossible(own) = &location else { return location };
-    let folder = own.parent().filter(|_| !own.exists()).and_then(|folder| fs::read_dir(folder).ok());
-    let mut others: Vec<_> = folder.into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    others.retain(|other| other.extension() == own.extension());
-    others.sort_by_cached_key(|other| other.metadata().and_then(|found| found.modified()).ok());
-    for other in others.into_iter().rev() {
-        let opened = StateFile::open::<SavedForward>(&StateLocation::In(other.clone()));
-        let Ok(Some((_lock, Some(saved)))) = opened else { continue };
-        let lists = saved.possible_receivers(&names[..alertmanagers]);
-        let is_its = |list: &&Vec<&str>| usual(list) == StateLocation::IfPossible(other.clone());
-        let Some(before) = lists.iter().find(is_its) else { continue };
-        if before.iter().any(|name| names.contains(name)) && fs::rename(&other, own).is_ok() {
-            break;
-        }
-        let hint = "run forward with those receivers to deliver what waits in it, or remove it";
-        tracing::warn!(hint, "the state file {} of {} is not used", other.display(), before.join(", "));
-    }
+    let location = StateLocation::usual_of_forward(env, connection, prefix, &names);
+    // The shipped units give the watcher and the forwarder the same variables.
+    location.inherit_of_forward(connection, prefix, env.variable("METAWATCH_SYSTEM"), &names, alertmanagers);
     location
 }

@@ -73,6 +73,12 @@ struct SavedAlertmanagerAlert {
 }
 
 impl SavedForward {
+    /// Whether it has had heartbeats of this system; `None` if it has had none of any.
+    pub(crate) fn has_heard(&self, system: &str) -> Option<bool> {
+        let heard = self.expected.iter().map(|(id, _)| id).chain(self.quiet.iter().map(|(id, _)| id));
+        heard.flatten().map(|id| id == system).max()
+    }
+
     /// Returns the lists of receivers that may have saved this. A file that lists only its webhooks may have
     /// had any run of these Alertmanagers before them.
     pub(crate) fn possible_receivers<'a>(&'a self, alertmanagers: &[&'a str]) -> Vec<Vec<&'a str>> {

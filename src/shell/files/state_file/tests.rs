@@ -188,3 +188,64 @@ fn what_another_command_keeps_is_neither_read_nor_set_aside() {
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }
 }
+
+fn with_servers(servers: &str) -> ConnectConfig {
+    let flags =
+        crate::shell::nats::config::ConnectFlags { server: Some(servers.into()), ..Default::default() };
+    ConnectConfig::resolve(&flags, &Env::new([("HOME", "/h")])).unwrap()
+}
+
+fn path_of(location: &StateLocation) -> &Path {
+    let StateLocation::IfPossible(path) = location else { panic!("{location:?}") };
+    path
+}
+
+/// Leaves the files of a process that has run with the servers `a,b`.
+fn leave(location: &StateLocation, state: &impl Persistent) {
+    let servers = serde_json::json!({"given": urls(&with_servers("a,b")), "advertised": []});
+    fs::write(path_of(location), encode(state).unwrap()).unwrap();
+    fs::write(companion_of(path_of(location), "servers"), servers.to_string()).unwrap();
+}
+
+#[test]
+fn only_the_same_watcher_of_the_same_system_inherits_a_file_and_only_an_unused_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let env = Env::new([("STATE_DIRECTORY", folder.path().to_str().unwrap())]);
+    let first = StateLocation::usual(&env, &with_servers("a,b"), "m");
+    leave(&first, &ReplicatedState { system: Some("prod".to_owned()), ..saved_state() });
+    let inherits = |config: ConnectConfig, prefix: &str, system: &str| {
+        let location = StateLocation::usual(&env, &config, prefix);
+        location.inherit(&config, prefix, system);
+        path_of(&location).exists()
+    };
+    assert!(!inherits(with_servers("a"), "m", "test"));
+    assert!(!inherits(with_servers("a"), "other", "prod"));
+    assert!(!inherits(ConnectConfig { name: "second".to_owned(), ..with_servers("a") }, "m", "prod"));
+    let running = open(&first);
+    assert!(!inherits(with_servers("a"), "m", "prod"));
+    drop(running);
+    // None of these connects, as with a mistyped list.
+    assert!(["c", "d", "a,b", "c"].into_iter().all(|servers| inherits(with_servers(servers), "m", "prod")));
+    assert!(!path_of(&first).exists());
+}
+
+#[test]
+fn a_forwarder_knows_its_file_by_the_name_of_the_system_or_else_by_a_server() {
+    let mut saved = serde_json::json!(SavedForward::default());
+    (saved["receivers"], saved["quiet"]) = (serde_json::json!(["hook"]), serde_json::json!([["prod", 1]]));
+    let saved: SavedForward = serde_json::from_value(saved).unwrap();
+    for (servers, system, receiver, inherits) in [
+        ("c", Some("prod"), "hook", true),
+        ("b,c", None, "hook", true),
+        ("b,c", Some("test"), "hook", false),
+        ("c", None, "hook", false),
+        ("c", Some("prod"), "other", false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let env = Env::new([("STATE_DIRECTORY", folder.path().to_str().unwrap())]);
+        leave(&StateLocation::usual_of_forward(&env, &with_servers("a,b"), "m", &["hook"]), &saved);
+        let location = StateLocation::usual_of_forward(&env, &with_servers(servers), "m", &[receiver]);
+        location.inherit_of_forward(&with_servers(servers), "m", system, &[receiver], 0);
+        assert_eq!(path_of(&location).exists(), inherits, "{servers} {system:?} {receiver}");
+    }
+}

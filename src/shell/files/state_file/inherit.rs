@@ -1,0 +1,118 @@
+//! Finds the default state file again after a change of the servers or the receivers, on which its name depends.
+//!
+//! The file is moved while both places are locked, so no two processes ever have the same one.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Persistent, StateLocation, companion_of, file_stem, options, read, try_lock, urls};
+use crate::publish::replicated_state::ReplicatedState;
+use crate::shell::atomic_file::{open_regular, replace};
+use crate::shell::nats::config::{ConnectConfig, reason};
+use crate::tools::forward::SavedForward;
+use crate::watcher::daemon::AuxState;
+
+/// The required fields of the file in which a connection remembers its servers, beside the state file.
+#[derive(Serialize, Deserialize)]
+struct SavedServers {
+    given: Vec<String>,
+    advertised: Vec<String>,
+}
+
+impl StateLocation {
+    /// If the default file does not exist, takes that of a stopped watcher of this system that had other servers.
+    pub(crate) fn inherit(&self, config: &ConnectConfig, prefix: &str, system: &str) {
+        self.take_newest(config, |path, servers, saved: &ReplicatedState| {
+            saved.system.as_deref() == Some(system)
+                && has_stem(path, &file_stem(servers, config, prefix, &[]))
+        });
+    }
+
+    /// The same for `forward`, which must also share a receiver. The first of the `receivers` are `alertmanagers`.
+    /// Without the name of the `system`, a shared server shows that it is the same one.
+    pub(crate) fn inherit_of_forward(
+        &self,
+        config: &ConnectConfig,
+        prefix: &str,
+        system: Option<&str>,
+        receivers: &[&str],
+        alertmanagers: usize,
+    ) {
+        let own = urls(config);
+        self.take_newest(config, |path, servers, saved: &SavedForward| {
+            let by_name = system.and_then(|system| saved.has_heard(system));
+            let is_same_system =
+                own == servers || by_name.unwrap_or_else(|| servers.iter().any(|it| own.contains(it)));
+            let lists = saved.possible_receivers(&receivers[..alertmanagers]);
+            let before = lists.iter().find(|list| has_stem(path, &file_stem(servers, config, prefix, list)));
+            let Some(before) = before.filter(|_| is_same_system) else { return false };
+            let shares_a_receiver = before.iter().any(|name| receivers.contains(name));
+            if !shares_a_receiver {
+                let hint = "run forward with those receivers to deliver what waits in it, or remove it";
+                tracing::warn!(
+                    hint,
+                    "the state file {} of {} is not used",
+                    path.display(),
+                    before.join(", ")
+                );
+            }
+            shares_a_receiver
+        });
+    }
+
+    /// `is_ours` gets each unused file, the newest first, with the servers for which it was written.
+    fn take_newest<T: Persistent>(
+        &self,
+        config: &ConnectConfig,
+        is_ours: impl Fn(&Path, &[String], &T) -> bool,
+    ) {
+        let Self::IfPossible(own) = self else { return };
+        let Some(_own_lock) = lock(own).filter(|_| own.symlink_metadata().is_err()) else { return };
+        let folder = own.parent().and_then(|folder| fs::read_dir(folder).ok());
+        let mut others: Vec<_> = folder.into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+        others.retain(|other| other.extension() == own.extension());
+        others.sort_by_cached_key(|other| other.metadata().and_then(|found| found.modified()).ok());
+        for other in others.iter().rev() {
+            let Some(_lock) = lock(other) else { continue };
+            let Ok(Some(saved)) = read::<T>(other) else { continue };
+            if !is_ours(other, &given_servers(other).unwrap_or_else(|| urls(config)), &saved) {
+                continue;
+            }
+            let (from, to) = (other.display(), own.display());
+            match move_files(other, own, urls(config)) {
+                Ok(()) => tracing::info!("the state file {from} is continued as {to}"),
+                Err(error) => tracing::warn!("cannot move the state file {from} to {to}: {}", reason(&error)),
+            }
+            return;
+        }
+    }
+}
+
+fn has_stem(path: &Path, stem: &str) -> bool {
+    path.file_stem().is_some_and(|found| found == stem)
+}
+
+fn lock(path: &Path) -> Option<File> {
+    open_regular(&companion_of(path, "lock"), &mut options()).ok().filter(|lock| try_lock(lock).is_ok())
+}
+
+fn given_servers(path: &Path) -> Option<Vec<String>> {
+    let file = open_regular(&companion_of(path, "servers"), File::options().read(true)).ok()?;
+    serde_json::from_reader(BufReader::new(file)).ok().map(|saved: SavedServers| saved.given)
+}
+
+/// The state file goes last, so that the next start completes a move that a crash has interrupted.
+fn move_files(from: &Path, to: &Path, given: Vec<String>) -> io::Result<()> {
+    // The new list may have a typing error, so that no connection ever saves it.
+    let servers = serde_json::to_vec(&SavedServers { given, advertised: Vec::new() })?;
+    replace(&companion_of(to, "servers"), &servers, 0o600)?.sync_all()?;
+    for name in AuxState::ALL.map(AuxState::name) {
+        if companion_of(from, name).exists() {
+            fs::rename(companion_of(from, name), companion_of(to, name))?;
+        }
+    }
+    fs::rename(from, to)
+}
