@@ -1,7 +1,7 @@
 //! The impact of crashes and the gate for stops, on clusters with streams.
 
 mod replicas;
-mod writes;
+pub(crate) mod writes;
 
 use std::collections::BTreeSet;
 use std::fs;

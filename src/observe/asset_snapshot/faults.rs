@@ -40,6 +40,16 @@ pub(crate) struct HealthCheck {
     quotes: BTreeMap<AssetKey, Arc<str>>,
     /// Set if the server cannot write its meta log. It then looks at no replica.
     pub(crate) meta_write_error: Option<Arc<str>>,
+    /// The Raft nodes of consumers that no list has named, by their groups; `None` if `RAFTZ` was not asked.
+    pub(super) unlisted_consumers: Option<BTreeMap<Box<str>, ConsumerNode>>,
+}
+
+/// A row of `RAFTZ` about a consumer. It names neither the consumer nor its stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ConsumerNode {
+    /// Whether it has a leader and no write error.
+    pub(super) is_well: bool,
+    pub(super) peers: Vec<PeerId>,
 }
 
 /// Why a replica does not work, although its server lists it.
@@ -128,6 +138,17 @@ impl HealthCheck {
             }
         }
         Ok(check)
+    }
+
+    /// Whether these checks of one meta group must be repeated with a list of the consumers: a consumer's Raft node is
+    /// not well, or one of its peers runs none. The checks forget those nodes, of which there can be very many.
+    pub(crate) fn need_consumers<'a>(checks: impl Iterator<Item = (PeerId, &'a mut Self)>) -> bool {
+        let servers: BTreeMap<_, _> =
+            checks.filter_map(|(server, check)| Some((server, check.unlisted_consumers.take()?))).collect();
+        servers.values().flatten().any(|(group, node)| {
+            let mut of_peers = node.peers.iter().filter_map(|peer| servers.get(peer));
+            !node.is_well || of_peers.any(|nodes| !nodes.contains_key(group))
+        })
     }
 
     /// Adds the same server's reply about other replicas.

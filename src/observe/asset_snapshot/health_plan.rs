@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::faults::{HealthCheck, ReplicaHealthError, wal_error_in_words};
+use super::faults::{ConsumerNode, HealthCheck, ReplicaHealthError, wal_error_in_words};
 use super::reply::RaftReply;
 use super::{AssetKey, AssetSnapshot, TargetServer};
+use crate::base::name::PeerId;
 use crate::observe::wire::healthz_can_deadlock;
 
 /// About how many streams a server is asked in one check.
@@ -88,9 +89,9 @@ impl HealthPlan {
     ) -> Result<Vec<String>, String> {
         let mut streams = BTreeSet::new();
         for (account, reply) in self.raftz_accounts().into_iter().zip(replies) {
-            let nodes: BTreeMap<_, _> = reply.into_data()?.into_values().flatten().collect();
+            let mut nodes: BTreeMap<_, _> = reply.into_data()?.into_values().flatten().collect();
             for (key, name) in &self.raft_groups[account] {
-                let Some(node) = nodes.get(name) else {
+                let Some(node) = nodes.remove(name) else {
                     streams.insert(key.stream());
                     continue;
                 };
@@ -99,6 +100,12 @@ impl HealthPlan {
                 let complaint = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
                 check.complaints.extend(complaint.map(|complaint| (key.clone(), complaint)));
             }
+            let consumers =
+                nodes.into_iter().filter(|(name, _)| name.starts_with("C-")).map(|(name, node)| {
+                    let peers = node.peers.iter().flatten().filter_map(|(id, _)| PeerId::parse(id)).collect();
+                    (name, ConsumerNode { is_well: node.leader.is_some() && node.wal_error.is_none(), peers })
+                });
+            check.unlisted_consumers.get_or_insert_default().extend(consumers);
         }
         let request = |key: AssetKey| json!({"account": key.account, "stream": key.stream, "details": true});
         Ok(streams.into_iter().take(STREAMS_MAX).map(|key| request(key).to_string()).collect())
@@ -141,6 +148,32 @@ mod tests {
             );
         }
         assert!(["2.10.29", "2.11.4", "unknown"].into_iter().all(|version| plan(version).is_err()));
+    }
+
+    #[test]
+    fn consumers_are_listed_only_if_a_raft_node_of_one_has_failed_or_is_missing() {
+        let [s1, s2, unasked] = ["s1", "s2", "s3"].map(PeerId::of_server);
+        let well =
+            json!({"C-R3F-a": {"size": 3, "leader": "x", "peers": {s2.as_str(): {}, unasked.as_str(): {}}}});
+        for (of_s2, is_needed) in [
+            (well.clone(), false),
+            (json!({}), true),
+            (json!({"C-R3F-a": {"size": 3}}), true),
+            (json!({"C-R3F-a": {"size": 3, "leader": "x", "wal_error": {}}}), true),
+        ] {
+            let mut checks = [&well, &of_s2].map(|nodes| {
+                let reply = json!({"server": {"id": "N1"}, "data": {"AKEY": nodes}}).to_string();
+                let (replies, mut check) =
+                    (vec![RaftReply::read(reply.as_bytes()).unwrap()], HealthCheck::default());
+                plan("2.12.8").unwrap().read_raftz(replies, &mut check).unwrap();
+                check
+            });
+            assert_eq!(
+                HealthCheck::need_consumers([s1, s2].into_iter().zip(&mut checks)),
+                is_needed,
+                "{of_s2}"
+            );
+        }
     }
 
     #[test]

@@ -188,6 +188,7 @@ pub(crate) struct RaftGroup {
     size: usize,
     pub(super) leader: Option<IgnoredAny>,
     pub(super) wal_error: Option<serde_json::Value>,
+    pub(super) peers: Option<BTreeMap<Box<str>, IgnoredAny>>,
 }
 
 #[derive(Deserialize)]

@@ -66,8 +66,8 @@ pub(super) async fn round(
     Ok(round.targets.iter().map(|target| target.run.clone()).zip(answers).collect())
 }
 
-/// Lists the streams of these servers, without consumers or configurations, and asks about their health. Returns the
-/// answers in the same order.
+/// Lists the streams of these servers and asks about their health. The dearer list of consumers is taken only with a
+/// reason. Returns the answers in the same order.
 pub(crate) async fn list_and_check(
     link: &FailoverHandle,
     targets: &[TargetServer],
@@ -76,29 +76,55 @@ pub(crate) async fn list_and_check(
 ) -> Vec<HealthAnswer> {
     let mut answers = Vec::new();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
-        let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
-        for (target, list) in group.iter().zip(of_each(group, |target| list(link, target, limit)).await) {
-            failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
-            let (Some(list), target) = (list, target.clone()) else { continue };
-            snapshot = run_blocking(move || {
-                snapshot.add(&target, list);
-                snapshot
-            })
-            .await;
+        let mut first = check_group(link, group, ListDetail::Streams, clock, limit).await;
+        if need_consumers(group, &mut first) {
+            let second = check_group(link, group, ListDetail::Consumers, clock, limit).await;
+            for (first, second) in first.iter_mut().zip(second) {
+                // The larger list may fail, which must not hide a complaint about a stream.
+                if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.complaints.is_empty()) {
+                    *first = second;
+                }
+            }
         }
-        let snapshot = &snapshot;
-        let checks = of_each(group, |target| async move {
-            let began = clock.now();
-            (check(link, target, snapshot, Complaints::Lasting, limit).await, clock.now().since(began))
-        });
-        // Without its list, some of a server's accounts may not have been asked about.
-        let answer = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthAnswer {
-            check: check.and_then(|check| failure.map_or(Ok(check), Err)),
-            took,
-        };
-        answers.extend(checks.await.into_iter().zip(failures).map(answer));
+        answers.extend(first);
     }
     answers
+}
+
+fn need_consumers(group: &[TargetServer], answers: &mut [HealthAnswer]) -> bool {
+    let checks =
+        group.iter().zip(answers).filter_map(|(target, it)| Some((target.peer, it.check.as_mut().ok()?)));
+    HealthCheck::need_consumers(checks)
+}
+
+async fn check_group(
+    link: &FailoverHandle,
+    group: &[TargetServer],
+    detail: ListDetail,
+    clock: Clock,
+    limit: Duration,
+) -> Vec<HealthAnswer> {
+    let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
+    for (target, list) in group.iter().zip(of_each(group, |target| list(link, target, detail, limit)).await) {
+        failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
+        let (Some(list), target) = (list, target.clone()) else { continue };
+        snapshot = run_blocking(move || {
+            snapshot.add(&target, list);
+            snapshot
+        })
+        .await;
+    }
+    let snapshot = &snapshot;
+    let checks = of_each(group, |target| async move {
+        let began = clock.now();
+        (check(link, target, snapshot, Complaints::Lasting, limit).await, clock.now().since(began))
+    });
+    // Without its list, some of a server's accounts may not have been asked about.
+    let answer = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthAnswer {
+        check: check.and_then(|check| failure.map_or(Ok(check), Err)),
+        took,
+    };
+    checks.await.into_iter().zip(failures).map(answer).collect()
 }
 
 /// Asks all these servers, and returns the results in the same order.
@@ -119,12 +145,13 @@ async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T, Strin
 async fn list<D: DeserializeOwned + Send + 'static>(
     link: &FailoverHandle,
     target: &TargetServer,
+    detail: ListDetail,
     limit: Duration,
 ) -> Option<Result<ApiReply<D>, String>> {
     target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
     let asking = async {
         fits_the_way(link, target).await?;
-        ask_api(link, PING_JSZ, target.list_request(ListDetail::Streams), &target.run).await
+        ask_api(link, PING_JSZ, target.list_request(detail), &target.run).await
     };
     Some(within(limit, asking).await)
 }

@@ -40,7 +40,7 @@ async fn watch(cluster: &Cluster, server: &str) -> (Sidecar, async_nats::Subscri
 
 /// Publishes while these servers can write no file above 500 kB, until the stream takes no more, and lifts the
 /// limit. Returns the last sequence that was acknowledged; `None` without `prlimit`.
-async fn fail_writes(cluster: &mut Cluster, app: &Application, servers: &[String]) -> Option<u64> {
+pub(crate) async fn fail_writes(cluster: &mut Cluster, app: &Application, servers: &[String]) -> Option<u64> {
     let pids: Vec<u32> = servers.iter().map(|name| cluster.pid(name).unwrap()).collect();
     let limit = async |bytes: &str| {
         for pid in &pids {
@@ -132,6 +132,38 @@ async fn a_server_whose_health_check_can_deadlock_is_asked_only_with_a_reason() 
         return skipped("failed writes, because there is no prlimit");
     }
     expect_check(&urls, ADMIN, 2).await;
+}
+
+#[tokio::test]
+async fn a_consumer_whose_followers_cannot_write_is_a_warning_without_a_list_of_consumers() {
+    let mut cluster = Cluster::start(Layout::cluster(3).version(Some("2.12.8"))).await.unwrap();
+    let app = Application(cluster.client("app").await.unwrap());
+    let assets = [("TRACKS".to_owned(), 3), ("TRACKS/worker".to_owned(), 3)];
+    app.create(&assets, "file").await.unwrap();
+    app.fill(&assets, 1_000).await.unwrap();
+    let info = app.insist("$JS.API.CONSUMER.INFO.TRACKS.worker", &json!({})).await.unwrap();
+    allowed(&cluster.urls(), ADMIN, "s1").await;
+    for follower in cluster.names().iter().filter(|name| info["cluster"]["leader"] != **name) {
+        // Only the consumer's log grows from now on, and the meta log is smaller than this.
+        let words = [format!("--pid={}", cluster.pid(follower).unwrap()), "--fsize=10000:".to_owned()];
+        if Command::new("prlimit").args(words).status().await.is_err() {
+            return skipped("failed writes, because there is no prlimit");
+        }
+        for _ in 0..300 {
+            // A delivered message keeps its own subject, so it needs an inbox of its own.
+            let pull =
+                async_nats::Request::new().inbox(app.0.new_inbox()).timeout(Some(Duration::from_secs(3)));
+            if app.0.send_request("$JS.API.CONSUMER.MSG.NEXT.TRACKS.worker", pull).await.is_err() {
+                break;
+            }
+        }
+        eventually(async || {
+            let (code, report) = ask(&cluster.urls(), ADMIN, "check").await;
+            let summary = report["summary"].to_string();
+            (code == 1 && summary.contains("APP/TRACKS/worker") && summary.contains(follower), report)
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
