@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::cluster::LONG;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
+use crate::fixtures::commands::eventually;
 use crate::fixtures::http::ask;
 use crate::fixtures::http::free_address;
 use crate::fixtures::three;
@@ -37,7 +38,7 @@ fn program(name: &str) -> Option<PathBuf> {
 }
 
 /// Returns the status and the body of an answer; status 0 if nothing listens there yet.
-async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String) {
+pub(crate) async fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String) {
     if tokio::net::TcpStream::connect(address).await.is_err() {
         return (0, String::new());
     }
@@ -121,6 +122,20 @@ impl Prometheus {
         drawn
     }
 
+    /// Returns the values of the two panels that are green at 0.
+    async fn dashboard_counts(&self) -> Vec<String> {
+        let board: Value =
+            serde_json::from_slice(&std::fs::read(deployed("grafana-dashboard.json")).unwrap()).unwrap();
+        let mut values = Vec::new();
+        for title in ["Peers offline", "Open incidents"] {
+            let panel = board["panels"].as_array().unwrap().iter().find(|it| it["title"] == title).unwrap();
+            let query = filled(panel["targets"][0]["expr"].as_str().unwrap());
+            let reported = self.api(&format!("/api/v1/query?query={query}")).await;
+            values.extend(reported["data"]["result"][0]["value"][1].as_str().map(str::to_owned));
+        }
+        values
+    }
+
     /// Waits until exactly these alerts fire, each with these words in its summary.
     async fn fires(&self, wanted: &[(&str, &str)]) {
         let began = Instant::now();
@@ -178,6 +193,11 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     })
     .await;
     prometheus.fires(&[]).await;
+    eventually(async || {
+        let drawn = prometheus.dashboard_counts().await;
+        (drawn == ["0", "0"], drawn.into())
+    })
+    .await;
     let follower = cluster.follower("").await.unwrap();
     cluster.kill(&follower).unwrap();
     let offline = format!("{follower} is offline");
@@ -205,6 +225,23 @@ async fn prometheus_pages_for_a_server_that_was_killed_until_it_is_back() {
     watch.stop().await;
     let silent = ("MetawatchSilent", "nobody may be watching");
     prometheus.fires(&[("MetawatchPeerOffline", &offline), silent]).await;
+}
+
+#[tokio::test]
+async fn the_dashboard_shows_no_zero_while_all_servers_are_dead() {
+    let Some(binary) = program("prometheus") else { return };
+    let mut cluster = three().await;
+    let listen = free_address();
+    let mut watch = cluster.watch(Watching { listen: Some(listen), ..Watching::default() }).await.unwrap();
+    let prometheus = Prometheus::start(&binary, &cluster.folder(), listen);
+    watch.expect_status(Status::Ok).await;
+    for name in cluster.names() {
+        cluster.kill(&name).unwrap();
+    }
+    let blind = format!("/api/v1/query?query={}", filled("metawatch_servers_heard == 0"));
+    until(prometheus.address, &blind, "no server", |_, body| body.contains("metawatch_servers_heard")).await;
+    let drawn = prometheus.dashboard_counts().await;
+    assert!(drawn.iter().all(|count| count != "0"), "{drawn:?}");
 }
 
 #[tokio::test]
