@@ -34,7 +34,8 @@ pub(crate) fn recent(inventory: &Inventory, now_ns: i64) -> impl Iterator<Item =
 pub(crate) fn stream_in_words(stream: &LostStream) -> String {
     match stream.sequences {
         Some((before, after)) => {
-            format!("its last sequence fell from {} to {}", thousands(before), thousands(after))
+            // The stream may have taken more messages after the last inventory.
+            format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
         }
         None if stream.in_full_restart => {
             "it was gone after all servers had restarted, and none was seen to delete it".to_owned()

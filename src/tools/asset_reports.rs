@@ -112,7 +112,9 @@ impl ImpactList {
         }
         lines.extend(self.sums.voters_unchecked.then(|| VOTERS_UNCHECKED.to_owned()));
         lines.extend(self.unchecked.iter().cloned());
-        lines.extend(self.catch_up.iter().map(CatchUp::words));
+        // Each peer of a stream has its loss, which the list at the end names once.
+        let behind = self.catch_up.iter().filter(|it| !it.is_only_a_loss());
+        lines.extend(behind.map(|it| CatchUp { lost_messages: false, ..it.clone() }.words()));
         for (title, assets) in [("Unavailable", &self.unavailable), ("Degraded", &self.no_margin)] {
             lines.extend((!assets.is_empty()).then(|| format!("\n{title}:")));
             lines.extend(assets.iter().map(|ImpactRow { asset, group }| {

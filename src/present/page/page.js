@@ -271,10 +271,11 @@
       el('div', { class: 'axis' }, el('span', {}, date(now() - span)), el('span', {}, 'now')));
   };
   const past = record => {
-    const lasted = record.ended ? `lasted ${ago(end(record) - Date.parse(record.since))}` : 'its end is not known';
+    const verb = record.check === 'META_109' ? 'reported for' : 'lasted';
+    const lasted = record.ended ? `${verb} ${ago(end(record) - Date.parse(record.since))}` : 'its end is not known';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
-      ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
+      ...(record.lost || []), ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
     return el('li', {}, el('time', { class: 'soft small', title: record.since, datetime: record.since }, date(record.since)),
       el('span', {}, pill(gravity(record).toUpperCase(), gravity(record))),
       el('span', { class: 'what', title: record.summary }, record.summary.split('; ')[0], el('div', { class: 'soft small' }, lasted, facts.map(fact => fact && ` · ${fact}`))));

@@ -16,7 +16,7 @@ use crate::decide::alert::{Alert, State};
 use crate::decide::check::{CauseKind, ProbableCause, Severity, by_code};
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::heartbeat::ActiveIncident;
-use crate::publish::event::{Details, LIST_MAX, Outgoing};
+use crate::publish::event::{AlertEvent, Details, LIST_MAX, Outgoing};
 use causes::CauseHistory;
 
 /// An incident. Its times are RFC 3339, UTC.
@@ -126,6 +126,9 @@ pub(crate) struct OutagePeriod {
     /// Its largest impact, without names. Absent in the only period of an incident, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     impact: Option<AssetImpact>,
+    /// For META_109: what was lost, with the sequences. Nothing else knows them once the alert has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost: Vec<String>,
 }
 
 impl OutagePeriod {
@@ -186,6 +189,7 @@ impl IncidentRecord {
                 ended: ended.clone().or_else(|| runs_again.then(|| event.timestamp.clone())),
                 worst: None,
                 impact: None,
+                lost: lost_data(event),
             }],
             since,
             ended,
@@ -223,6 +227,7 @@ impl IncidentRecord {
                 ended: None,
                 worst: None,
                 impact: None,
+                lost: Vec::new(),
             }],
             since,
             ended: None,
@@ -320,6 +325,12 @@ impl IncidentRecord {
     }
 }
 
+fn lost_data(event: &AlertEvent) -> Vec<String> {
+    let cause =
+        event.cause.as_ref().filter(|_| event.check == code::META_109 && event.state == State::Firing);
+    cause.map(|cause| cause.because.clone()).unwrap_or_default()
+}
+
 fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePeriod> {
     let with_impact = |record: &IncidentRecord, period: &OutagePeriod| OutagePeriod {
         impact: record.impact_of(period).cloned(),
@@ -342,6 +353,9 @@ fn joined_periods(one: &IncidentRecord, other: &IncidentRecord) -> Vec<OutagePer
                 if last.returned_seq.is_none() && (last.ended.is_none() || period.returned_seq.is_some()) {
                     (last.ended, last.returned_seq) = (period.ended, period.returned_seq);
                 }
+                period.lost.retain(|loss| !last.lost.contains(loss));
+                last.lost.append(&mut period.lost);
+                last.lost.truncate(LIST_MAX);
                 last.impact = larger(period.impact, last.impact.take());
                 *known = std::cmp::max_by_key(*known, worst, |worst| worst.weight());
             }

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::invocation::Invocation;
 use super::runtime::block_on;
+use crate::base::code;
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::asset_words::counted;
@@ -122,6 +123,9 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
         let is_last = place + 1 == record.periods.len();
         let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
             Some(lasted) if is_last && record.is_open() => format!("{lasted}, its alert is still open"),
+            Some(lasted) if record.check == code::META_109 => {
+                format!("the alert ended after {lasted}, but the loss is not undone")
+            }
             Some(lasted) if is_last && record.ended.is_some() => format!("{lasted}, {}", record.reason),
             Some(lasted) => lasted,
             None if is_last && record.is_open() => "still open".to_owned(),
@@ -136,6 +140,7 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
             format!("    {}", worst.summary),
             format!("    {lasted}{}{}", cause.unwrap_or_default(), impact.unwrap_or_default()),
         ];
+        lines.extend(period.lost.iter().map(|loss| format!("    {loss}")));
         let forgotten = record.outages().saturating_sub(record.periods.len() as u64);
         if place == 0 && forgotten > 0 {
             lines.push(format!("    not kept: at least {} before it", counted(forgotten, "outage")));
@@ -171,6 +176,15 @@ mod tests {
         });
         record.as_object_mut().expect("an object").extend(periods[0].as_object().expect("an object").clone());
         serde_json::from_value(record).expect("a record")
+    }
+
+    #[test]
+    fn a_loss_has_its_sequences_and_never_recovers() {
+        let mut loss = record("_", &[period(0, "warning", None, 0)]);
+        loss.check = code::META_109.to_owned();
+        loss.periods[0].lost = vec!["APP/LOGS: its last sequence fell from at least 468 to 0".to_owned()];
+        let text = outages(&[loss]);
+        assert!(text.contains("at least 468 to 0") && !text.contains("recovered"), "{text}");
     }
 
     #[test]

@@ -109,7 +109,10 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
     let checks: Vec<&Value> = events.iter().map(|event| &event["check"]).collect();
     assert_eq!(checks, ["META_109", "META_107"]);
     let told = json!(events).to_string();
-    assert!(!told.contains("APP") && !told.contains("AKEY") && told.contains("from 1,000 to 0"), "{told}");
+    assert!(
+        !told.contains("APP") && !told.contains("AKEY") && told.contains("from at least 1,000 to 0"),
+        "{told}"
+    );
     assert_eq!(next.run(600).iter().filter(|event| event["state"] == "resolved").count(), 1);
 }
 
