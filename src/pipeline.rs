@@ -23,6 +23,7 @@ use crate::decide::open_alert::OpenAlert;
 use crate::decide::paged::WatcherExplanations;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
+use crate::observe::inventory::Inventories;
 use crate::observe::view::{self, AlertedGroup, ClusterView, History, HistoryTimes, SavedHistory};
 use crate::observe::view::{RemarkKind, RemarkScope, Remarks};
 use crate::observe::wire::has_raftz;
@@ -69,6 +70,8 @@ pub struct Pipeline {
     pub(crate) gates: LastGateReports,
     /// For commands: the alerts of a running watcher, whose causes the next epoch takes over.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
+    /// For `view --watch`, which keeps no inventory: those of its last look.
+    pub(crate) confirmed_inventories: Option<Inventories>,
     impact_updates: PublishedImpacts,
     /// Whether the last answer may change what the next epoch shows.
     learned: bool,
@@ -96,6 +99,8 @@ pub(crate) struct EpochResult {
     pub(crate) paged: WatcherExplanations,
     /// The name that the user gave to the system.
     pub(crate) system_name: Option<String>,
+    /// For how long an announced stop is only a warning.
+    pub(crate) planned_grace: Option<Duration>,
 }
 
 impl EpochResult {
@@ -108,8 +113,14 @@ impl EpochResult {
     /// Takes over the causes that a running watcher has paged.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Step { view, findings, .. } = &mut self.step;
-        self.paged =
-            WatcherExplanations::adopt(alerts, view, rules, findings, Arc::make_mut(&mut self.check_results));
+        self.paged = WatcherExplanations::adopt(
+            alerts,
+            view,
+            rules,
+            self.planned_grace.is_some(),
+            findings,
+            Arc::make_mut(&mut self.check_results),
+        );
     }
 }
 
@@ -161,6 +172,7 @@ impl Pipeline {
             planned_grace: None,
             gates: LastGateReports::default(),
             watcher_alerts: Vec::new(),
+            confirmed_inventories: None,
             impact_updates: PublishedImpacts::default(),
             learned: false,
             standby: false,
@@ -299,6 +311,15 @@ impl Pipeline {
         self.watcher_alerts = alerts;
     }
 
+    /// Names the system and grants planned stops their grace as a running watcher does.
+    #[cfg(feature = "shell")]
+    pub(crate) fn follow_watcher(&mut self, system: Option<&str>, grace: Option<Duration>, now: Stamp) {
+        self.planned_grace = grace;
+        if let Some(id) = system {
+            self.system.learn(id, now).ok();
+        }
+    }
+
     /// Returns what to ask in the next epoch, and which servers to wait for.
     pub fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
         // Only the routes themselves end an alert about one, whichever watcher opened it.
@@ -349,8 +370,14 @@ impl Pipeline {
         let now = gathered.closed;
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         let (mut findings, mut check_results) = self.judge(&view);
-        let paged =
-            WatcherExplanations::adopt(&self.watcher_alerts, &view, rules, &mut findings, &mut check_results);
+        let paged = WatcherExplanations::adopt(
+            &self.watcher_alerts,
+            &view,
+            rules,
+            self.planned_grace.is_some(),
+            &mut findings,
+            &mut check_results,
+        );
         self.check_results = Arc::new(check_results);
         self.keeper.follow(&view, &findings, &self.alert_table);
         let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
@@ -374,6 +401,7 @@ impl Pipeline {
             assets,
             paged,
             system_name: self.system.name().map(str::to_owned),
+            planned_grace: self.planned_grace,
         }
     }
 
@@ -429,6 +457,7 @@ impl Pipeline {
         let mut context = check::Context::new(view, rules, known, &self.history, inventories);
         context.asks_only_leaders = self.asks_only_leaders;
         context.names_assets = self.keeper.options.names;
+        context.confirmed_inventories = self.confirmed_inventories.as_ref();
         context.gates = Some(&self.gates);
         context.own_health = self.keeper.own_health();
         work(&context);

@@ -272,6 +272,8 @@ pub struct Context<'a> {
     history: &'a History,
     /// The streams and consumers of each group.
     inventories: &'a Inventories,
+    /// The inventories of a command, which has looked again at what is broken instead of waiting for it to last.
+    pub(crate) confirmed_inventories: Option<&'a Inventories>,
     /// Whether the followers were not asked, so that their silence is no reason for anything.
     pub(crate) asks_only_leaders: bool,
     /// Whether findings may name accounts, streams and consumers.
@@ -301,6 +303,7 @@ impl<'a> Context<'a> {
             known,
             history,
             inventories,
+            confirmed_inventories: None,
             asks_only_leaders: false,
             names_assets: false,
             gates: None,

@@ -25,6 +25,10 @@ pub(crate) struct OpenAlert {
     pub(crate) state: State,
     pub(crate) severity: Severity,
     pub(crate) since: String,
+    #[serde(default, skip_serializing)]
+    pub(crate) incident: String,
+    #[serde(default, skip_serializing)]
+    pub(crate) seq: u64,
     #[serde(flatten)]
     pub(crate) explanation: AlertExplanation,
 }

@@ -24,11 +24,13 @@ pub(crate) struct WatcherExplanations(BTreeMap<Identity, AlertExplanation>);
 impl WatcherExplanations {
     pub(crate) const NONE: &Self = &Self(BTreeMap::new());
 
-    /// Gives each finding that a firing alert of the watcher is about the cause of that alert.
+    /// Gives each finding that a firing alert of the watcher is about the cause of that alert. A planned stop
+    /// stays a warning only for a command that `gives_grace`.
     pub(crate) fn adopt(
         alerts: &[OpenAlert],
         view: &ClusterView,
         rules: &Rules,
+        gives_grace: bool,
         findings: &mut [Finding],
         check_results: &mut CheckResults,
     ) -> Self {
@@ -39,7 +41,8 @@ impl WatcherExplanations {
                 continue;
             };
             let own = check_results.of(&findings[index]).into_owned();
-            if let Some(adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
+            if let Some(mut adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
+                adopted.finding.severity = if gives_grace { alert.severity } else { Severity::Critical };
                 paged.0.insert(Identity::of(&adopted), alert.explanation.clone());
                 findings[index] = adopted.finding.clone();
                 check_results.insert(adopted);
@@ -104,9 +107,7 @@ fn explained_by(
         own.probable_cause.filter(|_| is_same_kind).unwrap_or(ProbableCause::Plain(cause.kind));
     let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
     own.explain(probable_cause, cause.because);
-    // A command gives no grace.
-    let severity = if alert.is_planned_stop() { Severity::Critical } else { alert.severity };
-    (own.finding.verdict, own.finding.severity, own.occurrence) = (Verdict::Fault, severity, None);
+    (own.finding.verdict, own.occurrence) = (Verdict::Fault, None);
     own.problem.change(|problem| {
         problem.grounds = problem.grounds.or(Some(Grounds::Observed));
         problem.since = since.or(problem.since);

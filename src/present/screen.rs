@@ -17,8 +17,8 @@ use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::status::SystemStatus;
 
+use super::text::line::filled;
 pub use super::text::line::{Line, Span};
-use super::text::line::{filled, whole_parts};
 pub use keys::{Controls, Key, Reaction, Sort};
 
 /// The smallest useful width of a terminal.
@@ -161,7 +161,7 @@ fn title(mut line: Line, summary: &str, size: Size) -> Vec<Line> {
     let mut pieces = filled(&summary, room);
     if pieces.len() > most {
         let rest = pieces.split_off(most - 1).join(" ");
-        pieces.push(whole_parts(&rest, room).to_owned());
+        pieces.push(rest);
     }
     let lines = pieces.iter().map(|piece| {
         let mut line = std::mem::replace(&mut line, Line::plain(&" ".repeat(indent)));

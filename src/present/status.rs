@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod numbers;
 mod recent;
 pub mod vitals;
+mod watcher_alerts;
 
 use std::collections::BTreeMap;
 

@@ -24,6 +24,7 @@ mod image;
 mod listen;
 mod losses;
 mod nsc;
+mod outputs;
 mod own_server;
 mod page;
 mod prometheus;

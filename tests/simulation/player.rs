@@ -9,7 +9,7 @@ use std::time::Duration;
 use metawatch::alert::AlertRules;
 use metawatch::check::{CHECKS, Severity};
 use metawatch::diagnosis::{Question, Replies};
-use metawatch::epoch::{Epoch, EpochInput};
+use metawatch::epoch::{Epoch, EpochData, EpochInput};
 use metawatch::event::{AlertEvent, Outgoing};
 use metawatch::pipeline::{FollowUp, Pipeline, Step};
 use metawatch::rules::{Basis, Rules};
@@ -58,6 +58,17 @@ fn written(file: &Path, outgoing: &Outgoing) -> String {
 
 /// Plays one epoch of a script. Also returns it in the format of a recording.
 pub(crate) fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened: Stamp) -> (Step, String) {
+    let (gathered, recorded) = gather(script, pipeline, number, opened);
+    (pipeline.step(&gathered), recorded)
+}
+
+/// Returns what a pipeline gathers in one epoch of a script, and the same in the format of a recording.
+pub(crate) fn gather(
+    script: &Script,
+    pipeline: &Pipeline,
+    number: u64,
+    opened: Stamp,
+) -> (EpochData, String) {
     let closed = opened.plus(ELAPSED);
     let plan = pipeline.plan(number, opened, Duration::from_secs(5));
     let asked = plan.ask_statsz && script.statsz;
@@ -104,7 +115,7 @@ pub(crate) fn play(script: &Script, pipeline: &mut Pipeline, number: u64, opened
         "connected_to": script.connected_to,
         "elapsed_ms": ELAPSED.as_millis(), "interval_ms": interval, "replies": raw(&jsz),
         "statsz": statsz.as_deref().map(raw), "events": events.iter().map(recorded_event).collect::<Vec<_>>()});
-    (pipeline.step(&epoch.close(closed, ended)), format!("{recorded}\n"))
+    (epoch.close(closed, ended), format!("{recorded}\n"))
 }
 
 fn raw(replies: &[String]) -> Vec<Value> {

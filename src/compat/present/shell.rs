@@ -22,6 +22,7 @@ fn outcome_of(step: &Step) -> EpochResult {
         assets,
         paged: WatcherExplanations::default(),
         system_name: None,
+        planned_grace: None,
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) const CHECK: Check = Check {
 };
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let Some(inventory) = context.inventories.get(&group.key) else {
+    let Some(inventory) = context.confirmed_inventories.unwrap_or(context.inventories).get(&group.key) else {
         return findings.extend(without_data(check, group, None, context));
     };
     let is_offline = |peer| {
@@ -43,7 +43,9 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let case = GroupInventory::new(group, inventory, is_offline, context.names_assets);
     let lasts = |it: &&Placement| {
         let has_write_error = it.condition.flaws.values().any(|state| *state == ReplicaState::WriteFailed);
-        inventory.unhealthy_for(it) >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
+        context.confirmed_inventories.is_some()
+            || inventory.unhealthy_for(it)
+                >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
     };
     let lasting: Vec<&Placement> = case.broken().filter(lasts).collect();
     let found = if lasting.is_empty() {

@@ -2,9 +2,9 @@
 
 use super::{CheckReport, FindingReport, PeerNumbers, PeerReport, Status, summary};
 use crate::base::code;
-use crate::base::rules::{Basis, Rules};
+use crate::base::rules::{Basis, Limits, Rules};
 use crate::decide::alert::{Alert, State};
-use crate::decide::check::{self, Verdict};
+use crate::decide::check::{self, Subject, Verdict};
 use crate::decide::open_alert::{AlertExplanation, OpenAlert};
 use crate::present::assessment::{AssessedFinding, Assessment};
 use crate::publish::event::heartbeat::ActiveIncident;
@@ -27,29 +27,23 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
     }
 }
 
-/// Returns the critical alerts as a command would get them.
-pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
-    let open = assessment.incidents.iter().map(|alert| {
-        let ActiveIncident { check, group, peer, name, state, severity, since, .. } =
+/// Returns the open alerts as a command would get them, the worst first.
+pub(crate) fn all(assessment: &Assessment<'_>) -> impl Iterator<Item = OpenAlert> {
+    assessment.incidents.iter().map(|alert| {
+        let ActiveIncident { check, group, peer, name, state, severity, since, incident, seq } =
             ActiveIncident::of(alert);
-        OpenAlert {
-            check,
-            group,
-            peer,
-            name,
-            state,
-            severity,
-            since,
-            explanation: explain(assessment, alert),
-        }
-    });
-    open.take_while(OpenAlert::is_critical).collect()
+        let explanation = explain(assessment, alert);
+        OpenAlert { check, group, peer, name, state, severity, since, incident, seq, explanation }
+    })
+}
+
+/// Returns the critical ones.
+pub(crate) fn critical(assessment: &Assessment<'_>) -> Vec<OpenAlert> {
+    all(assessment).take_while(OpenAlert::is_critical).collect()
 }
 
 impl CheckReport {
-    /// Adds a watcher's critical alerts, and its warnings about silent groups, routes and lost messages, if the assessed look has not
-    /// found them itself. The `rules` of the look
-    /// hold: its choice of checks, its basis and its limits.
+    /// Adds the alerts of a watcher that the assessed look has not found itself.
     pub(crate) fn with_alerts(
         mut self,
         alerts: &[OpenAlert],
@@ -66,6 +60,9 @@ impl CheckReport {
         self.findings.retain(|own| added.iter().all(|finding| key(finding) != key(own)));
         let status = added.iter().map(FindingReport::status).fold(self.status, Status::max);
         for finding in added {
+            let series =
+                self.checks.iter_mut().filter(|it| it.check == finding.check && it.group == finding.group);
+            series.for_each(|it| it.verdict = Verdict::Fault);
             let at = self.findings.iter().take_while(|own| own.status() >= finding.status()).count();
             self.findings.insert(at, finding);
         }
@@ -77,21 +74,28 @@ impl CheckReport {
     }
 }
 
-fn finding(alert: &OpenAlert, assessment: &Assessment<'_>, rules: &Rules) -> Option<FindingReport> {
-    // One look does not know a group that never answers it, or what a stream held before. It is too short to see a
-    // route stand still.
-    let takes_time = alert.state == State::Firing
-        && [code::META_101, code::META_104, code::META_109].contains(&alert.check.as_str());
+/// Returns what an alert of a watcher adds to the verdict of any command. Every firing alert counts, unless the user
+/// has given the command checks, limits or a basis of its own.
+pub(in crate::present) fn finding(
+    alert: &OpenAlert,
+    assessment: &Assessment<'_>,
+    rules: &Rules,
+) -> Option<FindingReport> {
     let check = check::by_code(&alert.check)
-        .filter(|check| (alert.is_critical() || takes_time) && check.is_chosen(rules))?;
+        .filter(|check| alert.state == State::Firing && (rules.checks.is_none() || check.is_chosen(rules)))?;
     let group = assessment.group(&alert.group.as_str().into());
     let is_same = |judged: &AssessedFinding<'_>| alert.is_about(judged.finding);
     let own = group.and_then(|group| {
         Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
     });
-    let is_settled = |own: &FindingReport| own.status() == Status::Critical || own.measure.is_some();
-    // A warning ends some seconds after the fault, and the look is newer.
-    let is_outdated = |own: &FindingReport| !alert.is_critical() && own.verdict != Verdict::Unknown;
+    let is_settled = |own: &FindingReport| {
+        own.status() >= Status::of_incident(alert.state, alert.severity)
+            || (own.measure.is_some() && rules.limits != Limits::default())
+    };
+    // One look proves that a peer or a group is back. It cannot disprove what takes time to see, such as a crash loop.
+    let is_outdated = |own: &FindingReport| {
+        !alert.is_critical() && check.about == Subject::Membership && own.verdict.is_well()
+    };
     if own.as_ref().is_some_and(|own| is_settled(own) || is_outdated(own))
         || (check.code == code::META_001 && rules.basis == Basis::Reported)
     {
@@ -175,10 +179,11 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_about_a_group_a_route_or_a_loss_that_one_look_cannot_see_is_mentioned() {
+    fn a_warning_that_one_look_cannot_see_is_mentioned() {
         for (check, group, status) in [
             ("META_101", "edge", Status::Warning),
             ("META_101", "default", Status::Ok),
+            ("META_103", "default", Status::Warning),
             ("META_104", "default", Status::Warning),
             ("META_109", "default", Status::Warning),
         ] {
@@ -192,14 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_the_look_hold_and_other_warnings_change_nothing() {
+    fn the_flags_of_the_look_hold() {
         let only = Rules { checks: Some(["META_001"].into()), ..Rules::default() };
         let reported = Rules { basis: Basis::Reported, ..Rules::default() };
-        for report in [
-            report(only, "META_103", None, "critical"),
-            report(reported, "META_001", Some("s2"), "critical"),
-            report(Rules::default(), "META_103", None, "warning"),
-        ] {
+        for report in
+            [report(only, "META_103", None, "critical"), report(reported, "META_001", Some("s2"), "critical")]
+        {
             assert_eq!((report.status, report.bad().count()), (Status::Ok, 0));
         }
     }

@@ -10,7 +10,7 @@ use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::report::words::no_answer;
 use crate::present::status::{GroupStatus, PeerStatus, RecentEvent, SystemStatus};
-use crate::present::text::line::{Line, filled, whole_parts};
+use crate::present::text::line::{Line, filled};
 
 /// The largest number of events.
 const EVENTS_MAX: usize = 12;
@@ -142,19 +142,18 @@ fn events(status: &SystemStatus, details: bool, columns: usize, lines: &mut Vec<
         return;
     }
     lines.push(Line::toned(Tone::Strong, "LAST EVENTS"));
-    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event, columns).cut(columns)));
+    lines.extend(events.take(EVENTS_MAX).map(|event| event_line(event).cut(columns)));
     lines.push(Line::default());
 }
 
 /// Returns a line such as `  20:43:42 CRITICAL s3 is offline …`. The time is in UTC.
-fn event_line(event: &RecentEvent, columns: usize) -> Line {
+fn event_line(event: &RecentEvent) -> Line {
     let mut line = Line::default();
     let time = event.at.get(11..19).unwrap_or(&event.at);
     line.push(Some(Tone::Faint), &format!("  {time} "));
     let status = Status::of_event(event.reason, event.state, event.severity);
     line.push(Some(Tone::from(status)), &format!("{:<8} ", status.as_str()));
-    let room = columns.saturating_sub(line.width());
-    line.push(None, whole_parts(&printable(&event.summary), room));
+    line.push(None, &event.summary);
     line
 }
 
@@ -193,7 +192,7 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
         lines.push(line.cut(columns));
     }
     lines.push(Line::default());
-    let says = "A running watcher tells this command the cause and the age of each critical alert. Without one, it \
+    let says = "A running watcher tells this command its alerts, with their causes and ages. Without one, it \
                 knows only what happened since it started. It publishes nothing.";
     lines.extend(filled(says, columns).iter().map(|line| Line::toned(Tone::Faint, line)));
     lines

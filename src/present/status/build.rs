@@ -144,11 +144,7 @@ impl SystemStatus {
 /// affected, and the numbers.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     if let Some(paged) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst)) {
-        let parts = status.incidents.iter().filter(|it| status.is_part_of_lost_quorum(it)).count();
-        return match status.counts.incidents - 1 - parts as u64 {
-            0 => paged,
-            more => format!("{paged} And {}.", counted(more, "more incident")),
-        };
+        return with_more_incidents(paged, status);
     }
     let view = &assessment.step.view;
     let counts = status.counts;
@@ -168,6 +164,15 @@ fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
     });
     parts.push(format!("{} of {} servers answered", view.epoch.heard, view.epoch.expected));
     parts.join("; ")
+}
+
+/// Adds to the summary of the worst incident how many others there are.
+pub(super) fn with_more_incidents(worst: String, status: &SystemStatus) -> String {
+    let parts = status.incidents.iter().filter(|it| status.is_part_of_lost_quorum(it)).count();
+    match status.counts.incidents - 1 - parts as u64 {
+        0 => worst,
+        more => format!("{worst} And {}.", counted(more, "more incident")),
+    }
 }
 
 fn epoch_status(step: &Step, monitor: &Monitor) -> EpochStatus {

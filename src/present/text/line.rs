@@ -112,16 +112,6 @@ pub(crate) fn filled(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Returns the leading parts of the sentence that fit, or the whole text if they fill less than half a line.
-pub(crate) fn whole_parts(text: &str, columns: usize) -> &str {
-    if width(text) <= columns {
-        return text;
-    }
-    let ends = [", ", "; ", ": "].into_iter().flat_map(|end| text.match_indices(end));
-    let parts = ends.map(|(at, _)| &text[..at]).filter(|part| width(part) <= columns);
-    parts.max_by_key(|part| part.len()).filter(|part| width(part) >= columns / 2).unwrap_or(text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::filled;

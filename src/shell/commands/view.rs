@@ -76,8 +76,8 @@ fn watch(
     let drawn = out.is_drawn_on() && format == ViewFormat::Table;
     let selection = &flags.selection;
     block_on(async {
-        let mut looking = Observer::start(config, settings, ChosenGroups::new(&selection.groups)).await?;
-        looking.0.show_assets(assets.wanted());
+        let chosen = ChosenGroups::new(&selection.groups);
+        let looking = Observer::start_with_assets(config, settings, chosen, assets.wanted()).await?;
         if drawn {
             return watch::on_terminal(looking, selection.problems, style, leave_signal()).await;
         }

@@ -41,7 +41,7 @@ pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<V
 }
 
 /// Returns the first reply that is a `T`.
-pub(super) async fn ask<T: DeserializeOwned>(
+pub(in crate::shell) async fn ask<T: DeserializeOwned>(
     link: &FailoverHandle,
     subject: String,
     body: Bytes,

@@ -126,9 +126,8 @@ pub(crate) async fn take(config: &ConnectConfig, prefix: &str, view: &ClusterVie
 pub(crate) async fn confirm(config: &ConnectConfig, groups: &[&GroupView], inventories: &mut Inventories) {
     let mut refresher = InventoryRefresher::of_command(config);
     for pause in CONFIRM_AFTER {
-        let is_doubtful =
-            |group: &&&GroupView| inventories.get(&group.key).is_some_and(Inventory::needs_confirming);
-        let doubtful: Vec<_> = groups.iter().filter(is_doubtful).collect();
+        let mut doubtful = groups.to_vec();
+        doubtful.retain(|group| inventories.get(&group.key).is_some_and(Inventory::needs_confirming));
         if doubtful.is_empty() {
             return;
         }

@@ -23,6 +23,7 @@ use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::base::stamp::millis;
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::AlertExplanation;
 use crate::pipeline::{EpochResult, Settings};
@@ -132,6 +133,10 @@ struct AlertsReply<'a> {
     incidents: usize,
     alerts: Vec<Extended<ActiveIncident, AlertExplanation>>,
     monitor: &'a Monitor,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    system: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    planned_grace_ms: Option<u64>,
 }
 
 /// The service on one connection. Dropping it ends the service; replies that are on their way are still sent.
@@ -505,6 +510,8 @@ fn overview<'a>(outcome: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a
         incidents: alerts.len(),
         alerts: alerts.into_iter().take(ALERTS_MAX).enumerate().map(listed).collect(),
         monitor: &heartbeat.monitor,
+        system: heartbeat.system.as_deref(),
+        planned_grace_ms: outcome.planned_grace.map(millis),
     }
 }
 

@@ -15,8 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
 use crate::base::stamp::Stamp;
+use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
-use crate::present::assessment::Assessment;
+use crate::present::assessment::{Assessment, Status};
 use crate::present::report::selection::ChosenGroups;
 use crate::present::report::style::Style;
 use crate::present::screen::{Line, Reaction, Viewer, plain_line};
@@ -71,6 +72,16 @@ impl Observer {
         settings: Settings,
         chosen: ChosenGroups,
     ) -> Result<(Self, Seen), Failure> {
+        Self::start_with_assets(config, settings, chosen, None).await
+    }
+
+    /// With the prefix of the watchers, it also judges the streams, and shows what is affected.
+    pub(crate) async fn start_with_assets(
+        config: &ConnectConfig,
+        settings: Settings,
+        chosen: ChosenGroups,
+        prefix: Option<String>,
+    ) -> Result<(Self, Seen), Failure> {
         let clock = Clock::new();
         let mut config = config.watching_every(settings.rules.interval);
         let link = connect(&config, Retry::Once).await?;
@@ -78,7 +89,7 @@ impl Observer {
         let watcher;
         (config.is_admin, watcher) = tokio::join!(
             is_admin(&link.client),
-            WatcherAlerts::start(link.failover_handle(), settings.prefix.clone())
+            WatcherAlerts::start(link.failover_handle(), settings.prefix.clone(), clock.now())
         );
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
         let follow_ups = FollowUpTask::on(link.failover_handle());
@@ -93,32 +104,43 @@ impl Observer {
             recent: RecentEvents::default(),
             totals: Totals::default(),
             since: clock.now(),
-            assets: AssetWatch::default(),
+            assets: AssetWatch::new(prefix),
             watcher,
         };
         let (outcome, trouble) = observer.epoch().await;
-        match trouble {
-            Some(trouble) => Err(trouble),
-            None => {
-                observer.chosen.learn(&outcome.step)?;
-                let seen = observer.seen(&outcome, None);
-                Ok((observer, seen))
+        if let Some(trouble) = trouble {
+            return Err(trouble);
+        }
+        observer.chosen.learn(&outcome.step)?;
+        let mut seen = observer.seen(&outcome, None);
+        // Bad news is shown at once, but an OK needs a look at the streams.
+        if seen.status.status == Status::Ok {
+            observer.assets.update(
+                &outcome,
+                observer.pipeline.alert_table(),
+                &observer.chosen,
+                &observer.config,
+            );
+            if observer.assets.finds_broken(clock).await {
+                let (outcome, trouble) = observer.epoch().await;
+                seen = observer.seen(&outcome, trouble.as_ref());
             }
         }
-    }
-
-    /// With the prefix of the watchers, it also shows what is affected and what still catches up.
-    pub(crate) fn show_assets(&mut self, prefix: Option<String>) {
-        self.assets.prefix = prefix;
+        Ok((observer, seen))
     }
 
     async fn epoch(&mut self) -> (EpochResult, Option<Failure>) {
-        self.pipeline.hear_watcher(self.watcher.current().to_vec());
+        self.watcher.tell(&mut self.pipeline, self.clock.now());
         let PollResult { gathered, trouble } =
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
-        let outcome = self.pipeline.run_epoch(&gathered);
-        self.watcher.update(&outcome.step);
+        self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
+        let mut outcome = self.pipeline.run_epoch(&gathered);
+        if self.watcher.has_timed_out {
+            let text = "no watcher answered in time, so its alerts may be missing here";
+            outcome.remark(RemarkKind::Note, text.to_owned());
+        }
+        self.watcher.ask_if_due(gathered.closed);
         self.totals.take(&outcome.step.view.epoch);
         for outgoing in &outcome.step.events {
             self.recent.take(&outgoing.event);
@@ -135,14 +157,17 @@ impl Observer {
             totals: &self.totals,
             monitor: &self.pipeline.settings().monitor,
             since: self.since,
-            // An observer is not given the name of the system, and does not make one up.
-            system: None,
+            // An id that this observer has generated would mean nothing to anybody.
+            system: self.watcher.system(),
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
         let (selected, assets) = (self.chosen.selected(outcome), self.assets.current());
         let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
         let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
+        let mut alerts = self.pipeline.watcher_alerts.clone();
+        alerts.retain(|alert| self.chosen.contains(&alert.group));
+        status.add_alerts(&alerts, &assessment, &self.pipeline.settings().rules, context.login);
         status.note_assets(assets);
         status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));
         Seen { status: Arc::new(status), trouble: trouble.map(ToString::to_string) }

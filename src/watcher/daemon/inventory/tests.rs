@@ -3,6 +3,7 @@ mod caught_up;
 mod gate;
 mod listing;
 mod losses;
+mod outputs;
 mod writes;
 
 use std::time::Duration;

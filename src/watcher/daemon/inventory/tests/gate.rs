@@ -20,7 +20,7 @@ fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
 }
 
 /// Reports every 30 s for so many minutes, and returns the events.
-fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
+pub(super) fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
     let report = report(sequence);
     let mut once = |_| {
         watcher.pipeline.gates.take(report.clone(), watcher.world.now);

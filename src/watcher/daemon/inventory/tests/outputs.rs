@@ -1,0 +1,169 @@
+//! All outputs give one verdict, whichever check has an alert. `tests/live/outputs.rs` compares the real processes.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::base::stamp::Stamp;
+use crate::decide::alert::State;
+use crate::decide::check::CHECKS;
+use crate::decide::open_alert::OpenAlert;
+use crate::observe::epoch::EpochData;
+use crate::pipeline::EpochResult;
+use crate::present::assessment::{Assessment, Status};
+use crate::present::assets::AssetOverview;
+use crate::present::report::style::Style;
+use crate::present::report::{CheckReport, Report, nagios, open_alerts, prometheus, text};
+use crate::present::screen::{Size, Viewer};
+use crate::present::status::numbers::{LeaderChanges, Seen};
+use crate::present::status::{Limits, StatusContext, SystemStatus};
+use crate::present::table::{self, Shown};
+use crate::simulation::player::{BEGIN_NS, Script, gather, settings};
+use crate::support::{path, pipeline, pipeline_with};
+
+const SCENARIOS: [&str; 19] = [
+    "a_group_nobody_answers_for",
+    "all_servers_down",
+    "crash_loop_of_leaders",
+    "crash_with_routes",
+    "disagreement",
+    "leader_flapping",
+    "peer_behind",
+    "pending_high",
+    "rule_route_missing",
+    "second_crash_costs_the_quorum",
+    "server_restarted",
+    "server_restarted_critical",
+    "size_decreased",
+    "snapshot_slow",
+    "state_growth",
+    "storage_limit",
+    "storage_pressure",
+    "streams_lost",
+    "version_mismatch",
+];
+
+/// Asserts that all outputs of a process have this status, and that those which list problems name these checks.
+fn assert_outputs(process: &Pipeline, outcome: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
+    let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
+    let (alerts, plain, since) = (process.alert_table(), Style::new(false), outcome.step.view.epoch.closed);
+    let assessment = Assessment::new(outcome, alerts);
+    let [brief, whole, view] = [
+        CheckReport::brief(&assessment, 1),
+        CheckReport::whole(&assessment, 1),
+        table::problems(&assessment),
+    ]
+    .map(|report| report.with_alerts(heard, &assessment, rules));
+    let [brief, whole] = [&brief, &whole].map(|check| Report { check, assets: AssetOverview::NONE });
+    let (recent, totals) = &Default::default();
+    let context = StatusContext {
+        alerts,
+        recent,
+        totals,
+        monitor,
+        since,
+        system: None,
+        login: "",
+        limits: Limits::SCREEN,
+    };
+    let mut status = SystemStatus::of(&assessment, None, &context);
+    status.add_alerts(heard, &assessment, rules, "");
+    let mut screen = Viewer::new(false);
+    screen.take(status.clone().into());
+    for page in [
+        nagios::render(brief),
+        text::render(brief, plain),
+        table::render(&assessment, &view, Shown::All, plain, None),
+        screen.draw(Size { columns: 80, rows: 24 }, since.wall_ns())[0].text(),
+    ] {
+        assert!(page.starts_with(wanted.as_str()), "{checks:?} is {wanted:?}: {page}");
+    }
+    let metrics = prometheus::render(whole);
+    assert!(metrics.contains(&format!("\nmetawatch_status {}\n", wanted.code())), "{checks:?}: {metrics}");
+    let view = json!(table::document(&assessment, view, Shown::All));
+    for (document, list) in [(json!(whole), "findings"), (view, "findings"), (json!(status), "incidents")] {
+        let names =
+            |check: &String| document[list].as_array().unwrap().iter().any(|it| it["check"] == *check);
+        assert!(
+            document["status"] == wanted.as_str() && checks.iter().all(names),
+            "{checks:?}: {document:#}"
+        );
+    }
+}
+
+/// Compares a watcher with a command that starts now, without flags. Returns the checks that fire.
+fn compare(
+    watcher: &Pipeline,
+    outcome: &EpochResult,
+    poll: impl FnOnce(&Pipeline) -> EpochData,
+) -> BTreeSet<String> {
+    let assessment = Assessment::new(outcome, watcher.alert_table());
+    let alerts: Vec<OpenAlert> = open_alerts::all(&assessment).collect();
+    let checks = alerts.iter().filter(|it| it.state == State::Firing).map(|it| it.check.clone()).collect();
+    let wanted = if alerts.iter().any(OpenAlert::is_critical) { Status::Critical } else { Status::Warning };
+    assert_eq!(Seen::of(&assessment, &LeaderChanges::default()).status, wanted, "the metrics of {checks:?}");
+    assert_outputs(watcher, outcome, wanted, &checks);
+    let mut command = pipeline(Duration::from_secs(1));
+    command.hear_watcher(alerts);
+    let gathered = poll(&command);
+    let outcome = command.run_epoch(&gathered);
+    assert_outputs(&command, &outcome, wanted, &checks);
+    checks
+}
+
+/// Compares the outputs whenever an alert of a scenario fires or changes.
+fn compare_in_scenario(name: &str) -> BTreeSet<String> {
+    let text = std::fs::read_to_string(path(&format!("scenarios/{name}.scenario"))).unwrap();
+    let (mut script, mut checks) = (Script::default(), BTreeSet::new());
+    let lines = text.lines().map(|line| line.split('→').next().unwrap().trim());
+    let lines: Vec<&str> =
+        lines.filter(|line| !line.is_empty() && !line.starts_with('#') && !script.header(line)).collect();
+    let (rules, life) = settings(&script);
+    let (mut watcher, mut at, mut number) = (pipeline_with(rules, life), Duration::ZERO, 0);
+    for line in lines {
+        let (time, clauses) = line.split_once(' ').unwrap_or((line, ""));
+        let (pause, epochs) = script.time(time, at, number == 0).unwrap();
+        script.this_epoch_only();
+        clauses.split_terminator(';').for_each(|clause| script.apply(clause).unwrap());
+        for _ in 0..epochs {
+            (at, number) = (at + pause, number + 1);
+            script.world.epoch = number;
+            let poll =
+                |process: &Pipeline| gather(&script, process, number, Stamp::new(0, BEGIN_NS).plus(at)).0;
+            let gathered = poll(&watcher);
+            let outcome = watcher.run_epoch(&gathered);
+            if outcome.step.events.iter().any(|it| it.event.state == State::Firing) {
+                checks.extend(compare(&watcher, &outcome, poll));
+            }
+            script.announced.clear();
+        }
+    }
+    checks
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn all_outputs_agree_during_the_alert_of_each_check() {
+    type Fault = fn(&mut Watcher);
+    let mut checks: BTreeSet<String> = SCENARIOS.into_iter().flat_map(compare_in_scenario).collect();
+    let faults: [(Fault, usize); 6] = [
+        (|it| it.errors = vec![(3, "R1", "stream write error: no space left on device")], 60),
+        (|it| it.errors = vec![(3, "R3", "stream write error: no space left on device")], 60),
+        (|it| it.world.change(3, "R3", "/state/last_seq", 200), 560),
+        (|it| it.world.store(3, "R1", [0, 0, 0]), 310),
+        (|it| drop(gate::probe(it, 240, 11)), 0),
+        (|it| it.connect_error = Some("certificate expired"), 90),
+    ];
+    for (fault, seconds) in faults {
+        let mut watcher = Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R3", &[1, 2, 3])]));
+        watcher.run(3);
+        fault(&mut watcher);
+        watcher.run(seconds);
+        let mut poll = |process: &Pipeline| {
+            watcher.world.epoch(|number, now, timeout| process.plan(number, now, timeout))
+        };
+        let gathered = poll(&watcher.pipeline);
+        let outcome = watcher.pipeline.run_epoch(&gathered);
+        checks.extend(compare(&watcher.pipeline, &outcome, poll));
+    }
+    assert_eq!(checks, CHECKS.iter().map(|check| check.code.to_owned()).collect());
+}
