@@ -1,5 +1,6 @@
 //! Connects to the servers, reconnects after a loss, and reports what happens to the connection.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use async_nats::{Client, ConnectOptions, ServerAddr};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{sleep, timeout};
 
 mod account;
@@ -20,6 +21,7 @@ mod greeting;
 mod home;
 mod identity;
 mod inbox;
+mod lookup;
 mod port;
 mod servers;
 mod servers_file;
@@ -36,6 +38,7 @@ use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
 use identity::LoginSource;
 pub use identity::jwt_user;
+use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
@@ -62,7 +65,7 @@ const EVENT_CAPACITY: usize = 256;
 /// What to do when no server can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// Try every server once, within the configured timeout, then fail. For commands that give one answer.
+    /// Try every server once, each within the configured timeout, then fail. For commands that give one answer.
     Once,
     /// Try forever, and log once why it fails. For a watcher, which may start before its server does.
     Forever,
@@ -125,6 +128,7 @@ impl Link {
     /// Makes the link outlive its server for good: it learns of servers that join, and leaves lame ducks.
     pub(crate) fn tend(&self) {
         self.spawn(|failover_handle| async move { failover_handle.tend().await });
+        self.spawn(|failover_handle| async move { failover_handle.resolve_names().await });
     }
 }
 
@@ -213,13 +217,19 @@ pub(crate) fn pause(attempt: usize, refused: bool) -> Duration {
     (Duration::from_millis(50) * 2_u32.pow(doublings)).min(longest)
 }
 
-/// The time limit of an attempt to connect.
+/// The time limits of an attempt to connect.
 #[derive(Clone, Copy, Debug)]
-enum ConnectTimeout {
-    /// For one server, however many addresses it has.
-    Server(Duration),
-    /// For each address of a server, now and at every reconnect.
-    Address(Duration),
+struct ConnectTimeout {
+    /// For each address of a server, now and at every reconnect. It does not depend on how many there are.
+    address: Duration,
+    /// How long a server is tried before the next one is tried beside it.
+    head_start: Duration,
+}
+
+impl ConnectTimeout {
+    fn in_turn(address: Duration) -> Self {
+        Self { address, head_start: address }
+    }
 }
 
 /// Returns the time limit of this attempt. The first attempt is number 2.
@@ -227,11 +237,11 @@ fn connect_timeout(config: &ConnectConfig, retry: Retry, attempt: usize) -> Conn
     match retry {
         Retry::Once => {
             let servers = u32::try_from(config.servers.len()).unwrap_or(u32::MAX).max(1);
-            ConnectTimeout::Server(config.timeout / servers)
+            ConnectTimeout { address: config.timeout, head_start: config.timeout / servers }
         }
         Retry::Forever => {
             let doublings = u32::try_from(attempt.saturating_sub(2)).unwrap_or(u32::MAX).min(10);
-            ConnectTimeout::Address((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
+            ConnectTimeout::in_turn((ANSWER_MAX * 2_u32.pow(doublings)).min(config.timeout))
         }
     }
 }
@@ -268,7 +278,7 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
 }
 
 /// Tries the configured servers in their order, and then the remembered ones side by side, because many of
-/// those may be gone.
+/// those may be gone. A slow server keeps its whole time while later ones are tried.
 async fn first_to_admit(
     dialer: &Dialer,
     connect_timeout: ConnectTimeout,
@@ -276,23 +286,39 @@ async fn first_to_admit(
 ) -> Option<Link> {
     let ConnectConfig { servers, preferred, .. } = &*dialer.config;
     let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
-    for server in preferred.iter().chain(others) {
-        match log_in(dialer, server, connect_timeout).await {
-            Ok(link) => return Some(link),
-            Err(failure) => failures.push(failure),
+    let configured: Vec<&ServerAddr> = preferred.iter().chain(others).collect();
+    let all: Vec<&ServerAddr> = configured.iter().copied().chain(dialer.remembered()).collect();
+    let (mut attempts, mut unanswered, mut next) = (FuturesUnordered::new(), BTreeSet::new(), 0);
+    let mut is_next_due = true;
+    loop {
+        if let Some(&server) = all.get(next).filter(|_| is_next_due) {
+            attempts.push(async move { (next, log_in(dialer, server, connect_timeout).await) });
+            unanswered.insert(next);
+            next += 1;
         }
-    }
-    let mut attempts = FuturesUnordered::new();
-    for server in dialer.remembered() {
-        attempts.push(log_in(dialer, server, connect_timeout));
-    }
-    while let Some(outcome) = attempts.next().await {
+        let head_start = if next <= configured.len() { connect_timeout.head_start } else { Duration::ZERO };
+        let (place, outcome) = tokio::select! {
+            biased;
+            ended = attempts.next() => ended?,
+            () = sleep(head_start), if next < all.len() => {
+                is_next_due = true;
+                continue;
+            }
+        };
+        // The failure of an earlier server does not end the head start of the last one.
+        is_next_due = place + 1 == next;
+        unanswered.remove(&place);
         match outcome {
-            Ok(link) => return Some(link),
+            Ok(link) => {
+                let overtaken = unanswered.range(..place.min(configured.len()));
+                failures.extend(
+                    overtaken.map(|place| diagnose::too_late(all[*place], connect_timeout.head_start)),
+                );
+                return Some(link);
+            }
             Err(failure) => failures.push(failure),
         }
     }
-    None
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.
@@ -318,61 +344,74 @@ async fn log_in(
 
 /// Tries one server, at each of its addresses.
 ///
-/// Servers are tried one at a time: an attempt at several returns one error, without saying which server it
+/// Each server gets its own client: one that tries several returns one error, without saying which server it
 /// is from.
 async fn attempt(
     dialer: &Dialer,
     server: &ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
-    let config = &*dialer.config;
-    let (ConnectTimeout::Server(limit) | ConnectTimeout::Address(limit)) = connect_timeout;
-    let addresses: Vec<SocketAddr> = match timeout(limit, server.socket_addrs()).await {
-        Ok(Ok(addresses)) => addresses.collect(),
-        Ok(Err(error)) => return Err(diagnose::unknown_host(server, &error)),
-        Err(_) => return Err(diagnose::too_late(server, limit)),
-    };
-    // The client's timeout is for one address. An address that drops packets must leave time for the next.
-    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let (each, share) = match connect_timeout {
-        ConnectTimeout::Server(share) => (share / count, share),
-        ConnectTimeout::Address(each) => (each, each * count),
-    };
-    let dialer = dialer.within(each);
+    let (config, limit) = (&*dialer.config, connect_timeout.address);
+    let dialer = dialer.within(limit);
     if let Err(error) = dialer.check_greeting(server).await {
-        return Err(diagnose::failure(server, config, share, &error));
+        return Err(diagnose::failure(server, config, limit, &error));
     }
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
-    let watcher = ConnectionMonitor::new(sender.clone(), dialer.clone());
-    let connecting = timeout(share, options(&dialer, &watcher).connect(server.clone()));
-    let asking = async {
-        match addresses.first().filter(|_| !server.is_websocket()) {
-            Some(address) => port::speaks_http(*address, each / 2).await,
-            None => std::future::pending().await,
+    // A search for a better server waits for all its probes, also for that of a frozen server.
+    let probing = dialer.within(connect_timeout.head_start.max(ANSWER_MAX).min(limit));
+    let watcher = ConnectionMonitor::new(sender.clone(), probing);
+    // The client looks the host up by itself, without a time limit, and then limits the time for each address
+    // (async-nats 0.51, `try_connect_to_server`). Our look-up runs beside it, so a slow one is waited for once.
+    let looked_up = OnceCell::new();
+    let addresses = || looked_up.get_or_init(|| look_up(server));
+    let giving_up = async {
+        match addresses().await {
+            Ok(addresses) => give_up(server, addresses, limit).await,
+            Err(error) => diagnose::unknown_host(server, error),
         }
     };
     let outcome = tokio::select! {
-        outcome = connecting => outcome,
-        () = asking => return Err(diagnose::http_port(server)),
+        outcome = options(&dialer, &watcher).connect(server.clone()) => outcome,
+        failure = giving_up => return Err(failure),
     };
     let failure = match outcome {
-        Ok(Ok(client)) => {
+        Ok(client) => {
             watcher.begin(server);
             return Ok(Link { client, events, state: watcher.state(), sender });
         }
-        Ok(Err(error)) => diagnose::failure(server, config, share, &error),
-        Err(_) => diagnose::too_late(server, share),
+        Err(error) => diagnose::failure(server, config, limit, &error),
     };
-    if failure.kind() != FailureKind::Unreachable || addresses.len() < 2 {
+    if failure.kind() != FailureKind::Unreachable {
         return Err(failure);
     }
-    Err(refused_at_one(&dialer, server, &addresses).await.unwrap_or(failure))
+    Err(match addresses().await {
+        Ok(addresses) if addresses.len() < 2 => failure,
+        Ok(addresses) => refused_at_one(&dialer, server, addresses).await.unwrap_or(failure),
+        Err(error) => diagnose::unknown_host(server, error),
+    })
+}
+
+/// Returns when it is of no use to wait for the client any longer, and why.
+async fn give_up(server: &ServerAddr, addresses: &[SocketAddr], limit: Duration) -> Failure {
+    let speaks_http = async {
+        match addresses.first().filter(|_| !server.is_websocket()) {
+            Some(address) => port::speaks_http(*address, limit / 2).await,
+            None => std::future::pending().await,
+        }
+    };
+    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+    match timeout(limit.saturating_mul(count).saturating_add(LOOKUP_MAX), speaks_http).await {
+        Ok(()) => diagnose::http_port(server),
+        Err(_) => diagnose::too_late(server, limit),
+    }
 }
 
 /// Returns the refusal if one of several addresses refuses the login. The client reports only the error of
 /// the last address, and a refusal matters more than an address where nothing listens.
 async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[SocketAddr]) -> Option<Failure> {
-    let (config, each) = (&*dialer.config, dialer.limit);
+    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
+    // This only improves the message, so all addresses share the time of one.
+    let (config, each) = (&*dialer.config, dialer.limit / count);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;
         let connecting = dialer.clone().probe(single.clone());
@@ -417,17 +456,14 @@ mod tests {
     use crate::shell::nats::config::{ConnectFlags, Env};
 
     #[test]
-    fn a_watcher_waits_longer_for_servers_from_try_to_try_and_a_single_look_shares_its_time() {
+    fn a_watcher_waits_longer_for_servers_from_try_to_try_and_a_command_gives_each_the_whole_timeout() {
         let flags = |servers: &str| ConnectFlags { server: Some(servers.into()), ..ConnectFlags::default() };
         let config = |servers| ConnectConfig::resolve(&flags(servers), &Env::default());
         let config = config("a,b").expect("a configuration");
-        let millis = |retry| {
-            [2, 3, 4, 99].map(|attempt| match connect_timeout(&config, retry, attempt) {
-                ConnectTimeout::Server(limit) | ConnectTimeout::Address(limit) => limit.as_millis(),
-            })
-        };
+        let millis =
+            |retry| [2, 3, 4, 99].map(|attempt| connect_timeout(&config, retry, attempt).address.as_millis());
         assert_eq!(millis(Retry::Forever), [2_000, 4_000, 5_000, 5_000]);
-        assert_eq!(millis(Retry::Once), [2_500; 4]);
+        assert_eq!(millis(Retry::Once), [5_000; 4]);
     }
 
     #[test]

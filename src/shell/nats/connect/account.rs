@@ -4,6 +4,7 @@ use futures_util::StreamExt;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::lookup::look_up;
 use super::{ANSWER_MAX, FailoverHandle};
 use crate::tools::doctor::judge::release;
 
@@ -31,7 +32,8 @@ impl FailoverHandle {
     async fn account_from_info(&self) -> Option<bool> {
         let tells = release(&self.client.server_info().version)? >= TELLS_ACCOUNT;
         let server = self.address().filter(|server| tells && !server.is_websocket())?;
-        let (mut connection, _) = self.state.dialer.discovery(&server).await.ok()?;
+        let addresses = look_up(&server).await.ok()?;
+        let (mut connection, _) = self.state.dialer.discovery(&server, &addresses).await.ok()?;
         loop {
             let info: ConnectInfo = connection.next().await.ok()?;
             if info.connect_info {

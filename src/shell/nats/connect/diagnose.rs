@@ -15,7 +15,7 @@ use crate::shell::nats::config::{Auth, ConnectConfig, ConnectionRole};
 pub(super) fn failure(
     server: &ServerAddr,
     config: &ConnectConfig,
-    share: Duration,
+    limit: Duration,
     error: &ConnectError,
 ) -> Failure {
     let causes = ErrorChain::of(error);
@@ -26,14 +26,14 @@ pub(super) fn failure(
             let why = error.source().map_or_else(|| "cannot sign the server's challenge".into(), plain);
             Failure::new(FailureKind::Config, why, "check the seed and the credentials file")
         }
-        ConnectErrorKind::TimedOut => too_late(server, share),
+        ConnectErrorKind::TimedOut => too_late(server, limit),
         ConnectErrorKind::ServerParse => Failure::new(
             FailureKind::Config,
             format!("{url} is not a valid address"),
             "write nats://HOST:4222",
         ),
         ConnectErrorKind::Dns => {
-            unreachable(format!("{url}: the host has no address"), "check the host name")
+            unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
         }
         ConnectErrorKind::Tls | ConnectErrorKind::Io | ConnectErrorKind::MaxReconnects => {
             if let Some(tls) = causes.tls {
@@ -52,8 +52,8 @@ pub(super) fn failure(
 }
 
 /// Returns the failure for a server that did not answer within the given time.
-pub(super) fn too_late(server: &ServerAddr, share: Duration) -> Failure {
-    let waited = humantime::format_duration(Duration::from_millis(millis(share)));
+pub(super) fn too_late(server: &ServerAddr, limit: Duration) -> Failure {
+    let waited = humantime::format_duration(Duration::from_millis(millis(limit)));
     unreachable(
         format!("no answer from {} within {waited}", server.as_url_str()),
         "check the address, the port and the firewall; the server may also be frozen, or wait for TLS \

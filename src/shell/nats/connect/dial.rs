@@ -1,6 +1,7 @@
 //! Opens connections with the login and the encryption of a link, and finds the server that answers first.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::discovery::Discovery;
 use super::greeting::KnownSystem;
 use super::identity::LoginSource;
+use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
 use super::trust::TlsPolicy;
 use super::{ANSWER_MAX, pause, tls};
@@ -33,6 +35,8 @@ pub(super) struct Dialer {
     pub(super) servers_file: Option<Arc<ServersFile>>,
     /// All connections of the link share it.
     system: Arc<Mutex<KnownSystem>>,
+    /// Empty unless the link lasts.
+    pub(super) resolved: Arc<ResolvedNames>,
     /// The time limit for one IP address.
     pub(super) limit: Duration,
     /// Whether the client has to do TLS by itself. Given a TLS configuration, it insists on reading all
@@ -65,6 +69,7 @@ impl Dialer {
             trust,
             servers_file: None,
             system: Arc::default(),
+            resolved: Arc::default(),
             limit: ANSWER_MAX,
             builtin_tls,
         })
@@ -80,7 +85,7 @@ impl Dialer {
 
     /// Returns a dialer for another link, which has learned nothing and saves nothing.
     pub(super) fn for_another_link(&self) -> Self {
-        Self { servers_file: None, system: Arc::default(), ..self.clone() }
+        Self { servers_file: None, system: Arc::default(), resolved: Arc::default(), ..self.clone() }
     }
 
     pub(super) fn system(&self) -> MutexGuard<'_, KnownSystem> {
@@ -97,7 +102,8 @@ impl Dialer {
         {
             return Ok(());
         }
-        let greeted = timeout(self.limit, Discovery::greet(config, &self.trust, server)).await;
+        let addresses = look_up(server).await.map_err(|_| ConnectErrorKind::Dns)?;
+        let greeted = timeout(self.limit, Discovery::greet(config, &self.trust, server, &addresses)).await;
         let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
             Ok((_, greeting)) => greeting,
             // TLS has failed, or this is no NATS server. The client fails in the same way, and says it better.
@@ -110,9 +116,14 @@ impl Dialer {
     }
 
     /// Opens a connection that hears a server's `INFO` lines. Returns the first one, too.
-    pub(super) async fn discovery(&self, server: &ServerAddr) -> io::Result<(Discovery, ServerInfo)> {
+    pub(super) async fn discovery(
+        &self,
+        server: &ServerAddr,
+        addresses: &[SocketAddr],
+    ) -> io::Result<(Discovery, ServerInfo)> {
         self.renew().await;
-        let (mut connection, greeting) = Discovery::greet(&self.config, &self.trust, server).await?;
+        let (mut connection, greeting) =
+            Discovery::greet(&self.config, &self.trust, server, addresses).await?;
         connection.log_in(&self.config, &self.identity, server, &greeting).await?;
         Ok((connection, greeting))
     }
@@ -166,6 +177,19 @@ impl Dialer {
         self.renew().await;
         self.check_greeting(&server).await?;
         self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
+    }
+
+    /// If the look-up of a server is slow, returns the first of its last IP addresses that answers.
+    pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> Option<ServerAddr> {
+        let mut probes = JoinSet::new();
+        for address in self.resolved.fallbacks(server).await {
+            let this = self.clone();
+            probes.spawn(async move {
+                this.wait_for(&address, |_, _| {}).await;
+                address
+            });
+        }
+        probes.join_next().await?.ok()
     }
 
     /// Returns once a server answers at this address, even if it refuses the login. `failed` is told the

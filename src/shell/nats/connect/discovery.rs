@@ -5,6 +5,7 @@
 //! servers' logs and load their auth callouts.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,9 +45,10 @@ impl Discovery {
         config: &ConnectConfig,
         trust: &Arc<TlsPolicy>,
         server: &ServerAddr,
+        addresses: &[SocketAddr],
     ) -> io::Result<(Self, ServerInfo)> {
         let is_tls_first = config.tls.first;
-        let mut this = Self::over(TcpStream::connect((server.host(), server.port())).await?);
+        let mut this = Self::over(TcpStream::connect(addresses).await?);
         if is_tls_first {
             this = this.encrypted(trust, server).await?;
         }

@@ -215,15 +215,17 @@ impl ConnectionMonitor {
     /// `INFO` of the server that was lost. `None` lets the client choose: at the very first attempt.
     ///
     /// Only here do we learn at once that a connection is lost, and why attempts to reconnect fail.
-    pub(super) async fn choose(self, known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
+    pub(super) async fn choose(self, mut known: Vec<Server>, last: ServerInfo) -> Option<ReconnectToServer> {
         let state = &self.state;
         let tries = {
             let mut servers = state.servers();
             servers.current()?;
             servers.lost(state.take_loss(), &last.server_name);
+            let fallbacks = state.dialer.resolved.beside(&servers.pool());
+            known.retain(|server| !fallbacks.contains(&server.addr));
             servers.next(&known, state.refused.load(Ordering::Relaxed))?
         };
-        let server = if let [Candidate { server, failures, after }] = &tries[..] {
+        let (server, addr) = if let [Candidate { server, failures, after }] = &tries[..] {
             if *failures > 0 {
                 self.log_loss();
                 let error =
@@ -232,27 +234,30 @@ impl ConnectionMonitor {
             }
             sleep(*after).await;
             state.dialer.renew().await;
-            server.clone()
+            (server.clone(), server.clone())
         } else {
             self.first_to_answer(tries).await?
         };
         state.servers().begin(&server);
-        Some(ReconnectToServer { addr: server, delay: Some(Duration::ZERO) })
+        Some(ReconnectToServer { addr, delay: Some(Duration::ZERO) })
     }
 
     /// Probes the servers side by side. The client would try them in turn, and wait for each that is frozen
-    /// or unreachable.
-    async fn first_to_answer(&self, tries: Vec<Candidate>) -> Option<ServerAddr> {
+    /// or unreachable. Returns the server, and the address at which it has answered.
+    async fn first_to_answer(&self, tries: Vec<Candidate>) -> Option<(ServerAddr, ServerAddr)> {
         let mut probes = JoinSet::new();
         for Candidate { server, after, .. } in tries {
             let this = self.clone();
             probes.spawn(async move {
                 sleep(after).await;
                 let dialer = &this.state.dialer;
-                dialer
-                    .wait_for(&server, |count, error| this.log_failure(&server, count, &error.to_string()))
-                    .await;
-                server
+                let by_name = dialer
+                    .wait_for(&server, |count, error| this.log_failure(&server, count, &error.to_string()));
+                let address = tokio::select! {
+                    () = by_name => server.clone(),
+                    Some(address) = dialer.wait_for_fallback(&server) => address,
+                };
+                (server.clone(), address)
             });
         }
         loop {

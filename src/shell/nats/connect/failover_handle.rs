@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::dial::Dialer;
 use super::event::ConnectionState;
 use super::greeting::KnownSystem;
+use super::lookup::look_up;
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
 use crate::base::name::printable;
@@ -33,6 +34,8 @@ const REDIALS_MAX: usize = 16;
 const SERVERS_MEET: Duration = Duration::from_secs(3);
 /// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// How often the configured host names are looked up.
+const RESOLVE_EVERY: Duration = Duration::from_secs(60);
 /// How long to listen for a heartbeat at other servers, and every how many seconds at most.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(15);
 const HEARTBEAT_SEARCH_EVERY: u32 = 15;
@@ -58,7 +61,7 @@ impl FailoverHandle {
             config.servers = vec![current.clone()];
         }
         dialer.renew().await;
-        Ok(round(&dialer, ConnectTimeout::Server(dialer.config.timeout)).await?.0)
+        Ok(round(&dialer, ConnectTimeout::in_turn(dialer.config.timeout)).await?.0)
     }
 
     /// Returns the address that is connected, or was tried last.
@@ -84,14 +87,29 @@ impl FailoverHandle {
         if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
             self.state.servers().forget_learned();
         }
-        let pool = self.state.servers().learn(advertised);
+        let mut pool = self.state.servers().learn(advertised);
         *self.dialer().system() = KnownSystem { cluster: cluster.clone(), addresses: pool.clone() };
         if let Some(file) = &self.dialer().servers_file {
             file.save(cluster, &self.state.servers().learned());
         }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
+        // The client dials only what is in its pool.
+        pool.extend(self.dialer().resolved.beside(&pool));
         if let Err(error) = self.client.set_server_pool(pool).await {
             tracing::warn!(%error, "if the connection is lost, only the current server will be tried");
+        }
+    }
+
+    /// Keeps the IP addresses of the configured names at hand for a reconnect. Never returns.
+    pub(super) async fn resolve_names(&self) {
+        let Dialer { resolved, config, .. } = self.dialer();
+        loop {
+            let before = resolved.beside(&[]);
+            resolved.refresh(&config.servers).await;
+            if resolved.beside(&[]) != before {
+                self.learn(&[]).await;
+            }
+            sleep(RESOLVE_EVERY).await;
         }
     }
 
@@ -147,7 +165,8 @@ impl FailoverHandle {
     }
 
     async fn hear_addresses(&self, server: &ServerAddr) -> std::io::Result<std::convert::Infallible> {
-        let opening = self.dialer().discovery(server);
+        let addresses = look_up(server).await?;
+        let opening = self.dialer().discovery(server, &addresses);
         let (mut discovery, mut info) = timeout(self.dialer().config.timeout, opening).await??;
         loop {
             self.learn(&info.connect_urls).await;
@@ -242,7 +261,7 @@ impl FailoverHandle {
         let (info, config) = (self.client.server_info(), &self.dialer().config);
         let [given] = &config.servers[..] else { return None };
         info.cluster.as_ref()?;
-        let resolved = given.socket_addrs().await.into_iter().flatten();
+        let resolved = look_up(given).await.into_iter().flatten();
         let (v4, v6): (Vec<_>, Vec<_>) = resolved.partition(std::net::SocketAddr::is_ipv4);
         let names_several = [v4, v6].iter().any(|hosts| hosts.windows(2).any(|pair| pair[0] != pair[1]));
         if names_several || self.find(|_| async { true }).await.is_some() {
