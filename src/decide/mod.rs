@@ -13,3 +13,4 @@ pub(crate) mod lost_data;
 pub(crate) mod open_alert;
 pub(crate) mod paged;
 pub(crate) mod stop_gate;
+pub(crate) mod watcher_report;

@@ -26,6 +26,8 @@ pub use conflict::{Conflict, ConflictKind};
 pub use gathered::{Counts, Ended, EpochData, Late, Respondent};
 pub use key::ServerKey;
 pub use last_replies::LastReplies;
+#[cfg(feature = "shell")]
+pub(crate) use plan::REPLY_WINDOW;
 pub use plan::{Expected, Plan};
 
 /// An epoch ends when it has more replies than this.
@@ -46,9 +48,9 @@ const SETTLE_MIN: Duration = Duration::from_millis(3);
 /// A slow answer makes the epoch stay open for longer, but for at most this long: one slow server must not
 /// delay what the epoch shows of the others.
 const SETTLE_FOR_SLOW_MAX: Duration = Duration::from_millis(500);
-/// A first epoch, in which every server is new, stays open for at most this long. A server that needs longer
-/// answers late and is awaited from then on.
-const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
+/// A watcher's first epoch, in which every server is new, stays open for at most this long. A server that needs
+/// longer answers late and is awaited from then on.
+pub(super) const SETTLE_FIRST_MAX: Duration = Duration::from_millis(50);
 
 /// Something that an open epoch receives.
 #[derive(Clone, Copy, Debug)]
@@ -271,13 +273,14 @@ impl Epoch {
             return deadline;
         }
         let slowest = self.last_reply.since(self.opened);
-        let settle = self.plan.settle.max((slowest * 2).min(SETTLE_FOR_SLOW_MAX)).max(SETTLE_MIN);
-        let settled =
-            self.last_reply.plus(if self.plan.learning { settle.min(SETTLE_FIRST_MAX) } else { settle });
+        let for_slow_max = if self.plan.learning { SETTLE_FIRST_MAX } else { SETTLE_FOR_SLOW_MAX };
+        let settle = self.plan.settle.max((slowest * 2).min(for_slow_max)).max(SETTLE_MIN);
+        let settled = self.last_reply.plus(settle);
         let end = if self.plan.learning {
             let listed_heard = self.servers.listed_are_heard();
             match self.active_servers {
-                // The servers agree that no other server exists.
+                // The servers agree that no other server exists. They count only those that share the system
+                // account, so other leaf nodes are not missed.
                 Some(count)
                     if self.servers.heard() == count
                         && listed_heard
@@ -289,7 +292,7 @@ impl Epoch {
                 _ => {
                     let listed = listed_heard && self.servers.somebody_is_listed();
                     let quiet = if listed { QUIET_MIN_LISTED } else { QUIET_MIN };
-                    (self.last_reply.plus(quiet.max(slowest * 20)), Ended::Quiet)
+                    (self.last_reply.plus(quiet.max(slowest * 20).max(settle)), Ended::Quiet)
                 }
             }
         } else if self.servers.somebody_is_awaited() {

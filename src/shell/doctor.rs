@@ -15,6 +15,7 @@ use crate::base::stamp::Stamp;
 pub use crate::compat::shell::doctor::examine;
 use crate::decide::diagnosis::{HEALTH_ENABLED, Question};
 use crate::observe::epoch::{Ended, Epoch, EpochInput};
+use crate::observe::view::ClusterView;
 use crate::pipeline::{Pipeline, Step};
 use crate::shell::clock::Clock;
 use crate::shell::daemon::RunOptions;
@@ -35,7 +36,9 @@ use probe::{Answers, ExpectedReplies, Probe};
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
 const USER_INFO_TRIES: usize = 20;
-/// How long to listen for other watchers, at least and at most.
+/// How long to listen even if an active watcher has been heard. A second one may be farther away.
+const LISTEN_ALWAYS: Duration = Duration::from_millis(1_500);
+/// How long to wait for an active watcher, at least and at most.
 const LISTEN: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(10)];
 
 /// What the servers reported about the user of each connection.
@@ -56,7 +59,7 @@ pub(crate) async fn examine_users(
     tell: &mut dyn FnMut(Item),
 ) -> Result<ExaminationResult, Failure> {
     let link = connect(&config.watching_every(options.settings.rules.interval), Retry::Once).await?;
-    let mut examination = Examination { options, config, tell };
+    let mut examination = Examination { options, config, tell, view: None };
     examination.connected(Connection::Watching, config, &link).await;
     let clock = Clock::new();
     let prefix = &options.settings.prefix;
@@ -94,7 +97,12 @@ pub(crate) async fn examine_users(
         return Ok(ExaminationResult { users, system: None });
     }
     let timeout = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
+    tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_ALWAYS))).await;
     others.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
+    if let Some(unheard) = examination.view.as_ref().and_then(|view| others.report.unheard_in(view)) {
+        let item = Item::new("group", Outcome::Warning, unheard.words());
+        (examination.tell)(item.next("check the leaf links and gateways between this server and that group"));
+    }
     (examination.tell)(others.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")));
     Ok(ExaminationResult { users, system: others.system })
 }
@@ -144,6 +152,8 @@ struct Examination<'a> {
     options: &'a RunOptions,
     config: &'a ConnectConfig,
     tell: &'a mut dyn FnMut(Item),
+    /// What the servers have answered, if any has.
+    view: Option<ClusterView>,
 }
 
 impl Examination<'_> {
@@ -165,17 +175,7 @@ impl Examination<'_> {
         let prefix = &self.options.settings.prefix;
         let server_id = probe.client().server_info().server_id;
         let rights = rights::of_watching(self.config.inbox(), prefix, &server_id);
-        let mut asked: BTreeMap<&str, Answers> = BTreeMap::new();
-        for right in rights.iter().filter(|right| right.trial == Trial::Request) {
-            let payload = match right.tried.rsplit('.').next() {
-                Some("RAFTZ") => Question::Raft.payload(),
-                Some("HEALTHZ") => HEALTH_ENABLED,
-                _ => "",
-            };
-            let wanted =
-                if right.tried.contains(".PING.") { ExpectedReplies::All } else { ExpectedReplies::One };
-            asked.insert(&right.tried, probe.ask(&right.tried, payload, wanted).await);
-        }
+        let asked = try_requests(probe, &rights, &server_id).await;
         let none = Answers::default();
         let jsz = asked.get(PING_JSZ).unwrap_or(&none);
         let step = seen(self.options, jsz, clock);
@@ -213,6 +213,7 @@ impl Examination<'_> {
                 (self.tell)(item);
             }
         }
+        self.view = (facts.heard > 0).then_some(step.view);
         if refused.contains(&format!("{prefix}.watcher.*")) {
             Visibility::WithoutOthers
         } else {
@@ -258,6 +259,34 @@ impl Examination<'_> {
         let tried = rights.iter().filter(|right| right.trial == Trial::Subscribe);
         probe.subscribe(tried.map(|right| right.tried.clone())).await
     }
+}
+
+/// Sends each request of a watcher. Returns the replies by subject.
+async fn try_requests<'a>(
+    probe: &mut Probe,
+    rights: &'a [Right],
+    server_id: &str,
+) -> BTreeMap<&'a str, Answers> {
+    let requests = rights.iter().filter(|right| right.trial == Trial::Request);
+    let mut subjects: Vec<&str> = requests.map(|right| right.tried.as_str()).collect();
+    // The poll needs our server's count of the others, and shows how many replies the rest can expect.
+    let own_statsz = format!("$SYS.REQ.SERVER.{server_id}.STATSZ");
+    subjects.sort_by_key(|subject| (*subject != own_statsz, *subject != PING_JSZ));
+    let mut asked: BTreeMap<&str, Answers> = BTreeMap::new();
+    for subject in subjects {
+        let payload = match subject.rsplit('.').next() {
+            Some("RAFTZ") => Question::Raft.payload(),
+            Some("HEALTHZ") => HEALTH_ENABLED,
+            _ => "",
+        };
+        let answers = match subject {
+            PING_JSZ => probe.poll(asked.get(own_statsz.as_str())).await,
+            _ if subject.contains(".PING.") => probe.ask(subject, payload, ExpectedReplies::All).await,
+            _ => probe.ask(subject, payload, ExpectedReplies::One).await,
+        };
+        asked.insert(subject, answers);
+    }
+    asked
 }
 
 /// Evaluates the replies of the servers as one epoch.

@@ -169,7 +169,9 @@ impl<'a> OneShotObserver<'a> {
     }
 
     async fn poll<P: Transport>(&mut self, poller: &mut Poller<P>) -> PollResult {
-        let polled = poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
+        let polled = poller
+            .next(|number, now, timeout| self.pipeline.plan(number, now, timeout).for_one_answer())
+            .await;
         if polled.trouble.is_none() {
             self.server = poller.address();
         }

@@ -9,6 +9,7 @@ use crate::base::stamp::human_duration;
 use crate::decide::asset_words::unchecked_in_words;
 use crate::decide::impact::{AffectedAsset, AssetFilter, AssetImpact, AssetReports, Availability, CatchUp};
 use crate::decide::lost_data::LostData;
+use crate::decide::watcher_report::UnheardGroups;
 use crate::observe::view::{ClusterView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
@@ -75,6 +76,13 @@ impl ImpactList {
         }
         list.offline.sort();
         list
+    }
+
+    /// Says that the assets of these groups are missing from the list.
+    pub(crate) fn lacking(mut self, unheard: Option<UnheardGroups>) -> Self {
+        self.sums.complete &= unheard.is_none();
+        self.unchecked.extend(unheard.map(|it| it.words()));
+        self
     }
 
     /// Keeps the selected assets, and counts only them.

@@ -12,6 +12,7 @@ mod consumers;
 mod delivery;
 mod diagnosis;
 mod disks;
+mod distance;
 mod doctor;
 mod faults;
 mod forward;

@@ -28,7 +28,7 @@ pub(crate) const APART: Duration = Duration::from_millis(1_100);
 const GAP_MIN: Duration = Duration::from_millis(300);
 /// The time that all servers need to delete a stream.
 const DELETION: Duration = Duration::from_millis(200);
-/// How long to wait for a member that may be far away. A first epoch gives it only 300 ms.
+/// How long to wait for a member that has missed an epoch, and may only be slow or far away.
 const DISTANT: Duration = Duration::from_millis(1_500);
 /// How long an epoch waits for `STATSZ` after the last other reply.
 const STATSZ_SETTLE: Duration = Duration::from_millis(150);
@@ -111,7 +111,10 @@ pub(crate) struct Polls {
 
 impl Polls {
     pub(crate) fn plan(&self, number: u64, now: Stamp, timeout: Duration) -> Plan {
-        let plan = self.history.plan_with_routes(number, now, timeout, self.domains.iter().collect());
+        let plan = self
+            .history
+            .plan_with_routes(number, now, timeout, self.domains.iter().collect())
+            .for_one_answer();
         let least = if plan.ask_statsz { self.least.max(STATSZ_SETTLE) } else { self.least };
         Plan { settle: plan.settle.max(least), patience: plan.patience.max(least.min(timeout)), ..plan }
     }
@@ -260,6 +263,8 @@ impl EvidenceCollector {
             self.polls.domains.insert(group.domain.clone());
         }
         self.first = Some(first);
+        // A server that cannot be placed may be in a group that only a watcher knows.
+        self.steps.extend(self.lists.is_empty().then_some(QueuedRequest::Watcher));
         (!self.lists.is_empty()).then_some(CollectorPhase::Health)
     }
 

@@ -10,7 +10,8 @@ use super::routes::{RouteEvidence, RouteState, pairs};
 use super::{REPLICATED, StopRequest, any};
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::base::stamp::Stamp;
-use crate::decide::open_alert::{OpenAlert, forbidding};
+use crate::decide::open_alert::forbidding;
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::gate_reports::GateReport;
 use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
@@ -19,7 +20,7 @@ use crate::observe::view::{Answer, ClusterView, GroupView, PeerView};
 #[derive(Clone, Debug, Default)]
 pub(crate) enum WatcherAnswer {
     Heard {
-        alerts: Vec<OpenAlert>,
+        report: WatcherReport,
         asked: Stamp,
     },
     /// Nobody subscribes to the request on this subject.
@@ -47,12 +48,33 @@ pub(crate) struct GateEvidence {
 impl GateEvidence {
     /// Decides on one of the stops that it was gathered for. [`GateDecision::answered_at`] completes the decision.
     pub(crate) fn decision(&self, stop: &StopRequest) -> GateDecision {
+        let unheard = match &self.watcher {
+            WatcherAnswer::Heard { report, .. } => report.unheard_in(&self.first),
+            WatcherAnswer::Absent(_) | WatcherAnswer::Forbidden(_) | WatcherAnswer::Silent => None,
+        };
         let groups = match stop.groups(&self.first) {
             Ok(groups) => groups,
-            Err(why) => return GateDecision::cannot_tell(why),
+            Err(why) => {
+                let unknown = [why].into_iter().chain(unheard.map(|it| it.words())).collect();
+                return GateDecision { unknown, ..GateDecision::default() };
+            }
         };
         let mut decision = GateDecision::default();
         groups.iter().for_each(|group| decision.merge(self.of_group(stop, group)));
+        if let Some(unheard) = unheard.filter(|_| stop.group.is_none()) {
+            let list =
+                if stop.any && unheard.forbids_ok { &mut decision.unknown } else { &mut decision.notes };
+            list.push(unheard.words());
+        }
+        // A group that missed the first poll has not listed its streams.
+        let late = stop
+            .groups(&self.last)
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|it| self.first.group(&it.key).is_none());
+        decision
+            .unknown
+            .extend(late.map(|group| format!("the meta group {} began to answer meanwhile", group.key)));
         let lists: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.lists.get(&group.key)).collect();
         let is_unmatched = |text: &&String| lists.iter().all(|lists| lists.is_whole() && !lists.has(text));
@@ -176,9 +198,11 @@ impl GroupStop<'_> {
 
     fn hear_watcher(&self, decision: &mut GateDecision) {
         let seen = match &self.evidence.watcher {
-            WatcherAnswer::Heard { alerts, asked } => {
+            WatcherAnswer::Heard { report, asked } => {
                 if !self.stops_only_broken_servers() {
-                    decision.alerts.extend(forbidding(alerts, self.last, self.stopping).into_iter().cloned());
+                    decision
+                        .alerts
+                        .extend(forbidding(&report.alerts, self.last, self.stopping).into_iter().cloned());
                 }
                 Ok(*asked)
             }

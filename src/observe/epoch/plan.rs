@@ -7,6 +7,10 @@ use serde_json::json;
 use super::ServerKey;
 use crate::base::name::Name;
 
+/// How long a command waits after the last reply, unless the replies prove that all servers have answered. It
+/// covers a server behind three further links of 300 ms each.
+pub(crate) const REPLY_WINDOW: Duration = Duration::from_secs(1);
+
 /// What is known before an epoch opens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -22,11 +26,18 @@ pub struct Plan {
     pub statsz_domains: Vec<Name>,
     /// The timeout of the whole epoch, counted from its opening.
     pub patience: Duration,
-    /// How long to wait after the last reply for servers that are expected but not awaited.
+    /// How long to wait after the last reply for servers that are expected but not awaited, or that a first
+    /// epoch cannot rule out.
     pub settle: Duration,
 }
 
 impl Plan {
+    /// Returns the plan for a command that gives one answer. A watcher may end its first epoch on a guess, because a
+    /// late reply corrects the next one. A command would have said OK by then.
+    pub(crate) fn for_one_answer(self) -> Self {
+        if self.learning { Self { settle: self.settle.max(REPLY_WINDOW), ..self } } else { self }
+    }
+
     /// Returns the payload of each request for routes. An empty one is answered by every server.
     pub fn statsz_requests(&self) -> Vec<String> {
         match self.statsz_domains.as_slice() {

@@ -162,6 +162,28 @@ fn a_first_epoch_ends_at_once_when_the_servers_account_for_each_other() {
 }
 
 #[test]
+fn the_first_epoch_of_a_command_ends_early_only_on_proof() {
+    let near = |counted: Option<i64>, leader: &str| {
+        let plan = Plan { patience: Duration::from_secs(5), ..plan(&[], &[]) }.for_one_answer();
+        let mut epoch = TestEpoch::open(plan).jsz(2, "s1", &["s2", "s3"]);
+        for payload in [following("s2", "s1"), following("s3", leader)] {
+            epoch = epoch.receive(4, EpochInput::Jsz { epoch: 7, payload: payload.as_bytes() });
+        }
+        match counted {
+            Some(count) => epoch.statsz(4, "s1", count),
+            None => epoch,
+        }
+    };
+    near(Some(3), "s1").ends(4, Ended::AllHeard);
+    // A whole group says nothing about other groups.
+    near(Some(6), "s1").ends(1_004, Ended::Quiet);
+    near(None, "s1").ends(1_004, Ended::Quiet);
+    // The replies refute the count.
+    near(Some(2), "s1").ends(1_004, Ended::AllHeard);
+    near(Some(3), "s9").ends(1_004, Ended::AllHeard);
+}
+
+#[test]
 fn who_announces_its_stop_is_not_waited_for() {
     let payload = br#"{"name":"s2","id":"Ns2"}"#;
     let event = EpochInput::Event { at: at(1), subject: "$SYS.SERVER.Ns2.SHUTDOWN", payload };

@@ -19,7 +19,7 @@ use crate::present::report::{CheckReport, Report, Status, json, nagios, promethe
 use crate::shell::cli::{CheckFlags, CheckFormat, UNKNOWN, values};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::{NoAnswer, open_alerts};
+use crate::shell::nats::ask_watcher::{NoAnswer, watcher_report};
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::{self, Out};
 
@@ -89,9 +89,9 @@ fn check_report(
     let left = || deadline.map(|deadline| deadline.saturating_sub(clock.now().since(began)));
     let groups = &flags.selection.groups;
     let is_about_assets = args.assets.wanted().is_some() && ASSETS_BROKEN.is_chosen(&rules(&flags.rules));
-    let (mut asked, mut health) = (Ok(Vec::new()), HealthChecks::default());
+    let (mut asked, mut health) = (Ok(Default::default()), HealthChecks::default());
     let ask = async |link: &FailoverHandle, step: &Step| {
-        let alerts = timeout(left().unwrap_or(Duration::MAX), open_alerts(link, args.assets.prefix()));
+        let alerts = timeout(left().unwrap_or(Duration::MAX), watcher_report(link, args.assets.prefix()));
         let checks =
             OptionFuture::from(is_about_assets.then(|| HealthChecks::ask(link, step, groups, left())));
         let (alerts, checks) = tokio::join!(alerts, checks);

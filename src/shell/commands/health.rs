@@ -13,7 +13,7 @@ use crate::shell::clock::Clock;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::health;
 
-/// How long a server may take for its health check.
+/// How long a server may take for each reply of its health check.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The health check of each server, or why there is none.

@@ -12,6 +12,7 @@ use crate::pipeline::Settings;
 use crate::present::report::{json, selection};
 use crate::shell::cli::values;
 use crate::shell::failure::{Failure, FailureKind};
+use crate::shell::nats::ask_watcher::watcher_report;
 use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report::{self, Out};
@@ -59,7 +60,7 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let ObservationResult { seen: FullObservation { mut outcome, alerts, .. }, connection, .. } =
+        let ObservationResult { seen: FullObservation { mut outcome, alerts, .. }, connection, link, .. } =
             one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         selection::select_groups(&mut outcome, &flags.group)?;
         let step = outcome.step;
@@ -67,12 +68,17 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));
         }
+        let watcher = match link.filter(|_| flags.group.is_empty()) {
+            Some(link) => watcher_report(&link, &flags.prefix).await.ok(),
+            None => None,
+        };
+        let unheard = watcher.and_then(|report| report.unheard_in(&step.view));
         let reports = inventory::current_reports(&connection, &flags.prefix, &step, &alerts).await;
         if reports.is_empty() {
             let message = "no member of a meta group has listed its streams";
             return Err(Failure::new(FailureKind::NoReply, message, "`metawatch view` shows who answers"));
         }
-        Ok(ImpactList::new(&step.view, &reports))
+        Ok(ImpactList::new(&step.view, &reports).lacking(unheard))
     })?;
     out.write(&match flags.format {
         ImpactFormat::Text => list.text(),

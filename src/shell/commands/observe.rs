@@ -13,6 +13,7 @@ use crate::base::rules::Rules;
 use crate::decide::check::{ASSETS_BROKEN, broken_assets, of_group};
 use crate::decide::impact;
 use crate::decide::open_alert::OpenAlert;
+use crate::decide::watcher_report::WatcherReport;
 use crate::observe::inventory::Inventories;
 use crate::observe::view::{GroupView, RemarkKind};
 use crate::pipeline::{EpochResult, Settings, Step};
@@ -29,11 +30,6 @@ use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::nats::inventory;
 use crate::shell::one_shot::{self, FullObservation, ObservationResult, ObserveUntil};
 use crate::shell::terminal::report;
-
-/// How long the streams and consumers may take.
-const ASSETS_WITHIN: Duration = Duration::from_secs(4);
-/// How long it may take to see whether what is broken passes by itself.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AssetFlags {
@@ -66,7 +62,8 @@ pub(super) fn assets(
     connection: Option<&ConnectConfig>,
     left: impl Fn() -> Option<Duration>,
 ) -> Result<(AssetOverview, Inventories), Failure> {
-    let within = |limit: Duration| left().map_or(limit, |left| left.min(limit));
+    // Each reply has its own time limit. How long all take together depends on the distance and the accounts.
+    let limit = || left().unwrap_or(Duration::MAX);
     let Some((config, prefix)) = connection.zip(flags.wanted()).filter(|_| left() != Some(Duration::ZERO))
     else {
         return Ok(Default::default());
@@ -78,14 +75,13 @@ pub(super) fn assets(
         broken_assets(group, of_group(findings, &group.key), inventory)
     };
     let inventories = block_on(async {
-        let Ok(mut taken) = timeout(within(ASSETS_WITHIN), inventory::take(config, &prefix, view)).await
-        else {
+        let Ok(mut taken) = timeout(limit(), inventory::take(config, &prefix, view)).await else {
             report::warn("the servers did not list their streams in time: see `metawatch impact`");
             return Ok(Inventories::new());
         };
         let groups: Vec<&GroupView> =
             view.groups.iter().filter(|group| broken(group, &taken).is_some()).collect();
-        timeout(within(CONFIRMED_WITHIN), inventory::confirm(config, &groups, &mut taken)).await.ok();
+        timeout(limit(), inventory::confirm(config, &groups, &mut taken)).await.ok();
         Ok(taken)
     })?;
     let faults: Vec<_> = view.groups.iter().filter_map(|group| broken(group, &inventories)).collect();
@@ -109,7 +105,7 @@ pub(super) enum PollDepth {
 /// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
 pub(super) fn adopt_causes(
     outcome: &mut EpochResult,
-    asked: Result<Vec<OpenAlert>, NoAnswer>,
+    asked: Result<WatcherReport, NoAnswer>,
     groups: &[String],
     rules: &Rules,
 ) -> Vec<OpenAlert> {
@@ -117,7 +113,12 @@ pub(super) fn adopt_causes(
         let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
         outcome.remark(RemarkKind::Note, text.to_owned());
     }
-    let (mut alerts, view) = (asked.unwrap_or_default(), &outcome.step.view);
+    let report = asked.unwrap_or_default();
+    if let Some(unheard) = report.unheard_in(&outcome.step.view).filter(|_| groups.is_empty()) {
+        let kind = if unheard.forbids_ok { RemarkKind::Warning } else { RemarkKind::Caveat };
+        outcome.remark(kind, unheard.words());
+    }
+    let (mut alerts, view) = (report.alerts, &outcome.step.view);
     alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
     outcome.adopt_causes(&alerts, rules);
     alerts

@@ -14,7 +14,7 @@ use crate::present::status::SystemStatus;
 use crate::publish::event::Extended;
 use crate::shell::cli::{ViewFlags, ViewFormat};
 use crate::shell::failure::Failure;
-use crate::shell::nats::ask_watcher::open_alerts;
+use crate::shell::nats::ask_watcher::watcher_report;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
 use crate::shell::terminal::report::Out;
@@ -38,8 +38,9 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         return watch(&config, settings, &args.assets, flags, out);
     }
     let depth = if flags.once { PollDepth::Once } else { PollDepth::Verdict(None) };
-    let mut asked = Ok(Vec::new());
-    let ask = async |link: &FailoverHandle, _: &Step| asked = open_alerts(link, args.assets.prefix()).await;
+    let mut asked = Ok(Default::default());
+    let ask =
+        async |link: &FailoverHandle, _: &Step| asked = watcher_report(link, args.assets.prefix()).await;
     let (mut seen, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));

@@ -5,6 +5,8 @@ use futures_util::stream::{SelectAll, select_all};
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
+use crate::base::name::Name;
+use crate::decide::watcher_report::{KnownGroup, WatcherReport};
 use crate::publish::event::Heartbeat;
 use crate::tools::doctor::watchers::Watchers;
 
@@ -17,13 +19,20 @@ pub(super) struct WatcherSubscriptions {
     pub(super) watchers: Watchers,
     /// The system that the last heartbeat named.
     pub(super) system: Option<String>,
+    /// The groups that it listed.
+    pub(super) report: WatcherReport,
 }
 
 impl WatcherSubscriptions {
     /// Listens on the watching connection.
     pub(super) async fn listen(client: &Client, prefix: &str) -> Self {
         let words = client.subscribe(format!("{prefix}.watcher.*")).await;
-        let mut others = Self { subscribers: select_all(words), watchers: Watchers::default(), system: None };
+        let mut others = Self {
+            subscribers: select_all(words),
+            watchers: Watchers::default(),
+            system: None,
+            report: WatcherReport::default(),
+        };
         others.listen_beside(client, prefix).await;
         others
     }
@@ -54,8 +63,15 @@ impl WatcherSubscriptions {
     fn take(&mut self, message: &Message) {
         if message.subject.ends_with(".heartbeat") {
             self.watchers.heartbeat(&message.payload);
-            self.system =
-                serde_json::from_slice(&message.payload).ok().and_then(|beat: Heartbeat| beat.system);
+            let heartbeat: Option<Heartbeat> = serde_json::from_slice(&message.payload).ok();
+            let groups = heartbeat.iter().flat_map(|it| &it.groups).filter(|group| !group.name.is_empty());
+            let known = groups.map(|group| KnownGroup {
+                name: Name::new(&group.name),
+                domain: Name::new(&group.domain),
+                answering: group.answering.unwrap_or(0),
+            });
+            self.report.groups = known.collect();
+            self.system = heartbeat.and_then(|it| it.system);
         } else {
             self.watchers.message(&message.payload);
         }

@@ -8,6 +8,8 @@ use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::stamp::Stamp;
+use crate::observe::epoch::{Epoch, EpochInput, REPLY_WINDOW};
+use crate::observe::view::History;
 use crate::publish::event::Outgoing;
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{Link, LinkEvent};
@@ -21,7 +23,7 @@ use crate::tools::doctor::{Item, Operation};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a refusal if no reply can arrive.
 const DEAF_TIMEOUT: Duration = Duration::from_millis(500);
-/// The shortest wait for further replies after the last one.
+/// How long reports on an undelivered message are collected, if they name a subscriber by then.
 const QUIET: Duration = Duration::from_millis(300);
 /// How long to wait for refusals after a reply. They were sent before it, but may arrive later over another
 /// channel.
@@ -33,7 +35,7 @@ const ANSWERS_MAX: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpectedReplies {
     One,
-    /// From all servers: until no more arrive.
+    /// From all servers: until as many have arrived as for [`Probe::poll`], or no more arrive.
     All,
 }
 
@@ -80,6 +82,8 @@ pub(super) struct Probe {
     refused: BTreeSet<(Operation, String)>,
     heard: BTreeMap<u64, Answers>,
     reports: Vec<Vec<u8>>,
+    /// How many servers have answered the poll.
+    servers: Option<usize>,
     /// Whether this user may not subscribe to replies.
     is_deaf: bool,
     /// Whether replies arrive under the shipped inbox prefix, because the configured one was refused.
@@ -101,6 +105,7 @@ impl Probe {
             refused,
             heard,
             reports: Vec::new(),
+            servers: None,
             is_deaf: false,
             uses_shipped_inbox: false,
         };
@@ -123,16 +128,45 @@ impl Probe {
         if self.uses_shipped_inbox && right.is_inbox() { right.forgotten_flag() } else { right.judge(tried) }
     }
 
+    /// Asks all servers for `JSZ`, and waits as long as the first epoch of any other command. `statsz` is the reply
+    /// of the connected server, which counts the servers.
+    pub(super) async fn poll(&mut self, statsz: Option<&Answers>) -> Answers {
+        let (opened, number) = (self.clock.now(), self.send(super::PING_JSZ, "", &[]).await);
+        let plan = History::default().plan(number, opened, self.timeout()).for_one_answer();
+        let (mut epoch, mut taken) = (Epoch::open(plan, opened), 0);
+        for (payload, _) in statsz.iter().flat_map(|answers| &answers.came) {
+            epoch.receive(opened, EpochInput::Statsz { epoch: number, payload });
+        }
+        loop {
+            let heard = self.heard.entry(number).or_default();
+            heard.refused |= self.refused.contains(&(Operation::Publish, super::PING_JSZ.to_owned()));
+            for (payload, at) in &heard.came[taken..] {
+                epoch.receive(*at, EpochInput::Jsz { epoch: number, payload });
+            }
+            taken = heard.came.len();
+            let until = self.clock.instant(epoch.wake_at());
+            if heard.is_over() || !self.receive(until).await {
+                break;
+            }
+        }
+        self.servers = (taken > 0).then_some(taken);
+        self.heard.remove(&number).unwrap_or_default()
+    }
+
     /// Sends a request and waits for the replies.
     pub(super) async fn ask(&mut self, subject: &str, payload: &str, wanted: ExpectedReplies) -> Answers {
         let number = self.send(subject, payload, &[]).await;
         let until = self.until(self.timeout());
         let mut quiet_at = until;
+        let expected = match wanted {
+            ExpectedReplies::One => 1,
+            ExpectedReplies::All => self.servers.unwrap_or(ANSWERS_MAX),
+        };
         loop {
             let refused = self.refused.contains(&(Operation::Publish, subject.to_owned()));
             let heard = self.heard.entry(number).or_default();
             heard.refused |= refused;
-            if heard.is_over() || (wanted == ExpectedReplies::One && !heard.came.is_empty()) {
+            if heard.is_over() || heard.came.len() >= expected {
                 break;
             }
             let before = heard.came.len();
@@ -140,11 +174,8 @@ impl Probe {
                 break;
             }
             let heard = self.heard.entry(number).or_default();
-            if heard.came.len() > before
-                && let Some(asked) = heard.asked
-            {
-                let quiet = self.clock.now().since(asked).max(QUIET);
-                quiet_at = self.until(quiet).min(until);
+            if heard.came.len() > before {
+                quiet_at = self.until(REPLY_WINDOW).min(until);
             }
         }
         self.heard.remove(&number).unwrap_or_default()
@@ -247,8 +278,11 @@ impl Probe {
         if !reports_to_us {
             return Reach::Somebody(BTreeSet::new());
         }
-        let until = self.until(QUIET);
-        while self.receive(until).await {}
+        let (near, far) = (self.until(QUIET), self.until(REPLY_WINDOW));
+        while self.receive(near).await {}
+        if self.reports.iter().flat_map(|report| reached(report)).next().is_none() {
+            while self.receive(far).await {}
+        }
         let reports = std::mem::take(&mut self.reports);
         let who: BTreeSet<String> = reports.iter().flat_map(|report| reached(report)).collect();
         // A server may send the message through a gateway without knowing of a subscriber there. So a report

@@ -10,8 +10,8 @@ use super::request::OpenRequest;
 use crate::tools::doctor::Operation;
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 
-/// A login that may not even ask gets no answer.
-const ANSWER_MAX: Duration = Duration::from_millis(300);
+/// How long each reply may take. A login that may not even ask gets no answer.
+const ANSWER_MAX: Duration = Duration::from_millis(700);
 /// Up to 2.11.6 any server of the cluster may answer, but only ours knows the permissions.
 const TRIES: usize = 20;
 /// What the `nats` CLI uses for these commands.
@@ -39,9 +39,10 @@ pub(crate) async fn is_admin(client: &Client) -> bool {
         }
         None
     };
-    matches!(timeout(ANSWER_MAX, asking).await, Ok(Some(_)))
+    asking.await.is_some()
 }
 
 async fn ask(client: &Client, subject: &str) -> Option<Message> {
-    OpenRequest::new(subject, "").send(client).await.ok()?.next().await
+    let reply = async { OpenRequest::new(subject, "").send(client).await.ok()?.next().await };
+    timeout(ANSWER_MAX, reply).await.ok()?
 }

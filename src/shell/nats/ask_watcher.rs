@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{interval, sleep};
 
 use super::connect::FailoverHandle;
 use crate::decide::open_alert::OpenAlert;
+use crate::decide::watcher_report::WatcherReport;
 
 /// How long to wait if somebody subscribes to the request and does not answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,19 +25,14 @@ pub(crate) enum NoAnswer {
     TimedOut,
 }
 
-/// Returns the critical alerts of the watchers under this prefix.
-pub(crate) async fn critical_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
-    Ok(open_alerts(link, prefix).await?.into_iter().filter(OpenAlert::is_critical).collect())
+/// Returns the open alerts and the meta groups of the watchers under this prefix.
+pub(crate) async fn watcher_report(link: &FailoverHandle, prefix: &str) -> Result<WatcherReport, NoAnswer> {
+    ask(link, format!("{prefix}.alerts"), Bytes::new()).await
 }
 
 /// Returns all open alerts of the watchers under this prefix.
 pub(crate) async fn open_alerts(link: &FailoverHandle, prefix: &str) -> Result<Vec<OpenAlert>, NoAnswer> {
-    #[derive(Deserialize)]
-    struct Reply {
-        alerts: Vec<OpenAlert>,
-    }
-    let Reply { alerts } = ask(link, format!("{prefix}.alerts"), Bytes::new()).await?;
-    Ok(alerts)
+    Ok(watcher_report(link, prefix).await?.alerts)
 }
 
 /// Returns the first reply that is a `T`.

@@ -10,7 +10,7 @@ use async_nats::{Client, ServerAddr};
 use futures_util::StreamExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::request::OpenRequest;
 use crate::base::stamp::Stamp;
@@ -21,7 +21,8 @@ use crate::shell::nats::connect::FailoverHandle;
 
 /// A leader hears a live peer every second.
 const IN_CONTACT: Duration = Duration::from_secs(2);
-/// How long replies are counted.
+/// How long the first reply may take, and how long the others are counted after it. A distant server must not seem
+/// to hear fewer only because of the way to it.
 const REPLIES_WITHIN: Duration = Duration::from_millis(500);
 /// The backoff between two searches grows within these limits, because the servers may really be down.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -149,6 +150,7 @@ pub(crate) async fn return_home(failover_handle: FailoverHandle) {
 async fn replies(client: &Client) -> Option<usize> {
     // The same form as the inbox of an epoch, which permissions allow.
     let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-    let replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
-    Some(replies.take_until(sleep(REPLIES_WITHIN)).count().await)
+    let mut replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
+    let Ok(Some(_)) = timeout(REPLIES_WITHIN, replies.next()).await else { return Some(0) };
+    Some(1 + replies.take_until(sleep(REPLIES_WITHIN)).count().await)
 }

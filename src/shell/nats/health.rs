@@ -2,6 +2,7 @@
 //! [`HealthPlan`] says what may be asked.
 
 use std::io::Read;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_nats::{HeaderMap, Message};
@@ -39,15 +40,39 @@ pub(crate) enum Complaints {
     Lasting,
 }
 
+/// Sends requests over a link. The time limit counts for each reply, because their number grows with the accounts.
+pub(crate) struct Requester<'a> {
+    link: &'a FailoverHandle,
+    limit: Duration,
+    has_timed_out: AtomicBool,
+}
+
+impl<'a> Requester<'a> {
+    pub(crate) fn new(link: &'a FailoverHandle, limit: Duration) -> Self {
+        Self { link, limit, has_timed_out: AtomicBool::new(false) }
+    }
+
+    /// Whether any reply has not come in time.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.has_timed_out.load(Ordering::Relaxed)
+    }
+
+    async fn in_time<T>(&self, reply: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        timeout(self.limit, reply).await.unwrap_or_else(|_| {
+            self.has_timed_out.store(true, Ordering::Relaxed);
+            Err(format!("no reply within {}", humantime::format_duration(self.limit)))
+        })
+    }
+}
+
 /// Adds the health checks of these servers to a snapshot that has their lists.
 pub(crate) async fn add_to(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     snapshot: &mut AssetSnapshot,
     targets: &[TargetServer],
     complaints: Complaints,
-    limit: Duration,
 ) {
-    let checks = of_each(targets, |target| check(link, target, snapshot, complaints, limit)).await;
+    let checks = of_each(targets, |target| check(requester, target, snapshot, complaints)).await;
     for (target, check) in targets.iter().zip(checks) {
         snapshot.faults.add_check(target.peer, check);
     }
@@ -74,11 +99,12 @@ pub(crate) async fn list_and_check(
     clock: Clock,
     limit: Duration,
 ) -> Vec<HealthAnswer> {
+    let requester = &Requester::new(link, limit);
     let mut answers = Vec::new();
     for group in targets.chunk_by(|one, next| one.group == next.group) {
-        let mut first = check_group(link, group, ListDetail::Streams, clock, limit).await;
+        let mut first = check_group(requester, group, ListDetail::Streams, clock).await;
         if need_consumers(group, &mut first) {
-            let second = check_group(link, group, ListDetail::Consumers, clock, limit).await;
+            let second = check_group(requester, group, ListDetail::Consumers, clock).await;
             for (first, second) in first.iter_mut().zip(second) {
                 // The larger list may fail, which must not hide a complaint about a stream.
                 if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.complaints.is_empty()) {
@@ -98,14 +124,13 @@ fn need_consumers(group: &[TargetServer], answers: &mut [HealthAnswer]) -> bool 
 }
 
 async fn check_group(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     group: &[TargetServer],
     detail: ListDetail,
     clock: Clock,
-    limit: Duration,
 ) -> Vec<HealthAnswer> {
     let (mut snapshot, mut failures) = (AssetSnapshot::new(clock.now()), Vec::new());
-    for (target, list) in group.iter().zip(of_each(group, |target| list(link, target, detail, limit)).await) {
+    for (target, list) in group.iter().zip(of_each(group, |target| list(requester, target, detail)).await) {
         failures.push(list.as_ref().and_then(|list| list.as_ref().err().cloned()));
         let (Some(list), target) = (list, target.clone()) else { continue };
         snapshot = run_blocking(move || {
@@ -117,7 +142,7 @@ async fn check_group(
     let snapshot = &snapshot;
     let checks = of_each(group, |target| async move {
         let began = clock.now();
-        (check(link, target, snapshot, Complaints::Lasting, limit).await, clock.now().since(began))
+        (check(requester, target, snapshot, Complaints::Lasting).await, clock.now().since(began))
     });
     // Without its list, some of a server's accounts may not have been asked about.
     let answer = |((check, took), failure): ((Result<_, _>, _), Option<String>)| HealthAnswer {
@@ -136,63 +161,56 @@ async fn of_each<'a, F: Future>(
     stream::iter(asked).buffered(AT_ONCE).collect().await
 }
 
-async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let late = |_| Err(format!("no reply within {}", humantime::format_duration(limit)));
-    timeout(limit, asking).await.unwrap_or_else(late)
-}
-
 /// Returns `None` if the server has no streams, or is not asked for its health anyway.
 async fn list<D: DeserializeOwned + Send + 'static>(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     target: &TargetServer,
     detail: ListDetail,
-    limit: Duration,
 ) -> Option<Result<ApiReply<D>, String>> {
     target.health_method().ok().filter(|_| target.totals != Some((0, 0)))?;
     let asking = async {
-        fits_the_way(link, target).await?;
-        ask_api(link, PING_JSZ, target.list_request(detail), &target.run).await
+        fits_the_way(requester, target).await?;
+        ask_api(requester, PING_JSZ, target.list_request(detail), &target.run).await
     };
-    Some(within(limit, asking).await)
+    Some(asking.await)
 }
 
 async fn check(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     target: &TargetServer,
     snapshot: &AssetSnapshot,
     complaints: Complaints,
-    limit: Duration,
 ) -> Result<HealthCheck, String> {
     let plan = HealthPlan::new(target, snapshot)?;
-    let first = within(limit, carry_out(link, target, &plan)).await?;
+    let first = carry_out(requester, target, &plan).await?;
     if complaints == Complaints::All || !first.needs_repeating() {
         return Ok(first);
     }
     sleep(REPEAT_AFTER).await;
-    Ok(match within(limit, carry_out(link, target, &plan)).await {
+    Ok(match carry_out(requester, target, &plan).await {
         Ok(second) => second.confirmed_by(&first),
         Err(_) => first,
     })
 }
 
 async fn carry_out(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     target: &TargetServer,
     plan: &HealthPlan,
 ) -> Result<HealthCheck, String> {
-    fits_the_way(link, target).await?;
-    let mut check = healthz(link, target, HealthPlan::META_REQUEST.to_owned()).await?;
+    fits_the_way(requester, target).await?;
+    let mut check = healthz(requester, target, HealthPlan::META_REQUEST.to_owned()).await?;
     if check.meta_write_error.is_some() {
         return Ok(check);
     }
     let subject = Question::Raft.subject();
     let payloads: Vec<String> =
         plan.raftz_accounts().into_iter().map(|it| target.voters_request(it)).collect();
-    let raftz = stream::iter(payloads).map(|payload| ask_api(link, &subject, payload, &target.run));
+    let raftz = stream::iter(payloads).map(|payload| ask_api(requester, &subject, payload, &target.run));
     let with_a_reason = plan.read_raftz(raftz.buffered(REQUESTS_AT_ONCE).try_collect().await?, &mut check)?;
     let payloads = plan.account_requests().into_iter().chain(with_a_reason);
     let mut parts =
-        stream::iter(payloads).map(|payload| healthz(link, target, payload)).buffered(REQUESTS_AT_ONCE);
+        stream::iter(payloads).map(|payload| healthz(requester, target, payload)).buffered(REQUESTS_AT_ONCE);
     while let Some(part) = parts.try_next().await? {
         check.merge(part);
     }
@@ -200,7 +218,7 @@ async fn carry_out(
 }
 
 async fn healthz(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     target: &TargetServer,
     payload: String,
 ) -> Result<HealthCheck, String> {
@@ -209,20 +227,20 @@ async fn healthz(
         return Err("its id is not valid in a subject".to_owned());
     }
     let decode = move |json: &mut dyn Read| HealthCheck::read(json, &run).map(Some);
-    ask(link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode).await
+    requester.in_time(ask(requester.link, &subject, "$SYS.REQ.SERVER.*.HEALTHZ", payload, decode)).await
 }
 
 /// A reply names every replica at worst, and a server closes a leaf link over which a message above its
 /// `max_payload` arrives.
-async fn fits_the_way(link: &FailoverHandle, target: &TargetServer) -> Result<(), String> {
-    let own = link.client.server_info();
+async fn fits_the_way(requester: &Requester<'_>, target: &TargetServer) -> Result<(), String> {
+    let own = requester.link.client.server_info();
     let is_near = own.server_id == target.run.as_str()
         || own.cluster.as_deref().is_some_and(|cluster| Name::new(cluster) == target.cluster);
     if is_near || !target.may_exceed(own.max_payload) {
         return Ok(());
     }
     let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", own.server_id);
-    match ask_api::<Gateways>(link, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
+    match ask_api::<Gateways>(requester, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
         Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
         Ok(_) | Err(_) => Err(format!(
             "a reply above max_payload ({}) would cut a leaf link",
@@ -233,14 +251,14 @@ async fn fits_the_way(link: &FailoverHandle, target: &TargetServer) -> Result<()
 
 /// Returns the reply of the server with this id. Others of the same name may answer, too.
 async fn ask_api<D: DeserializeOwned + Send + 'static>(
-    link: &FailoverHandle,
+    requester: &Requester<'_>,
     subject: &str,
     payload: String,
     run: &Name,
 ) -> Result<ApiReply<D>, String> {
     let run = run.clone();
     let decode = move |json: &mut dyn Read| Ok(Some(ApiReply::read(json)?).filter(|it| it.is_from(&run)));
-    ask(link, subject, subject, payload, decode).await
+    requester.in_time(ask(requester.link, subject, subject, payload, decode)).await
 }
 
 /// Returns the first reply that `decode` takes. `permission` is what a refusal names.

@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until};
 use super::asset_snapshot::{self, run_blocking};
 use super::config::ConnectConfig;
 use super::connect::{FailoverHandle, Link, Retry, connect};
-use super::health::{self, Complaints};
+use super::health::{self, Complaints, Requester};
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports, HealthAnswers, HealthRound};
 use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};
@@ -75,7 +75,8 @@ impl InventoryRefresher {
             && let Ok(link) = self.link().await
         {
             let (handle, targets) = (link.failover_handle(), &refresh.targets);
-            health::add_to(&handle, &mut snapshot, targets, Complaints::All, reply_timeout).await;
+            health::add_to(&Requester::new(&handle, reply_timeout), &mut snapshot, targets, Complaints::All)
+                .await;
             asset_snapshot::count_voters(link, &mut snapshot, &refresh.targets, reply_timeout).await;
             asset_snapshot::explain(link, &mut snapshot, vanished, reply_timeout).await;
         }

@@ -26,6 +26,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::base::stamp::millis;
 use crate::decide::alert::AlertTable;
 use crate::decide::open_alert::AlertExplanation;
+use crate::decide::watcher_report::KnownGroup;
 use crate::pipeline::{EpochResult, Settings};
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
@@ -132,6 +133,7 @@ struct AlertsReply<'a> {
     /// How many incidents are open.
     incidents: usize,
     alerts: Vec<Extended<ActiveIncident, AlertExplanation>>,
+    groups: Vec<KnownGroup>,
     monitor: &'a Monitor,
     #[serde(skip_serializing_if = "Option::is_none")]
     system: Option<&'a str>,
@@ -509,6 +511,7 @@ fn overview<'a>(outcome: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a
         summary: &heartbeat.summary,
         incidents: alerts.len(),
         alerts: alerts.into_iter().take(ALERTS_MAX).enumerate().map(listed).collect(),
+        groups: KnownGroup::all_of(&outcome.step.view),
         monitor: &heartbeat.monitor,
         system: heartbeat.system.as_deref(),
         planned_grace_ms: outcome.planned_grace.map(millis),

@@ -17,7 +17,7 @@ use crate::observe::asset_snapshot::{AssetSnapshot, TargetServer};
 use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
-use crate::shell::nats::ask_watcher::{NoAnswer, critical_alerts};
+use crate::shell::nats::ask_watcher::{NoAnswer, watcher_report};
 use crate::shell::nats::asset_snapshot::run_blocking;
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
@@ -30,9 +30,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// How often a watcher is given a second to answer, in which the request is repeated. Its silence shuts the gate.
 const WATCHER_TRIES: usize = 3;
 /// How long a poll through one server waits for the others, and how long all such polls may take with their
-/// connections.
+/// connections. With TLS, an advertised address takes seven round trips before its poll.
 const POLL_THROUGH: Duration = Duration::from_millis(1_500);
-const POLLS_THROUGH: Duration = Duration::from_secs(3);
+const POLLS_THROUGH: Duration = Duration::from_secs(4);
 
 /// Asks until the stop is safe or `wait` is over, and at least once. `progress` gets each decision that is not
 /// the last. The critical alerts of a watcher under `prefix` count.
@@ -216,8 +216,9 @@ async fn check_health(
     targets: &[TargetServer],
     reply_timeout: Duration,
 ) {
-    let asking = health::add_to(link, snapshot, targets, health::Complaints::Lasting, reply_timeout * 2);
-    if timeout(reply_timeout, asking).await.is_err() {
+    let requester = health::Requester::new(link, reply_timeout);
+    health::add_to(&requester, snapshot, targets, health::Complaints::Lasting).await;
+    if requester.has_timed_out() {
         let limit = humantime::format_duration(reply_timeout);
         snapshot
             .failures
@@ -229,8 +230,8 @@ async fn ask_watcher(link: FailoverHandle, prefix: &str, clock: Clock) -> Watche
     let subject = || format!("{prefix}.alerts");
     for _ in 0..WATCHER_TRIES {
         let asked = clock.now();
-        match critical_alerts(&link, prefix).await {
-            Ok(alerts) => return WatcherAnswer::Heard { alerts, asked },
+        match watcher_report(&link, prefix).await {
+            Ok(report) => return WatcherAnswer::Heard { report, asked },
             Err(NoAnswer::NoWatcher) => return WatcherAnswer::Absent(subject()),
             Err(NoAnswer::NoPermission) => return WatcherAnswer::Forbidden(subject()),
             Err(NoAnswer::TimedOut) => {}

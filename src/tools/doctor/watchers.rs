@@ -82,7 +82,9 @@ impl Watchers {
         }
         if let Ok(Heartbeat { monitor, watchers, epoch, .. }) = serde_json::from_slice::<Heartbeat>(payload) {
             if epoch.heard == 0 {
-                self.troubled.insert(monitor.instance.clone(), (monitor.name.clone(), WatcherProblem::Blind));
+                // Only its messages to other watchers name its server, and they may have come first.
+                let name = self.speaking.get(&monitor.instance).map_or(&monitor.name, |(name, _)| name);
+                self.troubled.insert(monitor.instance.clone(), (name.clone(), WatcherProblem::Blind));
             }
             self.beating.insert(monitor.instance, (monitor.name, monitor.version, watchers));
         }

@@ -62,9 +62,10 @@ fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
             *watcher = match system.watcher {
                 system::Watcher::Absent => WatcherAnswer::Absent(String::new()),
                 system::Watcher::Forbidden => WatcherAnswer::Forbidden(String::new()),
-                system::Watcher::Answers => {
-                    WatcherAnswer::Heard { alerts: serde_json::from_value(system.alerts()).unwrap(), asked }
-                }
+                system::Watcher::Answers => WatcherAnswer::Heard {
+                    report: serde_json::from_value(json!({"alerts": system.alerts()})).unwrap(),
+                    asked,
+                },
                 system::Watcher::Hangs => WatcherAnswer::Silent,
             };
             system.now += if system.watcher == system::Watcher::Hangs { 3_000 } else { 2 };

@@ -46,6 +46,8 @@ pub struct Layout {
     pub users: Vec<User>,
     /// Whether the routes go through proxies that can cut a server off.
     pub proxied: bool,
+    /// Whether gateways and leaf links go through proxies that can delay them.
+    pub distant: bool,
     /// Whether the servers announce each other's addresses to clients.
     pub advertised: bool,
     /// Whether JetStream has room for millions of messages.
@@ -115,12 +117,23 @@ pub struct Ports {
     pub route: u16,
     pub gateway: u16,
     pub leaf: u16,
+    /// Where other servers reach those two listeners.
+    pub advertised_gateway: u16,
+    pub advertised_leaf: u16,
 }
 
 impl Ports {
     /// Returns ports that are free now and have not been given to anything else in this process.
     pub fn free() -> std::io::Result<Self> {
-        Ok(Self { client: free_port()?, route: free_port()?, gateway: free_port()?, leaf: free_port()? })
+        let (gateway, leaf) = (free_port()?, free_port()?);
+        Ok(Self {
+            client: free_port()?,
+            route: free_port()?,
+            gateway,
+            leaf,
+            advertised_gateway: gateway,
+            advertised_leaf: leaf,
+        })
     }
 }
 
@@ -220,15 +233,16 @@ fn gateways(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
         .map(|cluster| {
             let members = layout.nodes.iter().filter(|node| node.cluster == *cluster);
             let urls: Vec<String> = members
-                .map(|node| format!("nats://127.0.0.1:{}", ports_of(ports, &node.name).gateway))
+                .map(|node| format!("nats://127.0.0.1:{}", ports_of(ports, &node.name).advertised_gateway))
                 .collect();
             format!("{{ name: \"{cluster}\", urls: [{}] }}", urls.join(", "))
         })
         .collect();
     format!(
-        "gateway {{ name: \"{}\", listen: 127.0.0.1:{}, gateways: [{}] }}\n",
+        "gateway {{ name: \"{}\", listen: 127.0.0.1:{}, advertise: \"127.0.0.1:{}\", gateways: [{}] }}\n",
         node.cluster,
         ports_of(ports, &node.name).gateway,
+        ports_of(ports, &node.name).advertised_gateway,
         gateways.join(", ")
     )
 }
@@ -239,7 +253,7 @@ fn leafs(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
             .nodes
             .iter()
             .filter(|other| other.cluster == *hub)
-            .map(|other| ports_of(ports, &other.name).leaf)
+            .map(|other| ports_of(ports, &other.name).advertised_leaf)
             .collect();
         let remote = |user: &str, account: &str| {
             let urls: Vec<String> =
@@ -249,7 +263,10 @@ fn leafs(layout: &Layout, node: &Node, ports: &[(String, Ports)]) -> String {
         return format!("leafnodes {{ remotes: [{}, {}] }}\n", remote("admin", "SYS"), remote("app", "APP"));
     }
     if layout.nodes.iter().any(|other| other.leaf_of.as_ref() == Some(&node.cluster)) {
-        return format!("leafnodes {{ listen: 127.0.0.1:{} }}\n", ports_of(ports, &node.name).leaf);
+        let Ports { leaf, advertised_leaf, .. } = ports_of(ports, &node.name);
+        return format!(
+            "leafnodes {{ listen: 127.0.0.1:{leaf}, advertise: \"127.0.0.1:{advertised_leaf}\" }}\n"
+        );
     }
     String::new()
 }

@@ -10,6 +10,7 @@ pub mod application;
 mod background;
 pub mod capacity;
 pub mod config;
+pub mod delay;
 pub mod disk;
 pub mod proxy;
 pub mod sidecar;
@@ -29,6 +30,7 @@ use tempfile::TempDir;
 use capacity::Slot;
 use config::Ports;
 pub use config::{Layout, Node, User};
+use delay::Distance;
 pub use metawatch::shell::demo::binary;
 use metawatch::shell::demo::process::{Process, Reaper};
 pub use proxy::Mode;
@@ -54,6 +56,7 @@ pub struct Cluster {
     ports: Vec<(String, Ports)>,
     /// The proxies, by the name of the connecting server and of the one it connects to.
     proxies: BTreeMap<(String, String), Proxy>,
+    distance: Option<Distance>,
     processes: BTreeMap<String, Process>,
     reaper: Reaper,
     folder: TempDir,
@@ -84,9 +87,15 @@ impl Cluster {
     pub async fn prepare(layout: Layout) -> io::Result<Self> {
         let slot = Slot::take().await;
         let folder = tempfile::Builder::new().prefix("metawatch-").tempdir()?;
+        let distance = layout.distant.then(Distance::start).transpose()?;
         let mut ports = Vec::new();
         for node in &layout.nodes {
-            ports.push((node.name.clone(), Ports::free()?));
+            let mut own = Ports::free()?;
+            if let Some(distance) = &distance {
+                own.advertised_gateway = distance.proxy(own.gateway)?;
+                own.advertised_leaf = distance.proxy(own.leaf)?;
+            }
+            ports.push((node.name.clone(), own));
         }
         let mut proxies = BTreeMap::new();
         if layout.proxied {
@@ -97,7 +106,7 @@ impl Cluster {
             }
         }
         let reaper = Reaper::start(folder.path())?;
-        Ok(Self { layout, ports, proxies, processes: BTreeMap::new(), reaper, folder, _slot: slot })
+        Ok(Self { layout, ports, proxies, distance, processes: BTreeMap::new(), reaper, folder, _slot: slot })
     }
 
     /// Returns the names of all servers, running or not.
@@ -275,6 +284,11 @@ impl Cluster {
         for (_, proxy) in self.proxies.iter().filter(|((from, to), _)| from == name || to == name) {
             proxy.set(mode);
         }
+    }
+
+    /// Returns the distance between the clusters.
+    pub fn distance(&self) -> &Distance {
+        self.distance.as_ref().expect("a distant layout")
     }
 
     /// Holds back what one server sends to another. The other direction still works.

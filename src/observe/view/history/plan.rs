@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{ANSWERED_MIN, GroupHistory, History, OUTSIDER_EXPECTED, ServerHistory};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
-use crate::observe::epoch::{Expected, Plan, ServerKey};
+use crate::observe::epoch::{Expected, Plan, SETTLE_FIRST_MAX, ServerKey};
 use crate::observe::view::mesh::MESH_MAX;
 
 /// The minimum and usual reply timeout: how long an epoch waits for a server that answered the last one.
@@ -59,6 +59,7 @@ impl History {
         }
         let (ask_statsz, statsz_domains) = (!domains.is_empty(), self.statsz_domains(domains));
         let settle = if self.route_check_wanted { settle.max(ROUTE_CHECK_SETTLE) } else { settle };
+        let settle = if learning { settle.min(SETTLE_FIRST_MAX) } else { settle };
         self.moves.redirect(Plan { number, expected, learning, ask_statsz, statsz_domains, patience, settle })
     }
 

@@ -19,6 +19,7 @@ use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
 use crate::decide::impact::{AssetReports, InventoryOptions};
 use crate::decide::stop_gate::{GateDecision, StopRequest, WatcherAnswer};
+use crate::decide::watcher_report::{KnownGroup, WatcherReport};
 use crate::observe::inventory::{PEERS_MAX, is_too_large};
 use crate::observe::view::Answer;
 use crate::pipeline::{EpochResult, Step};
@@ -164,7 +165,9 @@ impl Worker {
         let Some((outcome, table)) = self.epoch_after(asked, false).await else {
             return WatcherAnswer::Silent;
         };
-        WatcherAnswer::Heard { alerts: open_alerts::critical(&Assessment::new(&outcome, &table)), asked }
+        let alerts = open_alerts::critical(&Assessment::new(&outcome, &table));
+        let report = WatcherReport { alerts, groups: KnownGroup::all_of(&outcome.step.view) };
+        WatcherAnswer::Heard { report, asked }
     }
 
     async fn round(&mut self, batch: Batch, (outcome, table): Epoch) {

@@ -1,0 +1,117 @@
+//! What a running watcher tells a command, and which meta groups the command has missed according to that.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::open_alert::OpenAlert;
+use crate::base::name::{Name, join_some};
+use crate::observe::view::{ClusterView, GroupView};
+
+/// The most groups that a watcher names.
+const GROUPS_MAX: usize = 1_000;
+
+/// The reply on `<prefix>.alerts`, as commands read it.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(crate) struct WatcherReport {
+    pub(crate) alerts: Vec<OpenAlert>,
+    /// Watchers up to 0.5.0 do not send them, so only their alerts name groups.
+    #[serde(default)]
+    pub(crate) groups: Vec<KnownGroup>,
+}
+
+/// A meta group that a watcher knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct KnownGroup {
+    pub(crate) name: Name,
+    pub(crate) domain: Name,
+    /// How many members answered its last epoch.
+    pub(crate) answering: u64,
+}
+
+/// The meta groups that a watcher knows, and that have not answered a command.
+#[derive(Debug)]
+pub(crate) struct UnheardGroups {
+    names: BTreeSet<Name>,
+    /// Whether the watcher hears one of them, or pages for it. The others may have been shut down for good, and a
+    /// watcher remembers those for days.
+    pub(crate) forbids_ok: bool,
+}
+
+impl KnownGroup {
+    pub(crate) fn all_of(view: &ClusterView) -> Vec<Self> {
+        let known = |group: &GroupView| Self {
+            name: group.key.clone(),
+            domain: group.domain.clone(),
+            answering: group.answering,
+        };
+        view.groups.iter().take(GROUPS_MAX).map(known).collect()
+    }
+}
+
+impl WatcherReport {
+    /// Returns the groups that the view of a command lacks, if there are any.
+    pub(crate) fn unheard_in(&self, view: &ClusterView) -> Option<UnheardGroups> {
+        // Groups that share a domain are named in the order in which they were heard, so a watcher may have
+        // another name for the same group.
+        let has_another_name = |group: &KnownGroup| {
+            let known = self.groups.iter().filter(|it| it.domain == group.domain && it.answering > 0);
+            group.answering > 0
+                && view.groups.iter().filter(|it| it.domain == group.domain).count() >= known.count()
+        };
+        let is_heard = |name: &Name| {
+            view.group(name).is_some()
+                || self.groups.iter().any(|it| it.name == *name && has_another_name(it))
+        };
+        let listed = self.groups.iter().map(|group| (group.name.clone(), group.answering > 0));
+        let alerted = self.alerts.iter().map(|alert| (Name::new(&alert.group), alert.is_critical()));
+        let mut unheard = UnheardGroups { names: BTreeSet::new(), forbids_ok: false };
+        for (name, forbids_ok) in listed.chain(alerted).filter(|(name, _)| !is_heard(name)) {
+            unheard.names.insert(name);
+            unheard.forbids_ok |= forbids_ok;
+        }
+        (!unheard.names.is_empty()).then_some(unheard)
+    }
+}
+
+impl UnheardGroups {
+    pub(crate) fn words(&self) -> String {
+        let groups = if self.names.len() == 1 { "group" } else { "groups" };
+        let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
+        format!("no answer came from the meta {groups} {}, which a watcher knows", join_some(names))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::base::rules::Rules;
+    use crate::observe::asset_snapshot::fixture::FakeCluster;
+    use crate::observe::view::{self, History};
+
+    #[test]
+    fn an_unheard_group_forbids_an_ok_if_the_watcher_hears_it_or_pages_for_it() {
+        let mut history = History::default();
+        let gathered =
+            FakeCluster::new(3, &[]).epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let view = view::merge(&gathered, &mut history, &Rules::default());
+        let group = |name, domain, answering| json!({"name": name, "domain": domain, "answering": answering});
+        let alert = |severity| json!({"check": "META_101", "group": "edge", "name": "_", "state": "firing", "severity": severity, "since": ""});
+        for (reply, forbids_ok) in [
+            (json!({"alerts": [], "groups": [group("default", "", 3)]}), None),
+            (json!({"alerts": [], "groups": [group("default-c1", "", 3)]}), None),
+            (
+                json!({"alerts": [], "groups": [group("default", "", 3), group("default-c2", "", 3)]}),
+                Some(true),
+            ),
+            (json!({"alerts": [], "groups": [group("edge", "edge", 2)]}), Some(true)),
+            (json!({"alerts": [alert("warning")], "groups": [group("edge", "edge", 0)]}), Some(false)),
+            (json!({"alerts": [alert("critical")]}), Some(true)),
+        ] {
+            let report: WatcherReport = serde_json::from_str(&reply.to_string()).expect("a report");
+            assert_eq!(report.unheard_in(&view).map(|it| it.forbids_ok), forbids_ok, "{reply}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The commands that give one answer, with servers that are far away.
+//!
+//! `METAWATCH_TEST_CALLS=20` calls each command that often, at round trips of 0, 150 and 300 ms. Otherwise each is
+//! called once at 400 ms, so that a wait which barely holds at 300 ms does not pass by luck.
+
+use std::path::Path;
+
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+
+use crate::cluster::application::{Application, assets};
+use crate::cluster::delay::Distance;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::{Cluster, Layout, Node, tested_version};
+use crate::fixtures::BINARY;
+use crate::fixtures::commands::{ADMIN, allowed, ask, connect, eventually};
+use crate::fixtures::server::{Certificates, Server};
+
+const COMMANDS: [&str; 5] = ["check", "view", "impact", "doctor", "ok-to-stop --any"];
+
+/// Starts `s1` to `s3`, and the cluster of `e1` to `e3`: a leaf cluster with its own domain, or behind gateways.
+async fn two_regions(is_leaf: bool) -> Cluster {
+    let mut layout = Layout { distant: true, ..Layout::cluster(3) };
+    layout.nodes.extend(["e1", "e2", "e3"].map(|name| Node::new(name, "edge")));
+    for node in layout.nodes.iter_mut().filter(|_| is_leaf) {
+        node.domain.clone_from(&node.cluster);
+        node.leaf_of = (node.cluster == "edge").then(|| "c1".to_owned());
+    }
+    let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    Application(connect(&cluster.url("e1"), "app").await).create(&assets(&[(3, 1)]), "file").await.unwrap();
+    // A server counts another one from its first heartbeat on.
+    let admin = connect(&cluster.url("s1"), "admin").await;
+    let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", admin.server_info().server_id);
+    eventually(async || {
+        let reply = admin.request(subject.clone(), "".into()).await.unwrap();
+        let reply: Value = serde_json::from_slice(&reply.payload).unwrap();
+        (reply["statsz"]["active_servers"] == 6, reply)
+    })
+    .await;
+    allowed(&cluster.url("s1"), ADMIN, "--any").await;
+    cluster
+}
+
+/// Calls each command through `s1`, at each distance. Returns the wrong answers.
+async fn wrong_answers(cluster: &Cluster, is_right: impl Fn(&str, i32, &Value) -> bool) -> Vec<String> {
+    let calls: Option<usize> = std::env::var("METAWATCH_TEST_CALLS").ok().map(|it| it.parse().unwrap());
+    let (url, mut wrong) = (&cluster.url("s1"), Vec::new());
+    for millis in if calls.is_some() { vec![0, 150, 300] } else { vec![400] } {
+        cluster.distance().set_millis(millis);
+        let commands = stream::iter(COMMANDS.repeat(calls.unwrap_or(1)));
+        let mut answers = commands
+            .map(|command| async move { (command, ask(url, ADMIN, command).await) })
+            .buffer_unordered(20);
+        while let Some((command, (code, answer))) = answers.next().await {
+            if !is_right(command, code, &answer) {
+                wrong.push(format!("{command} at {millis} ms exits {code}: {answer}"));
+            }
+        }
+    }
+    cluster.distance().set_millis(0);
+    wrong
+}
+
+/// Returns the items of `doctor` about the meta groups.
+fn group_items(report: &Value) -> Vec<&Value> {
+    report["items"].as_array().into_iter().flatten().filter(|item| item["topic"] == "group").collect()
+}
+
+fn shows_health(groups: usize, command: &str, code: i32, answer: &Value) -> bool {
+    match command {
+        "check" => code == 0 && answer.to_string().contains(r#""e3""#),
+        "view" => answer["status"] == "OK" && answer.to_string().contains(r#""e3""#),
+        "impact" => {
+            answer["complete"] == true && answer["offline"] == json!([]) && answer["no_margin"] == json!([])
+        }
+        "doctor" => group_items(answer).iter().filter(|item| item["outcome"] == "ok").count() == groups,
+        _ => code == 0 && answer["meta"].as_array().map(Vec::len) == Some(groups),
+    }
+}
+
+fn shows_dead_e3(command: &str, code: i32, answer: &Value) -> bool {
+    match command {
+        "check" | "view" => answer["status"] == "CRITICAL" && answer["summary"].to_string().contains("e3"),
+        "impact" => answer["offline"] == json!(["e3"]) && answer["streams"]["no_margin"] == 1,
+        "doctor" => group_items(answer)
+            .iter()
+            .any(|item| item["outcome"] != "ok" && item["text"].to_string().contains("edge")),
+        _ => code == 2 && answer["may_not_stop"] == json!(["e1", "e2"]),
+    }
+}
+
+#[tokio::test]
+async fn every_command_sees_a_distant_leaf_cluster_and_its_dead_server() {
+    let mut cluster = two_regions(true).await;
+    let mut wrong =
+        wrong_answers(&cluster, |command, code, answer| shows_health(2, command, code, answer)).await;
+    cluster.kill("e3").unwrap();
+    // Whatever e3 has led needs a new leader first.
+    allowed(&cluster.url("e1"), ADMIN, "e3").await;
+    wrong.extend(wrong_answers(&cluster, shows_dead_e3).await);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[tokio::test]
+async fn a_super_cluster_with_distant_regions_is_healthy() {
+    let cluster = two_regions(false).await;
+    let wrong = wrong_answers(&cluster, |command, code, answer| shows_health(1, command, code, answer)).await;
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[tokio::test]
+async fn every_command_names_a_group_that_only_a_watcher_knows() {
+    let cluster = two_regions(true).await;
+    let url = &cluster.url("s1");
+    let _watcher = Sidecar::start(&cluster, Path::new(BINARY), "one", url, &[]).unwrap();
+    let admin = connect(url, "admin").await;
+    eventually(async || {
+        let reply = admin.request("metawatch.alerts", "".into()).await.map(|reply| reply.payload);
+        let reply: Value = serde_json::from_slice(&reply.unwrap_or_default()).unwrap_or_default();
+        (reply["groups"][1]["answering"] == 3, reply)
+    })
+    .await;
+    cluster.distance().set_millis(600_000);
+    let names_it = |command| {
+        eventually(async move || {
+            let (_, answer) = ask(url, ADMIN, command).await;
+            (answer.to_string().contains("the meta group edge, which a watcher knows"), answer)
+        })
+    };
+    futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;
+}
+
+#[tokio::test]
+async fn seven_distant_addresses_with_tls_connect() {
+    let (mut server, distance) = (Server::new(), Distance::start().unwrap());
+    let certificates = Certificates::new(&server);
+    server.start(&format!("tls {{ {}, timeout: 10 }}", certificates.server)).await;
+    distance.set_millis(300);
+    let urls = [(); 7].map(|()| format!("tls://127.0.0.1:{}", distance.proxy(server.port).unwrap()));
+    let (_, answer) = ask(&urls.join(","), &format!("--tlsca {}", certificates.ca), "check").await;
+    // Only a command that has connected can find this out.
+    assert!(answer["summary"].to_string().contains("system account"), "{answer:#}");
+}
+
+#[tokio::test]
+async fn the_timeout_counts_for_each_health_check_of_many_accounts() {
+    let users: Vec<String> = (0..40).map(|number| format!("u{number}")).collect();
+    let account = |user: &String| {
+        format!("{user} {{ jetstream: enabled, users: [{{ user: {user}, password: {user} }}] }}")
+    };
+    let accounts = format!(
+        "accounts {{\n{}\nSYS {{ users: [{{ user: admin, password: admin }}] }}\n}}\nsystem_account: SYS\n",
+        users.iter().map(account).collect::<Vec<_>>().join("\n")
+    );
+    let layout = Layout { accounts: Some(accounts), distant: true, ..Layout::cluster(3) };
+    let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
+    let url = cluster.url("s1");
+    for user in &users {
+        Application(connect(&url, user).await).create(&[("S".to_owned(), 3)], "file").await.unwrap();
+    }
+    let port = cluster.distance().proxy(url.rsplit(':').next().unwrap().parse().unwrap()).unwrap();
+    cluster.distance().set_millis(300);
+    // Eight requests go at once, so those for one server take at least 1.8 s.
+    let answer = allowed(&format!("127.0.0.1:{port}"), ADMIN, "s2 --timeout 1700ms").await;
+    assert_eq!(answer["unknown"], json!([]));
+}
