@@ -418,6 +418,13 @@ impl Forward {
     /// incident.
     fn fan_out(&mut self, notice: Notice, before: Option<State>, now: Stamp) -> Vec<Line> {
         self.revision += 1;
+        if notice.state == State::Firing
+            && notice.identity.is_critical()
+            && !notice.is_known_down
+            && !self.is_page(&notice.incident)
+        {
+            self.systems.entry(&notice.system).orphans.may_have_been_cut = true;
+        }
         let relevance = self.relevance(&notice, before);
         let notice = Notice { identity: self.identity_for(&notice), ..notice };
         self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_if_wanted(&notice, relevance, now));

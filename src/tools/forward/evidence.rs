@@ -163,9 +163,16 @@ impl Systems {
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
 pub(super) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
-    let offline = |state: State| count_listed(heartbeat, group, code::META_001, state);
+    // A peer that answers again keeps its alert for a while. That one must not pass for the alert of a silent peer.
+    let is_silent = |it: &&ActiveIncident| {
+        heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
+    };
+    let alerted =
+        heartbeat.incidents_in(group).filter(|it| it.check == code::META_001).filter(is_silent).count()
+            as u64;
     let silent = group.size.zip(group.answering).map(|(size, answering)| size.saturating_sub(answering));
-    !heartbeat.calm && (offline(State::Suspected) > 0 || silent > Some(offline(State::Firing)))
+    !heartbeat.calm
+        && (count_listed(heartbeat, group, code::META_001, State::Suspected) > 0 || silent > Some(alerted))
 }
 
 pub(super) fn count_listed(heartbeat: &Heartbeat, group: &EventGroup, check: &str, state: State) -> u64 {

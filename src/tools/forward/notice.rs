@@ -15,7 +15,7 @@ use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
 use crate::decide::alert::{Reason, State};
-use crate::decide::check::{self, Severity};
+use crate::decide::check::{self, CauseKind, Severity};
 use crate::publish::event::brief::{HEADLINE_MAX, SummaryParts, clipped};
 use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
 use crate::publish::event::{AlertEvent, Details, Heartbeat};
@@ -57,6 +57,8 @@ pub(super) struct Notice {
     pub(super) is_reminder: bool,
     /// Whether it comes from the history of an incident that is over.
     pub(super) is_belated: bool,
+    /// Whether its server is known to have crashed or stopped, so that no cut is behind it.
+    pub(super) is_known_down: bool,
 }
 
 /// A time without heartbeats.
@@ -122,6 +124,7 @@ impl Notice {
             has_own_key: false,
             is_catch_up: false,
             is_reminder: false,
+            is_known_down: false,
             is_belated: false,
             id,
             incident,
@@ -158,6 +161,10 @@ impl Notice {
             has_own_key: false,
             is_catch_up: details.recovered_at.is_some(),
             is_reminder: event.reason == Reason::Reminder,
+            is_known_down: event
+                .cause
+                .as_ref()
+                .is_some_and(|cause| [CauseKind::Crashed, CauseKind::Stopping].contains(&cause.kind)),
             is_belated: false,
             id: event.id.clone(),
             incident: event.incident.clone(),

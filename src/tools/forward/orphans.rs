@@ -18,6 +18,8 @@ use crate::publish::event::{EventGroup, Heartbeat};
 pub(super) struct Orphans {
     /// Whether the system has had an outage since our start.
     had_outage: bool,
+    /// Whether its last outage was more than the plain crash or stop of a server.
+    pub(super) may_have_been_cut: bool,
     /// The groups whose ends were posted after their last outage.
     swept: BTreeSet<String>,
     /// The ends that another forwarder may have missed.
@@ -34,6 +36,7 @@ impl Orphans {
     /// Remembers the end of a page, to post it when its group is well.
     pub(super) fn note_end(&mut self, end: Notice) {
         self.note_outage(end.identity.group.as_deref());
+        self.may_have_been_cut = true;
         self.ends.retain(|known| known.incident != end.incident);
         if self.ends.len() < ALERTS_MAX {
             self.ends.push(end);
@@ -51,10 +54,12 @@ impl Forward {
             self.systems.iter_mut().filter(|(id, it)| it.orphans.had_outage && ids.contains(id))
         {
             orphans.note_outage(None);
+            orphans.may_have_been_cut |= former.orphans.may_have_been_cut;
             std::mem::take(&mut former.orphans).ends.into_iter().for_each(|end| orphans.note_end(end));
         }
         // A group that is out of reach is only a warning here, while its own hosts may page.
         for group in heartbeat.groups.iter().filter(|group| group.is_dark()) {
+            orphans.may_have_been_cut |= orphans.swept.contains(&group.name);
             orphans.note_outage(Some(&group.name));
         }
         orphans.swept.retain(|name| heartbeat.groups.iter().any(|group| group.name == *name));
@@ -76,11 +81,15 @@ impl Forward {
         for end in due {
             self.revision += 1;
             self.receivers.iter_mut().for_each(|receiver| receiver.enqueue_precaution(&end, now));
-            // An Alertmanager ends an alert by itself after minutes, so our start alone is no reason.
-            if orphans.had_outage {
+            // An Alertmanager ends an alert by itself after minutes, and a needless end delays its next page with the
+            // same labels. So neither our start nor a plain crash is a reason.
+            if orphans.may_have_been_cut {
                 self.end_foreign_alert(end, now);
             }
         }
+        let is_all_over =
+            !well.is_empty() && orphans.ends.is_empty() && self.lasting_pages().next().is_none();
+        orphans.may_have_been_cut &= !is_all_over;
         orphans.swept.extend(well);
         self.systems.entry(&heartbeat.system).orphans = orphans;
     }

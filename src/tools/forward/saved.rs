@@ -181,6 +181,7 @@ impl Forward {
         for open in self.followed.values().filter(|open| !open.identity.is_quiet()) {
             let system = self.systems.entry(&open.system);
             system.is_unheard = system.silence.is_none();
+            system.orphans.may_have_been_cut |= open.identity.is_critical();
         }
         for (id, until) in saved.known_until {
             self.systems.entry(&Some(id)).history_known_until = Some(until);

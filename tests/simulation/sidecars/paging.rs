@@ -38,7 +38,7 @@ const SURPLUS_MAX: f64 = 0.12;
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,
     579, 633, 749, 949, 950, 1045, 1232, 1293, 1336, 1557, 1795, 1893, 2236, 2281, 2707, 2933, 3716, 3937,
-    4041, 4336, 4518, 5752, 6542, 6885,
+    4041, 4336, 4518, 4637, 5752, 6542, 6885,
 ];
 
 /// A site, and the faults of each of its outages.
@@ -101,5 +101,5 @@ fn seeds_that_once_broke_a_promise_keep_them_all() {
 #[test]
 fn seeds_that_once_broke_a_promise_still_draw_the_same_faults() {
     let faults = FAILED_ONCE.iter().flat_map(|seed| plain_story(*seed).1).flatten();
-    assert_eq!(faults.map(|it| it.from + it.to).sum::<i64>(), 50_828_800);
+    assert_eq!(faults.map(|it| it.from + it.to).sum::<i64>(), 51_524_500);
 }

@@ -273,3 +273,21 @@ fn a_fault_that_returns_starts_anew_at_an_alertmanager() {
     let alerts: Value = serde_json::from_str(&stage.posts.last().unwrap().1.body).unwrap();
     assert_eq!([&alerts[0]["labels"]["flaps"], &alerts[0]["startsAt"]], ["1", &wall(6)]);
 }
+
+#[test]
+fn an_alertmanager_gets_the_ends_of_unknown_pages_only_after_a_possible_cut() {
+    let mut stage = watching();
+    for (cause, unknown_ends) in [("frozen_or_partitioned", 2), ("crashed", 0), ("stopping", 0)] {
+        let mut page = json!(AlertEvent { timestamp: wall(stage.now), ..event(cause, 1, State::Firing) });
+        page["cause"]["kind"] = cause.into();
+        stage.posts.clear();
+        stage.raw(&page);
+        stage.publish(&event(cause, 2, State::Resolved));
+        stage.pass(4, Some(&seeing(&[3], &[])));
+        assert_eq!(
+            stage.alerts().iter().filter(|(_, name, _)| !name.starts_with("META_001")).count(),
+            unknown_ends,
+            "{cause}"
+        );
+    }
+}

@@ -56,26 +56,6 @@ fn a_leader_that_is_cut_off_and_then_crashes_counts_for_a_crash_loop() {
     breaks(site, [third], "are in a crash loop");
 }
 
-/// s2 answers again and still has its alert, while s1 is silent and has none. A heartbeat only counts them.
-#[test]
-#[ignore = "slow: tests/run runs it"]
-fn the_alert_of_a_server_that_is_back_can_pass_for_that_of_a_silent_one() {
-    let faults = [
-        Fault::HostDies(0, StateFile::Lost).during(1_700, 30_000),
-        Fault::WatcherDies(2, StateFile::Lost).during(12_900, 29_200),
-        Fault::CutFromReceivers(0).during(28_000, 52_400),
-        Fault::ServerFreezes(1).during(69_400, 109_200),
-        Fault::ServerFreezes(2).during(86_700, 115_300),
-        Fault::HostDies(0, StateFile::Kept).during(87_800, 125_000),
-    ];
-    let site = Site::new(Setup::new(4637, 3, 14));
-    breaks(
-        site,
-        cut_off(0, 28_000, 52_400).chain(faults),
-        r#"promise 1: no page about Server("s1") is open"#,
-    );
-}
-
 /// The hosts that knew of the page lose their state. The third knows an earlier end of its incident, which closes the
 /// page at PagerDuty. At an Alertmanager, that end has another label `flaps`.
 #[test]
