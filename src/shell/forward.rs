@@ -105,7 +105,7 @@ pub(crate) async fn run(
     let mut forward = forwarder(&receivers, config, clock.now());
     if let Some(held) = held {
         forward.restore(held, clock.now()).iter().for_each(log);
-        forward.await_history(clock.now());
+        forward.hold_restored_pages(clock.now());
     }
     forward.set_link(LinkState::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();

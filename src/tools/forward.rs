@@ -22,7 +22,7 @@
 //! open (`ends`, `evidence`); every page ends (`orphans`, `give_up`); an outage pages once (`held`, `audience`).
 //!
 //! Four rules let its mistakes heal. What is open is said again (`reconcile`, `silence`, `pacing`). Every wait has a
-//! limit, and concerns only its own group (`ends`, `evidence`). A blind watcher is no watcher (`silence::blind`). A
+//! limit, and concerns only its own group (`ends`, `evidence`). A blind watcher is no watcher (`blind`). A
 //! forwarder that starts pages only what is still true (`held`).
 //!
 //! **Invariants:** each receiver gets one post at a time, and one that is down delays no other. An event is posted
@@ -35,9 +35,9 @@ pub mod alertmanager;
 mod alerts;
 pub mod answer;
 mod audience;
+mod blind;
 mod catch_up;
 mod ends;
-mod evidence;
 mod give_up;
 mod held;
 mod identity;
@@ -49,6 +49,7 @@ mod receiver;
 mod reconcile;
 mod saved;
 mod silence;
+mod silence_cause;
 mod systems;
 pub(crate) mod template;
 pub mod webhook;
@@ -67,14 +68,14 @@ use answer::Answer;
 use audience::Relevance;
 use catch_up::HistoryCursor;
 use ends::DeferredEnd;
-use evidence::AlertSubject;
 use held::{Arrival, HeldNotices};
 use identity::AlertIdentity;
 use notice::{Annotations, Notice};
 pub(crate) use receiver::ReceiverAudience;
 use receiver::{Receiver, ReceiverBacklog};
 pub use saved::SavedForward;
-pub(crate) use silence::LinkState;
+pub(crate) use silence_cause::LinkState;
+use systems::evidence::AlertSubject;
 use systems::{SystemState, Systems};
 
 /// The largest number of open alerts that are tracked.

@@ -12,10 +12,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::AlertmanagerAlert;
-use super::evidence::AlertSubject;
 use super::identity::AlertIdentity;
 use super::notice::Annotations;
 use super::systems::Systems;
+use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
 /// How often an open warning is posted.

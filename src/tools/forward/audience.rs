@@ -4,10 +4,10 @@
 //! quorum, and people get only that one.
 
 use super::Forward;
-use super::evidence::AlertSubject;
 use super::notice::Notice;
 use super::pacing::Priority;
 use super::receiver::{Receiver, ReceiverAudience, ReceiverBacklog};
+use super::systems::evidence::AlertSubject;
 use super::webhook::Delivery;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;

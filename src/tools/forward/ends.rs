@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
 use super::notice::Notice;
+use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
 use super::{Forward, OpenIncident};
 use crate::base::code;
 use crate::base::stamp::Stamp;

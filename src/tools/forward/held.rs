@@ -114,7 +114,7 @@ impl Forward {
     }
 
     /// Lets the pages of a state file wait like other late news. Call this after [`Self::restore`].
-    pub(crate) fn await_history(&mut self, now: Stamp) {
+    pub(crate) fn hold_restored_pages(&mut self, now: Stamp) {
         let until = now.plus(LATE_WAIT);
         self.alerts.values_mut().for_each(|alert| alert.held_until = Some(until));
         for receiver in &mut self.receivers {

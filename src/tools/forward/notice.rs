@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::OpenIncident;
 use super::identity::{AlertIdentity, NAME_MAX};
 use super::message::{INCIDENT_TYPE, Message, QUIET, QUIET_ADVICE, QUIET_TYPE, TEST_TYPE, advised};
-use super::silence::SilenceCause;
+use super::silence_cause::SilenceCause;
 use crate::base::code;
 use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};

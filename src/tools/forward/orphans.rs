@@ -4,27 +4,12 @@
 //! has ended. We never hear of these pages, but we know their keys. So once a group is well after an outage, their
 //! ends go to PagerDuty and to the Alertmanagers. Both ignore the end of a page that is not open.
 
-use std::collections::BTreeSet;
-
 use super::notice::Notice;
-use super::systems::SystemId;
+use super::systems::{Orphans, SystemId};
 use super::{ALERTS_MAX, Forward};
 use crate::base::stamp::Stamp;
 use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
-
-/// What to end when the groups of a system are well again.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Orphans {
-    /// Whether the system has had an outage since our start.
-    had_outage: bool,
-    /// Whether its last outage was more than the plain crash or stop of a server.
-    pub(super) may_have_been_cut: bool,
-    /// The groups whose ends were posted after their last outage.
-    swept: BTreeSet<String>,
-    /// The ends that another forwarder may have missed.
-    ends: Vec<Notice>,
-}
 
 impl Orphans {
     /// Records an outage of a group, or of the whole system.

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::accepted::AcceptedPosts;
-use super::evidence::LastHeartbeat;
 use super::identity::AlertIdentity;
 use super::notice::Annotations;
 use super::receiver::{ReceiverAudience, ReceiverBacklog};
-use super::silence::Silence;
+use super::systems::Silence;
+use super::systems::evidence::LastHeartbeat;
 use super::webhook::Delivery;
 use super::{ALERTS_MAX, AlertmanagerAlert, Forward, OpenIncident};
 use crate::base::stamp::Stamp;

@@ -1,13 +1,11 @@
 //! The page about missing heartbeats: when it begins, what it says, and when it ends.
 
-mod blind;
-mod cause;
-
 use std::time::Duration;
 
 use super::held::LATE_WAIT;
 use super::notice::{self, HeartbeatGap, Notice};
-use super::systems::SystemState;
+use super::silence_cause::{LinkState, SilenceCause};
+use super::systems::{Blindness, Silence, SystemState};
 use super::{Forward, TRIGGER_AGAIN};
 use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
@@ -15,31 +13,10 @@ use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::incidents::{Learned, Quiet};
 use crate::watcher::daemon::Line;
-pub(super) use blind::Blindness;
-pub(crate) use cause::{LinkState, SilenceCause};
 
 /// How long another cause must last before an open page gets other words. Watchers that have lost their connections
 /// too need this long to elect one that sends heartbeats.
 const REWORD_AFTER: Duration = Duration::from_secs(5);
-
-/// The open page about the missing heartbeats of a system.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Silence {
-    /// When the last heartbeat arrived.
-    pub(super) since: Stamp,
-    /// Whether the page was opened before our restart.
-    pub(super) is_restored: bool,
-    /// What the page says.
-    cause: SilenceCause,
-    /// When it was last passed on.
-    posted_at: Stamp,
-}
-
-impl Silence {
-    pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
-        Self { since, is_restored: true, cause: SilenceCause::NoHeartbeats(LinkState::Up), posted_at: now }
-    }
-}
 
 impl Forward {
     /// Records the state of the connection on which alerts and heartbeats arrive.
@@ -90,7 +67,7 @@ impl Forward {
         lines
     }
 
-    fn learn_name(&mut self, heartbeat: &Heartbeat) {
+    pub(super) fn learn_name(&mut self, heartbeat: &Heartbeat) {
         let name = &mut self.systems.entry(&heartbeat.system).name;
         let is_first = name.is_none() && !heartbeat.groups.is_empty();
         // A group of which nobody answers names no cluster.

@@ -1,12 +1,14 @@
 //! What the forwarder keeps for each system.
 
-use std::collections::BTreeMap;
+pub(super) mod evidence;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ALERTS_MAX;
-use super::evidence::LastHeartbeat;
-use super::orphans::Orphans;
-use super::silence::{Blindness, Silence};
+use super::notice::Notice;
+use super::silence_cause::{LinkState, SilenceCause};
 use crate::base::stamp::Stamp;
+use evidence::LastHeartbeat;
 
 /// The id of a system; `None` for watchers that tell none.
 pub(super) type SystemId = Option<String>;
@@ -35,6 +37,48 @@ impl SystemState {
     pub(super) fn had_meta_group(&self) -> bool {
         self.name.is_some()
     }
+}
+
+/// The open page about the missing heartbeats of a system.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Silence {
+    /// When the last heartbeat arrived.
+    pub(super) since: Stamp,
+    /// Whether the page was opened before our restart.
+    pub(super) is_restored: bool,
+    /// What the page says.
+    pub(super) cause: SilenceCause,
+    /// When it was last passed on.
+    pub(super) posted_at: Stamp,
+}
+
+impl Silence {
+    pub(super) fn restored(since: Stamp, now: Stamp) -> Self {
+        Self { since, is_restored: true, cause: SilenceCause::NoHeartbeats(LinkState::Up), posted_at: now }
+    }
+}
+
+/// The heartbeats of a blind watcher, while no others arrive.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Blindness {
+    pub(super) cause: SilenceCause,
+    /// When the first of them arrived.
+    pub(super) since: Stamp,
+    /// When the watcher counts as gone, unless it is heard again.
+    pub(super) until: Stamp,
+}
+
+/// What to end when the groups of a system are well again.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Orphans {
+    /// Whether the system has had an outage since our start.
+    pub(super) had_outage: bool,
+    /// Whether its last outage was more than the plain crash or stop of a server.
+    pub(super) may_have_been_cut: bool,
+    /// The groups whose ends were posted after their last outage.
+    pub(super) swept: BTreeSet<String>,
+    /// The ends that another forwarder may have missed.
+    pub(super) ends: Vec<Notice>,
 }
 
 /// The systems, by their ids.

@@ -110,7 +110,7 @@ fn samples() -> [(&'static str, String); 6] {
     let now = Stamp::new(0, 0);
     let quiet = Notice::of_quiet(
         HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
-        super::silence::SilenceCause::NoHeartbeats(super::LinkState::Up),
+        super::silence_cause::SilenceCause::NoHeartbeats(super::LinkState::Up),
         now,
         now,
     );

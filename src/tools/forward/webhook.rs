@@ -13,10 +13,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{RETRY_MAX, parked};
-use super::evidence::AlertSubject;
 use super::notice::with_own_id;
 use super::pacing::{Pacer, Priority};
 use super::systems::Systems;
+use super::systems::evidence::AlertSubject;
 use crate::base::stamp::Stamp;
 
 /// The largest number of waiting events of one incident ...

@@ -79,7 +79,7 @@ impl Story {
         PAGERS.into_iter().enumerate().for_each(|(number, audience)| forward.set_audience(number, audience));
         if let Some(saved) = saved {
             forward.restore(saved, now);
-            forward.await_history(now);
+            forward.hold_restored_pages(now);
         }
         self.forwarders.push(Forwarder { forward, host, inbox: BTreeMap::new(), reaches_pagers: true });
     }

@@ -83,7 +83,7 @@ fn a_page_that_was_saved_or_that_waited_for_its_receiver_wakes_nobody_once_it_is
         stage.posts.clear();
         if restarts {
             stage.restart(&BOTH, 600);
-            stage.forward.await_history(at(600));
+            stage.forward.hold_restored_pages(at(600));
             stage.post(|_| OK);
         }
         stage.now += 1;
@@ -98,7 +98,7 @@ fn a_saved_page_waits_for_the_history_for_ten_seconds_at_most() {
     let mut stage = Stage::new(&BOTH);
     stage.event("a", 1, State::Firing);
     stage.restart(&BOTH, 10);
-    stage.forward.await_history(at(10));
+    stage.forward.hold_restored_pages(at(10));
     assert_eq!(stage.forward.next_wake(at(10)), Some(at(20)));
     stage.now = 20;
     stage.post(|_| OK);

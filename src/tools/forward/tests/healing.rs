@@ -59,7 +59,7 @@ impl Stage {
         self.forward = with_audiences().forward;
         self.forward.started = at(self.now);
         self.forward.restore(saved, at(self.now));
-        self.forward.await_history(at(self.now));
+        self.forward.hold_restored_pages(at(self.now));
         self.posts.clear();
         self.post(|_| OK);
     }

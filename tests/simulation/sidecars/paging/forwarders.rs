@@ -54,7 +54,7 @@ impl Site {
         }
         if let Some(saved) = &self.forwarders[host].state_file {
             forward.restore(serde_json::from_str(saved).unwrap(), now);
-            forward.await_history(now);
+            forward.hold_restored_pages(now);
         }
         forward.set_link(LinkState::NotAdmitted, now);
         self.forwarders[host].process = Some(ForwarderProcess {

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::identity::AlertIdentity;
-use super::systems::Systems;
+use super::Systems;
 use crate::base::code;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::State;
@@ -19,15 +18,16 @@ use crate::decide::check::Severity;
 use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::incidents::SYSTEMS_MAX;
 use crate::publish::event::{EventGroup, Heartbeat};
+use crate::tools::forward::identity::AlertIdentity;
 
 /// A heartbeat is current for this many of its intervals. The other side of a cut needs longer to page.
 const CURRENT_FOR_INTERVALS: u32 = 2;
 /// How long an end waits for other verdicts, while heartbeats are current.
-pub(super) const VERDICT_WAIT: Duration = Duration::from_secs(30);
+pub(in crate::tools::forward) const VERDICT_WAIT: Duration = Duration::from_secs(30);
 
 /// What an alert is about, whatever its severity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct AlertSubject {
+pub(in crate::tools::forward) struct AlertSubject {
     system: Option<String>,
     /// `None` for the alert about missing heartbeats.
     group: Option<String>,
@@ -36,7 +36,7 @@ pub(super) struct AlertSubject {
 }
 
 impl AlertSubject {
-    pub(super) fn of(identity: &AlertIdentity) -> Self {
+    pub(in crate::tools::forward) fn of(identity: &AlertIdentity) -> Self {
         let AlertIdentity { system, group, peer, check, .. } = identity.clone();
         Self { system, group, check: check.code().map(str::to_owned), peer }
     }
@@ -48,7 +48,7 @@ impl AlertSubject {
 
 /// What the last heartbeat of a system that arrived in time has shown.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LastHeartbeat {
+pub(in crate::tools::forward) struct LastHeartbeat {
     /// When it arrived, or when a later end arrived in time; `None` if that was before our start, or if
     /// the watcher hears no member.
     heard_at: Option<Stamp>,
@@ -71,7 +71,7 @@ enum Objection {
 
 impl LastHeartbeat {
     /// Lets all ends wait for the next heartbeat.
-    pub(super) fn outdate(&mut self) {
+    pub(in crate::tools::forward) fn outdate(&mut self) {
         self.heard_at = None;
     }
 
@@ -101,7 +101,11 @@ fn objections(heartbeat: &Heartbeat) -> impl Iterator<Item = (Objection, bool)> 
 
 impl Systems {
     /// Takes in a heartbeat that has arrived in time. Returns the time since the last one, or zero after a gap.
-    pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat, now: Stamp) -> Duration {
+    pub(in crate::tools::forward) fn take_heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+        now: Stamp,
+    ) -> Duration {
         let system = self.entry(&heartbeat.system);
         let sees_nothing = system.had_meta_group() && heartbeat.hears_no_member();
         let last = system.evidence.get_or_insert_default();
@@ -122,7 +126,7 @@ impl Systems {
     }
 
     /// Takes in an end that has arrived in time, and so is newer than the last heartbeat.
-    pub(super) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
+    pub(in crate::tools::forward) fn take_end(&mut self, subject: &AlertSubject, now: Stamp) {
         let last = self.get_mut(&subject.system).and_then(|system| system.evidence.as_mut());
         if let Some(last) = last.filter(|last| last.heard_at.is_some()) {
             last.objections.remove(&Objection::Listed(subject.in_any_system()));
@@ -130,7 +134,7 @@ impl Systems {
         }
     }
 
-    pub(super) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
+    pub(in crate::tools::forward) fn allows_end(&self, subject: &AlertSubject, now: Stamp) -> bool {
         let Some(last) = self.last_of(&subject.system) else { return true };
         last.current_age(now).is_some()
             && !subject.group.clone().is_some_and(|group| last.has(&Objection::NoQuorum(group)))
@@ -138,17 +142,21 @@ impl Systems {
     }
 
     /// Whether a peer of the subject's group may be about to page.
-    pub(super) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
+    pub(in crate::tools::forward) fn expects_a_peer_alert(&self, subject: &AlertSubject) -> bool {
         let last = self.last_of(&subject.system).zip(subject.group.as_ref());
         last.is_some_and(|(last, group)| last.groups_awaiting_a_verdict.contains(group))
     }
 
-    pub(super) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
+    pub(in crate::tools::forward) fn expects_heartbeats(&self, subject: &AlertSubject) -> bool {
         self.last_of(&subject.system).is_some()
     }
 
     /// Whether a heartbeat tells anything about a system. Any does if the system goes on under an unknown id.
-    pub(super) fn speaks_for(&self, heartbeat: &Heartbeat, system: &Option<String>) -> bool {
+    pub(in crate::tools::forward) fn speaks_for(
+        &self,
+        heartbeat: &Heartbeat,
+        system: &Option<String>,
+    ) -> bool {
         heartbeat.system == *system
             || system.as_ref().is_some_and(|id| heartbeat.system_aliases.contains(id))
             || self.last_of(system).is_none()
@@ -162,7 +170,7 @@ impl Systems {
 }
 
 /// Whether a peer is suspected, or is silent and has no alert yet.
-pub(super) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
+pub(in crate::tools::forward) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup) -> bool {
     // A peer that answers again keeps its alert for a while. That one must not pass for the alert of a silent peer.
     let is_silent = |it: &&ActiveIncident| {
         heartbeat.epoch.missing.is_empty() || heartbeat.epoch.missing.contains(&it.name)
@@ -175,6 +183,11 @@ pub(super) fn has_peer_without_verdict(heartbeat: &Heartbeat, group: &EventGroup
         && (count_listed(heartbeat, group, code::META_001, State::Suspected) > 0 || silent > Some(alerted))
 }
 
-pub(super) fn count_listed(heartbeat: &Heartbeat, group: &EventGroup, check: &str, state: State) -> u64 {
+pub(in crate::tools::forward) fn count_listed(
+    heartbeat: &Heartbeat,
+    group: &EventGroup,
+    check: &str,
+    state: State,
+) -> u64 {
     heartbeat.incidents_in(group).filter(|it| it.check == check && it.state == state).count() as u64
 }

@@ -2,27 +2,17 @@
 
 use std::time::Duration;
 
-use super::super::Forward;
-use super::super::systems::SystemId;
-use super::cause::SilenceCause;
+use super::Forward;
+use super::silence_cause::SilenceCause;
+use super::systems::{Blindness, SystemId};
 use crate::base::stamp::Stamp;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::BLIND_MAX;
 
-/// The heartbeats of a blind watcher, while no others arrive.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Blindness {
-    pub(super) cause: SilenceCause,
-    /// When the first of them arrived.
-    pub(super) since: Stamp,
-    /// When the watcher counts as gone, unless it is heard again.
-    pub(super) until: Stamp,
-}
-
 impl Forward {
     /// Handles a heartbeat if its watcher is blind, and returns whether it is. A watcher of a system that never had a
     /// meta group has nothing to see.
-    pub(crate) fn take_if_blind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
+    pub(super) fn take_if_blind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         if !heartbeat.is_blind() {
             return false;
         }
