@@ -187,7 +187,11 @@ impl Examination<'_> {
             // In the system account, our own server listens to each request that names it.
             imported: to_one.clone().any(|(_, answers)| answers.nobody),
         };
-        (self.tell)(judge::account(&facts));
+        let mut account = judge::account(&facts);
+        if facts.nobody_answers && !probe.client().server_info().auth_required {
+            account = account.next(judge::FIRST_SYSTEM_LOGIN);
+        }
+        (self.tell)(account);
         if facts.nobody_answers {
             return Visibility::WrongAccount;
         }

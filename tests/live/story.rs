@@ -90,6 +90,5 @@ async fn a_first_try_on_a_single_server_is_told_what_is_missing() {
     let check = format!("metawatch check --server {url} --user app --password app");
     let output = Command::from(shell(&cluster.folder(), &[], &check)).output().await.unwrap();
     let hint = String::from_utf8_lossy(&output.stderr);
-    let recipe = r#"accounts { $SYS { users: [ { user: metawatch, password: "change-me" } ] } }"#;
-    assert!(hint.contains(recipe) && include_str!("../../docs/permissions.md").contains(recipe), "{hint}");
+    assert!(hint.contains("\"Permissions\"") && !hint.contains("accounts {"), "{hint}");
 }

@@ -116,6 +116,15 @@ config:
         {{- else if and (or (hasKey $config "authorization") (omit $accounts ($config.system_account | default "$SYS"))) (not (contains `"users":[{` $shape)) }}
           {{- fail "metawatch: beside authorization or accounts without a login, a first user locks all clients out. Add a no_auth_user for them" }}
         {{- end }}
+        {{- range $name, $block := pick $config "mqtt" "websocket" "ws" }}
+          {{- $login := $block.authorization | default $block.authentication | default dict }}
+          {{- if or $login.user $login.username $login.token (regexMatch `\$include"|"\$tplYaml` (toJson (list (keys $block) $login))) }}
+            {{- fail (printf "metawatch: a server can have no users if its %s block has a login of its own, or includes one. Watch through an extra server" $name) }}
+          {{- end }}
+        {{- end }}
+        {{- if regexMatch `[" ]--?(auth|user|pass)[" =]` (toJson (list .Values.container.merge .Values.container.patch)) }}
+          {{- fail "metawatch: beside a login in the server's flags, a new user switches authentication off. Move that login into config.merge.authorization first" }}
+        {{- end }}
         {{- $user := dict "user" "metawatch" "password" "<< $METAWATCH_PASSWORD >>" }}
         {{- $name := $config.system_account | default $config.system | default "$SYS" }}
         {{- $system := get $accounts $name | default dict }}

@@ -14,6 +14,7 @@ use crate::base::stamp::Stamp;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::failure::Failure;
+use crate::tools::doctor::judge::FIRST_SYSTEM_LOGIN;
 
 /// How often [`Poller::next_at_best_server`] moves. Routes that come and go must not keep it busy.
 const MOVES_MAX: usize = 3;
@@ -34,6 +35,8 @@ pub(crate) struct Poller<P = NatsTransport> {
     failover: Option<Failover>,
     /// Whether the last epoch that saw anything gave a reason to move.
     is_moving: bool,
+    /// Whether the first server asked for a login.
+    auth_required: bool,
     config: ConnectConfig,
     clock: Clock,
     /// The number of the last epoch.
@@ -48,14 +51,27 @@ impl Poller {
         options: CollectorOptions,
     ) -> Self {
         let failover = Some(Failover::new(link.failover_handle()));
-        Self { failover, ..Self::on(Collector::new(link, clock, options).await, config, clock) }
+        let auth_required = link.client.server_info().auth_required;
+        Self {
+            failover,
+            auth_required,
+            ..Self::on(Collector::new(link, clock, options).await, config, clock)
+        }
     }
 }
 
 impl<P: Transport> Poller<P> {
     /// Creates a poller that stays with its server.
     pub(crate) fn on(collector: Collector<P>, config: &ConnectConfig, clock: Clock) -> Self {
-        Self { collector, failover: None, is_moving: false, config: config.clone(), clock, number: 0 }
+        Self {
+            collector,
+            failover: None,
+            is_moving: false,
+            auth_required: true,
+            config: config.clone(),
+            clock,
+            number: 0,
+        }
     }
 
     /// Runs the next epoch. `plan` gets its number, the time and the timeout.
@@ -114,7 +130,11 @@ impl<P: Transport> Poller<P> {
     }
 
     pub(crate) fn failure(&self, trouble: Trouble) -> Failure {
-        trouble.failure(self.config.inbox())
+        let failure = trouble.failure(self.config.inbox());
+        if trouble == Trouble::NotSystemAccount && !self.auth_required {
+            return Failure::new(failure.kind(), failure.to_string(), FIRST_SYSTEM_LOGIN);
+        }
+        failure
     }
 
     /// The ids of the servers that answer while they are a majority but not all; otherwise none.

@@ -45,10 +45,17 @@ pub struct AccountFacts<'a> {
 
 /// What to do about a login outside the system account. A new server has that account, but no user in it.
 pub(crate) const SYSTEM_LOGIN: &str = "use a login of the system account: the one that system_account names in the \
-    server's configuration, else $SYS. A server without accounts gets one from this line in its configuration, and a \
-    reload: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. If it already has an \
-    accounts or authorization block, or is started with -js, read \"Permissions\" in the manual first: a wrong \
-    edit can lock your clients out, or switch JetStream off";
+    server's configuration, else $SYS. To add one, follow \"Permissions\" in the manual: a wrong edit can switch the \
+    server's authentication off, or lock your clients out";
+
+/// The same for a server that asks for no login. Only such a server gets a line to paste: beside a login in the
+/// server's flags, that line admits everybody after a reload (measured, 2.10 and 2.15).
+pub(crate) const FIRST_SYSTEM_LOGIN: &str = "use a login of the system account. If you have just added one, look in \
+    the server's log for a failed reload. This server asks for no login. If it has no flag but -c, and no \
+    accounts, authorization, mqtt or websocket block, add this line to its configuration: \
+    accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. \"Permissions\" in the manual has \
+    the other cases, and says how to reload and check the server: a wrong edit can lock your clients out, or keep the \
+    server from starting";
 
 /// Reports whether this is the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {

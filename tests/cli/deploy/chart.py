@@ -23,6 +23,10 @@ def release(merge=None, **more):
     return {"config": {**config, "merge": merge or {}}, **more}
 
 
+def listener(name, login):
+    return {"config": {**release()["config"], name: {"enabled": True, "merge": {"authorization": login}}}}
+
+
 ACCEPTED = {
     "a single server": {"config": {"jetstream": {"enabled": True}}},
     "lists of its own": release(
@@ -32,8 +36,12 @@ ACCEPTED = {
     "a list of users": release({"authorization": {"users": [APP]}}),
     "a user in $SYS": release({"accounts": {"$SYS": {"users": [APP]}}}),
     "a system account": release({"accounts": {"A": {"users": [APP]}, "S": {}}, "system_account": "S"}),
+    "a listener without a login": listener("websocket", {"timeout": 3}),
 }
 REFUSED = {
+    "its mqtt block": listener("mqtt", {"username": "app", "password": "secret"}),
+    "its websocket block": listener("websocket", {"token": "secret"}),
+    "the server's flags": release(container={"patch": [{"op": "add", "path": "/args/-", "value": "--auth=secret"}]}),
     "a token": release({"authorization": {"token": "secret"}}),
     "a single user": release({"authorization": APP}),
     "locks all clients out": release({"authorization": {"timeout": 3}}),

@@ -1,7 +1,8 @@
 //! The manual's steps for adding a user, on a running server that has a stream and a login.
 
+mod table;
+
 use std::fs;
-use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -47,51 +48,6 @@ fn blocks() -> impl Iterator<Item = &'static str> {
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/permissions.md")).unwrap()
     });
     MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
-}
-
-async fn follow(before: &str, after: &str) {
-    let client = || if before.contains("secret") { password("app", "secret") } else { ConnectOptions::new() };
-    let folder = tempfile::tempdir().unwrap();
-    let (home, url) = (folder.path(), format!("127.0.0.1:{}", free_port().unwrap()));
-    let (file, log) = (home.join("nats.conf"), home.join("log"));
-    let binary = nats_server(tested_version().as_deref()).unwrap();
-    let configure = |logins: &str| {
-        fs::write(&file, format!("listen: {url:?}\njetstream {{ store_dir: {home:?} }}\n{logins}")).unwrap();
-        let tested = Command::new(&binary).args(["-t", "-c"]).arg(&file).output().unwrap();
-        assert!(tested.status.success(), "{logins}\n{tested:?}");
-    };
-    let check = async || {
-        let seen = ask(&url, &watcher, "$SYS.REQ.SERVER.PING.JSZ", "").await.expect(after);
-        assert!(seen["data"].is_object(), "{after}");
-        let info = ask(&url, &client, "$JS.API.STREAM.INFO.ORDERS", "").await.expect(after);
-        assert!(info["state"]["messages"].as_u64() >= Some(1), "{after}");
-        let is_open = async_nats::connect(&url).await.is_ok();
-        assert_eq!(is_open, !before.contains("secret"), "{after}");
-    };
-
-    configure(before);
-    let mut reaper = Reaper::start(home).unwrap();
-    let mut server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
-    ask(&url, &client, "$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS"}"#).await.expect(before);
-    ask(&url, &client, "ORDERS", "one").await.expect(before);
-    configure(after);
-    if !after.contains("with a restart") {
-        server.signal("HUP").unwrap();
-        check().await;
-    }
-    server.kill(&mut reaper).unwrap();
-    server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
-    check().await;
-    server.kill(&mut reaper).unwrap();
-}
-
-#[tokio::test]
-async fn clients_keep_their_login_and_their_stream_through_a_reload_and_a_restart() {
-    let steps: Vec<_> = blocks().filter_map(|block| Some(block.split_at(block.find("# after")?))).collect();
-    assert_eq!(steps.len(), 6);
-    for (before, after) in steps {
-        follow(before, after).await;
-    }
 }
 
 #[tokio::test]

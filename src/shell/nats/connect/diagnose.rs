@@ -90,8 +90,16 @@ pub(super) fn refused(server: Option<&ServerAddr>, auth: &Auth, role: Connection
             "the token",
             "check the token; with a user name, add --password: without it, the name is sent as a token",
         ),
-        Auth::Password { .. } => ("the user and the password", "check --user and --password, or the context"),
-        Auth::Nkey(_) => ("the NKey", "check that the server knows the public key of this seed"),
+        Auth::Password { .. } => (
+            "the user and the password",
+            "check --user and --password, or the context; if the user is new, look in the \
+             server's log for a failed reload",
+        ),
+        Auth::Nkey(_) => (
+            "the NKey",
+            "check that the server knows the public key of this seed; if the user is new, look in the \
+             server's log for a failed reload",
+        ),
         Auth::Jwt { seed: None, .. } => {
             ("the credentials", "add the seed of the JWT with --seed; only a bearer JWT needs none")
         }
