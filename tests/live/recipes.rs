@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use metawatch::alert::State;
 use metawatch::event::heartbeat::Status;
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use crate::cluster::application::{Application, assets};
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG};
-use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_on};
+use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of, with_accounts_on};
 
 fn watcher(cluster: &Cluster, user: &str, more: &[&str]) -> Sidecar {
     let binary = Path::new(env!("CARGO_BIN_EXE_metawatch"));
@@ -154,6 +155,31 @@ async fn in_core_mode_the_least_user_for_alerts_knows_what_has_arrived() {
     };
     assert!(tokio::time::timeout(LONG, settled).await.is_ok(), "{}", sidecar.log());
     check_rights(&sidecar);
+}
+
+#[tokio::test]
+async fn the_login_for_subscribers_hears_pages_and_asks_but_cannot_forge() {
+    let page = shipped("../../docs/consumers.md");
+    let user = page.split("```").find(|block| block.contains("user: pager")).unwrap();
+    let users = format!("users: [{}", user["text".len()..].replace("change-me", "pager"));
+    let accounts = shipped("user.conf").replacen("users: [", &users, 1);
+    let mut cluster = with_accounts_of(&accounts).await;
+    let mut watch = cluster.observe(seen_by("app")).await.unwrap();
+    let _sidecar = watcher(&cluster, "metawatch", &["--inbox-prefix", "_METAWATCH"]);
+    watch.expect_status(Status::Ok).await;
+    let login = async_nats::ConnectOptions::with_user_and_password("pager".into(), "pager".into());
+    let pager = login.connect(cluster.url("s1")).await.unwrap();
+    let mut subscriptions = Vec::new();
+    for subject in ["metawatch.critical.>", "metawatch.alert.>", "metawatch.heartbeat"] {
+        subscriptions.push(pager.subscribe(subject).await.unwrap());
+        pager.publish(subject.replace('>', "a"), "forged".into()).await.unwrap();
+    }
+    pager.request("metawatch.alerts", "".into()).await.expect("the service answers");
+    cluster.kill("s3").unwrap();
+    for mut subscription in subscriptions {
+        let message = tokio::time::timeout(LONG, subscription.next()).await.unwrap().unwrap();
+        assert!(message.payload.starts_with(b"{"), "{message:?}");
+    }
 }
 
 /// Returns the examples in the help and next to the shipped files that publish with a login of their own.
