@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the library's public API, hidden items included, with that of the last release.
 
-    .ci/api.py              fails if an item is gone, changed or new
+    .ci/api.py              fails if an item is gone, changed, or new outside `subscriber`
     .ci/api.py FILE.json    prints the list for rustdoc's JSON of any version
 
 The line of an enum names all its variants, that of a struct without private fields all its fields, and
@@ -19,6 +19,8 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
 RELEASED = ROOT / "tests/data/releases/7cbc2ad/api.txt"
+# The one module that may get new items.
+GROWING = ("subscriber ", "subscriber::")
 # Stable programs cannot name the others, or do not depend on them.
 AUTO_TRAITS = {"Send", "Sync", "Unpin"}
 INTERNAL_TRAITS = {"StructuralPartialEq", "TrivialClone"}
@@ -211,7 +213,7 @@ def main() -> int:
     current, released = Api(document()).lines(), read(RELEASED)
     faults = {
         "Released, and now gone or changed": released - current,
-        "New (make it pub(crate))": current - released,
+        "New (make it pub(crate))": {line for line in current - released if not line.startswith(GROWING)},
     }
     for title, lines in faults.items():
         if lines:

@@ -16,35 +16,54 @@ const STALLED_AFTER: Duration = Duration::from_secs(180);
 
 /// How far the stream replicas of a peer are behind the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct CatchUp {
+#[non_exhaustive]
+pub struct CatchUp {
     /// The name of the peer.
-    pub(crate) peer: String,
+    pub peer: String,
     /// `caught_up`, `catching_up`, `stalled`, or `unknown` if it has not listed its streams since it returned or
     /// lacks something that it is not catching up with.
-    pub(crate) state: String,
+    #[schemars(with = "String")]
+    pub state: CatchUpState,
     /// How many of its streams are behind.
-    pub(crate) streams: u64,
+    pub streams: u64,
     /// How many messages they lack.
-    pub(crate) messages: u64,
+    pub messages: u64,
     /// How much it has made up of the largest backlog that was measured.
-    pub(crate) percent: u64,
+    pub percent: u64,
     /// For how long none of those streams has moved, in milliseconds.
-    pub(crate) stalled_ms: u64,
+    pub stalled_ms: u64,
     /// Of how many streams it has no whole replica, without catching up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lacking: Option<u64>,
+    pub lacking: Option<u64>,
     /// Whether a stream on it has lost messages, which META_109 names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) lost_messages: bool,
+    pub lost_messages: bool,
     /// Those streams in a few words, as in `APP/LOGS and 2 more`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lost_streams: Option<String>,
+    pub lost_streams: Option<String>,
+}
+
+/// Whether the replicas of a peer are still behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CatchUpState {
+    /// None of them is behind.
+    CaughtUp,
+    /// Some are behind, and make progress.
+    CatchingUp,
+    /// Some are behind, and have made no progress for minutes.
+    Stalled,
+    /// It is not known, or a later release has another word for it.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 impl CatchUp {
     /// Returns the state of a peer that has nothing to catch up.
     pub(crate) fn done(peer: String) -> Self {
-        Self { peer, state: "caught_up".to_owned(), percent: 100, ..Self::default() }
+        Self { peer, state: CatchUpState::CaughtUp, percent: 100, ..Self::default() }
     }
 
     /// Returns the state of an answering peer; `None` if it has nothing to catch up. It has the losses that were found
@@ -55,7 +74,7 @@ impl CatchUp {
         since_ns: i64,
         names: bool,
     ) -> Option<Self> {
-        let unknown = Self { peer: peer.label(), state: "unknown".to_owned(), ..Self::default() };
+        let unknown = Self { peer: peer.label(), state: CatchUpState::Unknown, ..Self::default() };
         let Some(host) = inventory.measured(peer) else {
             let has_some = |it: &Placement| it.members.contains(&peer.id);
             return inventory.placements.iter().any(has_some).then_some(unknown);
@@ -78,7 +97,7 @@ impl CatchUp {
         let stalled = between(backlog.moved_ns, host.listed_ns);
         let made_up = backlog.peak.saturating_sub(backlog.messages);
         Some(Self {
-            state: if stalled >= STALLED_AFTER { "stalled" } else { "catching_up" }.to_owned(),
+            state: if stalled >= STALLED_AFTER { CatchUpState::Stalled } else { CatchUpState::CatchingUp },
             streams: backlog.streams,
             messages: backlog.messages,
             percent: (made_up.saturating_mul(100) / backlog.peak.max(1)).min(99),
@@ -88,7 +107,7 @@ impl CatchUp {
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
-        self.stalled_ms >= millis(STALLED_AFTER)
+        self.state == CatchUpState::Stalled
     }
 
     /// Whether nothing is left to catch up, but messages are lost.
@@ -107,15 +126,15 @@ impl CatchUp {
         let peer = printable(&self.peer);
         let behind =
             format!("{}, {} behind", counted(self.streams, "stream"), counted(self.messages, "message"));
-        let progress = match self.state.as_str() {
-            "caught_up" => Some("has caught up".to_owned()),
-            "catching_up" if self.percent == 0 => Some(format!("is catching up: {behind}")),
-            "catching_up" => Some(format!("is catching up: {behind} ({} % done)", self.percent)),
-            "stalled" => {
+        let progress = match self.state {
+            CatchUpState::CaughtUp => Some("has caught up".to_owned()),
+            CatchUpState::CatchingUp if self.percent == 0 => Some(format!("is catching up: {behind}")),
+            CatchUpState::CatchingUp => Some(format!("is catching up: {behind} ({} % done)", self.percent)),
+            CatchUpState::Stalled => {
                 let stalled = human_duration(Duration::from_millis(self.stalled_ms));
                 Some(format!("has made no progress in catching up for {stalled}: {behind}"))
             }
-            _ => None,
+            CatchUpState::Unknown => None,
         };
         let lacking =
             self.lacking.map(|streams| format!("has no whole replica of {}", counted(streams, "stream")));

@@ -36,57 +36,60 @@ const LOSSES_NAMED: (usize, usize) = (3, 80);
 
 /// The streams and durable consumers of a meta group that are unavailable or degraded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct AssetImpact {
+#[non_exhaustive]
+pub struct AssetImpact {
     /// How many streams are affected.
-    pub(crate) streams: ImpactCounts,
+    pub streams: ImpactCounts,
     /// How many consumers are affected.
-    pub(crate) consumers: ImpactCounts,
+    pub consumers: ImpactCounts,
     /// Whether the assets of every peer are known. If not, more may be affected.
-    pub(crate) complete: bool,
+    pub complete: bool,
     /// The age of the oldest part of the inventory, in milliseconds.
-    pub(crate) age_ms: u64,
+    pub age_ms: u64,
     /// The first of the affected assets: unavailable ones, streams, and those with more replicas come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) worst: Vec<AffectedAsset>,
+    pub worst: Vec<AffectedAsset>,
     /// Whether Raft groups may have more voters than replicas, because `RAFTZ` could not be had before 2.15.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) voters_unchecked: bool,
+    pub voters_unchecked: bool,
 }
 
 /// Numbers of affected streams or consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AssetCounts")]
-pub(crate) struct ImpactCounts {
+#[non_exhaustive]
+pub struct ImpactCounts {
     /// They have no quorum or no leader.
-    pub(crate) unavailable: u64,
+    pub unavailable: u64,
     /// They are degraded: they work, but a replica is broken, or the next failure would leave them without a quorum in sync.
-    pub(crate) no_margin: u64,
+    pub no_margin: u64,
 }
 
 /// A stream or a consumer that lacks replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HurtAsset")]
-pub(crate) struct AffectedAsset {
+#[non_exhaustive]
+pub struct AffectedAsset {
     /// The id of its account: the name, or the public key under an operator.
-    pub(crate) account: String,
+    pub account: String,
     /// The name of the account, if that is not its id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) account_name: Option<String>,
+    pub account_name: Option<String>,
     /// The stream.
-    pub(crate) stream: String,
+    pub stream: String,
     /// The consumer; absent for the stream itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) consumer: Option<String>,
+    pub consumer: Option<String>,
     /// How many replicas it has.
-    pub(crate) replicas: u64,
+    pub replicas: u64,
     /// How many of them are online.
-    pub(crate) online: u64,
+    pub online: u64,
     /// How it is affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) state: Option<Availability>,
+    pub state: Option<Availability>,
     /// What is wrong with it besides offline servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 /// An account, a stream, or both; by default all. As JSON, it is a request on `<prefix>.impact`.
@@ -334,6 +337,12 @@ impl AssetImpact {
 }
 
 impl AffectedAsset {
+    /// Whether it has no quorum or no leader. Otherwise it is degraded.
+    pub fn is_unavailable(&self) -> bool {
+        // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
+        self.state.map_or(self.online <= self.replicas / 2, |state| state == Availability::Unavailable)
+    }
+
     pub(crate) fn new(key: &AssetKey, accounts: &AccountNames, replicas: usize, online: usize) -> Self {
         Self {
             account: key.account.to_string(),

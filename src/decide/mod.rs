@@ -4,7 +4,7 @@ pub mod advice;
 pub mod alert;
 pub(crate) mod asset_words;
 pub mod cadence;
-mod catch_up;
+pub(crate) mod catch_up;
 pub mod check;
 pub mod diagnosis;
 pub(crate) mod health_questions;

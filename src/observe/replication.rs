@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use condition::{AssetCondition, Availability};
+pub(crate) use condition::AssetCondition;
+pub use condition::Availability;
 pub(crate) use holes::{Explanation, HoleDoubt, sample_wanted};
 use holes::{Holes, Lists};
 

@@ -5,7 +5,7 @@
 mod assets;
 pub(crate) mod brief;
 mod build;
-mod details;
+pub(super) mod details;
 mod explain;
 pub mod heartbeat;
 pub mod incidents;

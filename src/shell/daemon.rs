@@ -275,7 +275,7 @@ struct Driver {
     services: Vec<Service>,
     prefix: String,
     page: StatusPage,
-    /// The flags with which the `nats` CLI reaches the same servers.
+    /// The id of this run of the watcher, for the log.
     instance: String,
     /// The inputs that the daemon takes next, in this order.
     undone: VecDeque<Input>,

@@ -1,5 +1,6 @@
 //! The pure core, with real replies, recordings and scenarios.
 
+mod architecture;
 pub(crate) mod captures;
 pub(crate) mod contract;
 pub(crate) mod daemon;
@@ -11,5 +12,6 @@ pub(crate) mod metrics;
 pub(crate) mod recordings;
 pub(crate) mod scenarios;
 pub(crate) mod status;
+mod subscriber;
 pub(crate) mod systems;
 pub(crate) mod unchanged;

@@ -31,7 +31,8 @@ pub(crate) struct AssetCondition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "Harm")]
-pub(crate) enum Availability {
+#[non_exhaustive]
+pub enum Availability {
     /// It has no quorum or no leader.
     Unavailable,
     /// It works, but a replica is broken, or the next failure would leave it without a quorum in sync.

@@ -14,6 +14,7 @@ use crate::base::name::{Name, PeerId, printable};
 use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext};
 use crate::decide::alert::{Alert, Reason, Transition};
+use crate::decide::catch_up::CatchUpState;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Check, CheckResult, Finding, Impact, ProbableCause};
 use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
@@ -178,12 +179,14 @@ fn summarize(
     let is_local = details.local_impact.is_some();
     let side = if is_local { "from here, " } else { "" };
     description.extend(impact.and_then(AssetImpact::words).map(|words| format!("; {side}{words}")));
-    if let Some(catch_up) = details.catch_up.as_ref().filter(|catch_up| catch_up.state != "caught_up") {
+    if let Some(catch_up) =
+        details.catch_up.as_ref().filter(|catch_up| catch_up.state != CatchUpState::CaughtUp)
+    {
         description += &format!("; {}", catch_up.words());
         match catch_up.loss_in_words() {
             Some(loss) => headline += &format!(", but {loss}"),
             None if catch_up.lacking.is_some() => headline += ", but has not copied all its streams",
-            None if catch_up.state == "unknown" => headline += ", and may be behind",
+            None if catch_up.state == CatchUpState::Unknown => headline += ", and may be behind",
             None => headline += ", but is behind",
         }
     }

@@ -15,36 +15,37 @@ pub(super) const DETAILS_HEADER: &str = "Metawatch-Details";
 
 /// The further fields of an event. Each is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Details {
+#[non_exhaustive]
+pub struct Details {
     /// The summary in full, with the failures that are left, what servers answered and what is degraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) description: Option<String>,
+    pub description: Option<String>,
     /// The command that explains the check and what to do; absent once the alert is resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) explain: Option<String>,
+    pub explain: Option<String>,
     /// The row of the check's rule table that gave the verdict, as in `crashed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rule: Option<String>,
+    pub rule: Option<String>,
     /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) impact: Option<AssetImpact>,
+    pub impact: Option<AssetImpact>,
     /// Repeats `impact` while the silent servers may have a quorum of their own. The impact is then true only for the
     /// clients of the answering servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) local_impact: Option<AssetImpact>,
+    pub local_impact: Option<AssetImpact>,
     /// The incident of the lost quorum (META_006) that this alert is part of. Page for that one alone. If the peer stays
     /// away when the quorum is back, an event without this field follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) quorum_incident: Option<String>,
+    pub quorum_incident: Option<String>,
     /// Whether the replicas of a peer that is back have caught up; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) catch_up: Option<CatchUp>,
+    pub catch_up: Option<CatchUp>,
     /// Only in the second `resolved` event, which says that the replicas of a peer have caught up: the time of the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) recovered_at: Option<String>,
+    pub recovered_at: Option<String>,
     /// Only in the end of an alert that stayed open in case its fault came back: when the outage ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) well_since: Option<String>,
+    pub well_since: Option<String>,
 }
 
 impl Details {

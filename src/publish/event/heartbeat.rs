@@ -1,6 +1,6 @@
 //! The heartbeat, published after every epoch on `<prefix>.heartbeat`. If it stays away, nobody is watching.
 
-mod details;
+pub(in crate::publish) mod details;
 pub(super) mod fit;
 mod reading;
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::base::name::{printable, shortened};
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::assets_in_words;
-use crate::decide::impact::{AffectedAsset, AssetImpact, Availability};
+use crate::decide::impact::AssetImpact;
 use crate::publish::event::brief::{HEADLINE_MAX, clipped};
 use crate::publish::event::explain_command;
 
@@ -230,11 +230,7 @@ fn affected(impact: &Value) -> [String; 2] {
     let Ok(AssetImpact { streams, consumers, complete, worst, .. }) = AssetImpact::deserialize(impact) else {
         return Default::default();
     };
-    // Events up to 0.2.0 have no `state`, and only a lost quorum makes an asset unavailable there.
-    let is_down = |asset: &&AffectedAsset| {
-        asset.state.map_or(asset.online <= asset.replicas / 2, |state| state == Availability::Unavailable)
-    };
-    let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(is_down);
+    let (down, degraded): (Vec<_>, Vec<_>) = worst.iter().partition(|asset| asset.is_unavailable());
     let kinds = [
         (streams.unavailable, consumers.unavailable, down),
         (streams.no_margin, consumers.no_margin, degraded),

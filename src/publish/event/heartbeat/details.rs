@@ -13,16 +13,17 @@ use crate::publish::event::Extended;
 
 /// The further fields of one entry. Together they let a pager work from heartbeats alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EntryDetails {
+#[non_exhaustive]
+pub struct EntryDetails {
     /// The text of the page, as in the alert's events; only for a critical alert.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) summary: Option<String>,
+    pub summary: Option<String>,
     /// The incident of the lost quorum that this alert is part of. A pager pages for that one alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) quorum_incident: Option<String>,
+    pub quorum_incident: Option<String>,
     /// How often the alert has begun again after an end, as in its events; absent if never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) flaps: Option<u32>,
+    pub flaps: Option<u32>,
 }
 
 /// The further fields of all entries, by incident.

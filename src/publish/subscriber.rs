@@ -1,0 +1,113 @@
+//! All that a subscribing service needs: the whole event, the whole heartbeat, and a pager.
+//!
+//! Read a message with `serde_json::from_slice`. These types read what every release has published, and ignore the
+//! fields and words that later ones add. Only `state`, `severity` and `status` are closed lists.
+
+mod pager;
+
+use std::ops::Deref;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+pub use super::event::details::Details;
+use super::event::heartbeat::ActiveIncident;
+pub use super::event::heartbeat::details::EntryDetails;
+use super::event::{self, AlertEvent};
+pub use crate::decide::catch_up::{CatchUp, CatchUpState};
+pub use crate::decide::impact::{AffectedAsset, AssetImpact, ImpactCounts};
+pub use crate::observe::replication::Availability;
+pub use pager::{PageChange, Pager};
+
+/// A message on `metawatch.alert.>` or `metawatch.critical.>`.
+///
+/// It dereferences to [`AlertEvent`], so you can write `event.summary`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Event {
+    /// What has happened, and to which peer or group.
+    #[serde(flatten)]
+    pub base: AlertEvent,
+    /// What that means for the streams, and whether it is part of a lost quorum.
+    #[serde(flatten)]
+    pub details: Details,
+}
+
+/// A message on `metawatch.heartbeat`.
+///
+/// It dereferences to [`event::Heartbeat`], so you can write `heartbeat.calm`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Heartbeat {
+    /// The state of the system and of its watchers.
+    pub base: event::Heartbeat,
+    /// The worst open alerts: those of `base.active`, with all their fields.
+    pub active: Vec<ActiveAlert>,
+}
+
+/// An open alert in a heartbeat.
+///
+/// It dereferences to [`ActiveIncident`], so you can write `alert.check`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ActiveAlert {
+    /// What the alert is about, and how severe it is.
+    #[serde(flatten)]
+    pub base: ActiveIncident,
+    /// The text of its page, and whether it is part of a lost quorum.
+    #[serde(flatten)]
+    pub details: EntryDetails,
+}
+
+impl Event {
+    /// Returns the streams and consumers that the event names as unavailable. [`AssetImpact`] also counts those that
+    /// are not named, and says whether all are known.
+    pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {
+        // Watchers of 0.4.0 send no `impact` beside `local_impact`.
+        let impact = self.details.impact.as_ref().or(self.details.local_impact.as_ref());
+        impact.into_iter().flat_map(|impact| &impact.worst).filter(|asset| asset.is_unavailable())
+    }
+}
+
+impl<'de> Deserialize<'de> for Heartbeat {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let document = Value::deserialize(deserializer)?;
+        Ok(Self {
+            base: event::Heartbeat::deserialize(&document).map_err(Error::custom)?,
+            active: Vec::deserialize(&document["active"]).map_err(Error::custom)?,
+        })
+    }
+}
+
+impl Serialize for Heartbeat {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut document = serde_json::to_value(&self.base).map_err(serde::ser::Error::custom)?;
+        document["active"] = serde_json::to_value(&self.active).map_err(serde::ser::Error::custom)?;
+        document.serialize(serializer)
+    }
+}
+
+impl Deref for Event {
+    type Target = AlertEvent;
+
+    fn deref(&self) -> &AlertEvent {
+        &self.base
+    }
+}
+
+impl Deref for Heartbeat {
+    type Target = event::Heartbeat;
+
+    fn deref(&self) -> &event::Heartbeat {
+        &self.base
+    }
+}
+
+impl Deref for ActiveAlert {
+    type Target = ActiveIncident;
+
+    fn deref(&self) -> &ActiveIncident {
+        &self.base
+    }
+}

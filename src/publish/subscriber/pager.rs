@@ -1,0 +1,181 @@
+//! The pager of the manual, as a state machine.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{ActiveAlert, Heartbeat};
+use crate::base::code;
+use crate::decide::alert::State;
+use crate::decide::check::Severity;
+use crate::publish::event::heartbeat::{BLIND_MAX, Status};
+use crate::publish::event::incidents::SYSTEMS_MAX;
+
+/// Heartbeats are overdue after four of their intervals, within these bounds.
+const QUIET_MIN: Duration = Duration::from_secs(10);
+const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
+/// A page ends only if no heartbeat has listed it for this long, because another watcher may still list it.
+const UNLISTED_FOR: Duration = Duration::from_secs(5);
+
+/// Turns heartbeats into pages and their ends.
+///
+/// 1. It pages for each critical alert that is listed, unless that is part of a lost quorum.
+/// 2. It ends a page when a heartbeat shows that its alert is no longer open.
+/// 3. It pages when the heartbeats stop, or when their watcher has seen no meta group for a minute.
+///
+/// It reads no clock. Every `now` is the time since you created it, which should be before you connect.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use metawatch::subscriber::{PageChange, Pager};
+///
+/// let mut pager = Pager::default();
+/// // Pass each heartbeat to `handle_heartbeat`. Here, none has come.
+/// let change = pager.poll_change(Duration::from_secs(11));
+/// assert!(matches!(change, Some(PageChange::Opened { .. })));
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Pager {
+    /// By their ids. The empty id stands for a system whose id is not known yet.
+    systems: BTreeMap<String, System>,
+    changes: VecDeque<PageChange>,
+}
+
+/// What to tell your paging service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PageChange {
+    /// A page begins.
+    #[non_exhaustive]
+    Opened {
+        /// Identifies the page until it ends, as in `prod/META_001/default/3ahZoO2Q` or `prod/quiet`.
+        key: String,
+        /// One line for people.
+        summary: String,
+    },
+    /// A page ends.
+    #[non_exhaustive]
+    Ended {
+        /// The key with which it began.
+        key: String,
+    },
+}
+
+/// The check, the group and the peer of an alert.
+type Subject = (String, String, Option<String>);
+
+#[derive(Clone, Debug, Default)]
+struct System {
+    /// The key of each open page, and when its alert was last listed.
+    pages: BTreeMap<Subject, (String, Duration)>,
+    /// The key of the open page that says that nobody is watching.
+    quiet_key: Option<String>,
+    heartbeat_due: Duration,
+    blind_since: Option<Duration>,
+    had_meta_group: bool,
+}
+
+impl Default for Pager {
+    fn default() -> Self {
+        let unknown = System { heartbeat_due: QUIET_MIN, ..System::default() };
+        Self { systems: [(String::new(), unknown)].into(), changes: VecDeque::new() }
+    }
+}
+
+impl Pager {
+    /// Takes in a heartbeat. Up to 64 systems are followed.
+    pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) {
+        // A watcher without its state tells no id until it has seen the servers.
+        let only = self.systems.keys().next().filter(|_| self.systems.len() == 1);
+        let id = heartbeat.system.as_ref().or(only).cloned().unwrap_or_default();
+        let mut ids = [&id].into_iter().chain(&heartbeat.system_aliases).map(String::as_str).chain([""]);
+        let mut system = ids.find_map(|id| self.systems.remove(id)).unwrap_or_default();
+        if self.systems.len() < SYSTEMS_MAX {
+            self.changes.extend(system.handle_heartbeat(&id, heartbeat, now));
+            self.systems.insert(id.clone(), system);
+        }
+    }
+
+    /// Returns the next change. Call this until it returns `None`: after each heartbeat, and once a second.
+    pub fn poll_change(&mut self, now: Duration) -> Option<PageChange> {
+        self.changes
+            .pop_front()
+            .or_else(|| self.systems.iter_mut().find_map(|(id, system)| system.poll_silence(id, now)))
+    }
+}
+
+fn subject(alert: &ActiveAlert) -> Subject {
+    (alert.check.clone(), alert.group.clone(), alert.peer.clone())
+}
+
+impl System {
+    fn handle_heartbeat(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
+        let timeout = Duration::from_millis(heartbeat.interval_ms).saturating_mul(4);
+        self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));
+        self.had_meta_group |= !heartbeat.groups.is_empty();
+        if self.had_meta_group && heartbeat.is_blind() {
+            self.blind_since.get_or_insert(now);
+            return Vec::new();
+        }
+        self.blind_since = None;
+        let mut changes = self.open_pages(id, heartbeat, now);
+        changes.extend(self.end_pages(heartbeat, now).into_iter().map(|key| PageChange::Ended { key }));
+        changes
+    }
+
+    fn open_pages(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
+        let is_page =
+            |it: &&ActiveAlert| it.severity == Severity::Critical && it.details.quorum_incident.is_none();
+        let mut opened = Vec::new();
+        for alert in heartbeat.active.iter().filter(is_page) {
+            let (_, listed_at) = self.pages.entry(subject(alert)).or_insert_with(|| {
+                let key = [id, &alert.check, &alert.group, alert.peer.as_deref().unwrap_or("_")].join("/");
+                let summary = alert.details.summary.as_ref().unwrap_or(&heartbeat.summary).clone();
+                opened.push(PageChange::Opened { key: key.clone(), summary });
+                (key, now)
+            });
+            *listed_at = now;
+        }
+        opened
+    }
+
+    /// Returns the keys of the pages that end. Those about a lost quorum and about missing heartbeats stand for other
+    /// faults, so they wait for the alerts that may be about to page.
+    fn end_pages(&mut self, heartbeat: &Heartbeat, now: Duration) -> Vec<String> {
+        let alerts = || heartbeat.active.iter();
+        let lists_all = heartbeat.status == Status::Alerting && alerts().len() as u64 == heartbeat.incidents;
+        let may_page =
+            |it: &ActiveAlert| it.state == State::Suspected || it.details.quorum_incident.is_some();
+        // The first release sends no `calm`.
+        let is_calm = heartbeat.calm || heartbeat.status == Status::Ok;
+        let mut ended = Vec::new();
+        self.pages.retain(|own, (key, listed_at)| {
+            let (check, group, _) = own;
+            let is_open = alerts().any(|it| {
+                subject(it) == *own || (check == code::META_006 && it.group == *group && may_page(it))
+            });
+            let is_over =
+                (is_calm || (lists_all && !is_open)) && now.saturating_sub(*listed_at) > UNLISTED_FOR;
+            ended.extend(is_over.then(|| key.clone()));
+            !is_over
+        });
+        let lists_a_page = self.pages.values().any(|(_, listed_at)| *listed_at == now);
+        let has_verdict = is_calm || lists_a_page || (lists_all && !alerts().any(may_page));
+        ended.extend(self.quiet_key.take_if(|_| has_verdict || !self.had_meta_group));
+        ended
+    }
+
+    fn poll_silence(&mut self, id: &str, now: Duration) -> Option<PageChange> {
+        let summary = match self.blind_since {
+            _ if self.quiet_key.is_some() => return None,
+            _ if now > self.heartbeat_due => "no heartbeats from metawatch: nobody is watching",
+            Some(since) if now.saturating_sub(since) >= BLIND_MAX => {
+                "metawatch sees no meta group: nobody is watching"
+            }
+            Some(_) | None => return None,
+        };
+        let key = self.quiet_key.insert(format!("{id}/quiet")).clone();
+        Some(PageChange::Opened { key, summary: summary.to_owned() })
+    }
+}

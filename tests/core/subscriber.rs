@@ -1,0 +1,160 @@
+//! The module for subscribers reads all that is published, and its pager follows the three rules.
+
+use std::fs::read_to_string;
+use std::time::Duration;
+
+use metawatch::subscriber::{CatchUpState, Event, Heartbeat, PageChange, Pager};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::support::{files, holds, path};
+
+#[track_caller]
+fn assert_read_whole<T: DeserializeOwned + Serialize>(document: &Value) {
+    let read = json!(T::deserialize(document).unwrap());
+    assert!(holds(&read, document), "published: {document}\nread: {read}");
+}
+
+/// Returns a message that has each field which a release has published on a subject.
+fn published_by(release: &str, subject: &str) -> Value {
+    let mut document = Value::Null;
+    for line in read_to_string(path(&format!("releases/{release}/watchers.txt"))).unwrap().lines() {
+        let Some((field, kind)) =
+            line.strip_prefix(&format!("{subject} .")).and_then(|it| it.split_once(' '))
+        else {
+            continue;
+        };
+        let place = field.split('.').fold(&mut document, |parent, name| {
+            let Some(list) = name.strip_suffix("[]") else { return &mut parent[name] };
+            if parent[list].is_null() {
+                parent[list] = json!([null]);
+            }
+            &mut parent[list][0]
+        });
+        *place = match (kind, field) {
+            ("number", _) => json!(1),
+            ("boolean", _) => json!(true),
+            (_, "state" | "active[].state") => json!("firing"),
+            (_, "severity" | "active[].severity") => json!("critical"),
+            (_, "reason" | "basis") => json!("observed"),
+            (_, "impact.worst[].state") => json!("unavailable"),
+            _ => json!("unknown"),
+        };
+    }
+    document
+}
+
+#[test]
+fn no_field_that_any_release_publishes_is_missing() {
+    for release in path("releases").read_dir().unwrap().flatten().filter(|it| it.path().is_dir()) {
+        let release = release.file_name().into_string().unwrap();
+        assert_read_whole::<Heartbeat>(&published_by(&release, "metawatch.heartbeat"));
+        assert_read_whole::<Event>(&published_by(&release, "metawatch.alert.META_001.default.PEER.firing"));
+    }
+    for file in files("events/v1", "json") {
+        assert_read_whole::<Event>(&serde_json::from_str(&read_to_string(file).unwrap()).unwrap());
+    }
+}
+
+fn event_with_every_detail() -> Value {
+    let mut event = published_by("61dccd4", "metawatch.alert.META_001.default.PEER.firing");
+    let counts = json!({"unavailable": 1, "no_margin": 1});
+    // Releases up to 0.2.0 give an asset no `state`.
+    let worst = [("LOGS", 1), ("ORDERS", 3)].map(|(stream, replicas)| json!({"account": "APP", "stream": stream, "replicas": replicas, "online": replicas - 1}));
+    let impact =
+        json!({"streams": counts, "consumers": counts, "complete": true, "age_ms": 1, "worst": worst});
+    (event["impact"], event["local_impact"]) = (impact.clone(), impact);
+    event["catch_up"] =
+        json!({"peer": "s3", "state": "stalled", "streams": 1, "messages": 1, "percent": 1, "stalled_ms": 1});
+    for text in ["description", "explain", "rule", "quorum_incident", "recovered_at", "well_since"] {
+        event[text] = text.into();
+    }
+    event
+}
+
+#[test]
+fn an_event_tells_what_is_down_whatever_a_later_release_adds() {
+    let mut event = event_with_every_detail();
+    assert_read_whole::<Event>(&event);
+    (event["later"], event["impact"]["worst"][1]["state"]) = (json!([1]), json!("later"));
+    for word in ["/reason", "/basis", "/cause/kind", "/catch_up/state"] {
+        *event.pointer_mut(word).unwrap() = "later".into();
+    }
+    let event: Event = serde_json::from_slice(event.to_string().as_bytes()).unwrap();
+    assert_eq!(event.unavailable().map(ToString::to_string).collect::<Vec<_>>(), ["APP/LOGS"]);
+    assert_eq!(event.details.catch_up.unwrap().state, CatchUpState::Unknown);
+}
+
+/// Returns a heartbeat from words such as `quorum s2:folded s3:suspected`.
+fn heartbeat(words: &str) -> Heartbeat {
+    let mut beat = published_by("61dccd4", "metawatch.heartbeat");
+    (beat["system"], beat["system_aliases"], beat["calm"]) = (json!("prod"), json!([]), json!(false));
+    let mut active = Vec::new();
+    for word in words.split(' ') {
+        match word {
+            "ok" => (beat["status"], beat["calm"]) = (json!("ok"), json!(true)),
+            "unknown" => {}
+            "blind" => beat["groups"] = json!([]),
+            "nameless" => beat["system"] = Value::Null,
+            "other" => beat["system"] = json!("other"),
+            "alias" => beat["system_aliases"] = json!(["prod"]),
+            alert => {
+                let (name, how) = alert.split_once(':').unwrap_or((alert, ""));
+                let (state, severity) =
+                    if how == "suspected" { (how, "warning") } else { ("firing", "critical") };
+                beat["status"] = json!("alerting");
+                active.push(json!({
+                    "check": if name == "quorum" { "META_006" } else { "META_001" }, "group": "g", "peer": name,
+                    "name": name, "state": state, "severity": severity, "incident": name, "seq": 1, "since": "",
+                    "quorum_incident": (how == "folded").then_some("quorum"),
+                }));
+            }
+        }
+    }
+    (beat["incidents"], beat["active"]) = (json!(active.len()), json!(active));
+    serde_json::from_value(beat).unwrap()
+}
+
+/// Sends each heartbeat once a second until its time. Returns when each page began (`+`) and ended (`-`).
+fn pages(story: &[(&str, u64)]) -> String {
+    let (mut pager, mut changes, mut second) = (Pager::default(), Vec::new(), 0);
+    for (words, until) in story {
+        let beat = (!words.is_empty()).then(|| heartbeat(words));
+        while second < *until {
+            second += 1;
+            let now = Duration::from_secs(second);
+            beat.iter().for_each(|beat| pager.handle_heartbeat(beat, now));
+            while let Some(change) = pager.poll_change(now) {
+                let (sign, key) = match change {
+                    PageChange::Opened { key, .. } => ('+', key),
+                    PageChange::Ended { key, .. } => ('-', key),
+                    other => panic!("{other:?}"),
+                };
+                changes.push(format!("{second}{sign}{}", key.rsplit('/').next().unwrap()));
+            }
+        }
+    }
+    changes.join(" ")
+}
+
+#[test]
+fn the_pager_follows_the_three_rules() {
+    let stories: [(&[(&str, u64)], &str); 9] = [
+        (&[("s3:suspected", 2), ("s3", 10), ("ok", 30)], "3+s3 16-s3"),
+        (&[("s3", 10), ("unknown", 90)], "1+s3"),
+        (
+            &[("quorum s2:folded s3", 10), ("s2:folded s3", 20), ("s2", 30)],
+            "1+quorum 1+s3 21+s2 21-quorum 26-s3",
+        ),
+        (&[("", 20), ("unknown", 25), ("s3:suspected", 30), ("s3", 31)], "11+quiet 31+s3 31-quiet"),
+        (&[("s3", 10), ("blind nameless", 90), ("ok", 91)], "1+s3 71+quiet 91-s3 91-quiet"),
+        (&[("ok", 10), ("", 30), ("blind", 120)], "21+quiet"),
+        (&[("", 20), ("blind", 120)], "11+quiet 21-quiet"),
+        (&[("s3", 10), ("ok other", 30)], "1+s3 21+quiet"),
+        (&[("s3", 10), ("s3 other alias", 30), ("ok other", 40)], "1+s3 36-s3"),
+    ];
+    for (story, expected) in stories {
+        assert_eq!(pages(story), expected, "{story:?}");
+    }
+}
