@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_nats::{Client, HeaderMap, Message};
-use flate2::read::GzDecoder;
+use async_nats::Client;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
@@ -16,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::collect::PING_JSZ;
 use super::connect::{Link, LinkEvent};
-use super::request::OpenRequest;
+use super::request::{OpenRequest, reply_from, run_blocking};
 use crate::base::name::{Name, bytes};
 use crate::decide::diagnosis::Question;
 use crate::observe::asset_snapshot::{
@@ -35,16 +34,6 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 const STREAM_BYTES: u64 = 1_000;
 /// Replies of up to so many times `max_payload` are not compressed. By default, `max_pending` is 64 times that.
 const UNCOMPRESSED_MAX: u64 = 8;
-
-/// Runs work that grows with the number of assets on another thread.
-pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down.
-        Err(Err(_)) => std::future::pending().await,
-    }
-}
 
 /// Adds the lists of these servers to a snapshot. Each reply may take as long as `reply_timeout`.
 pub(crate) async fn take(
@@ -241,19 +230,9 @@ async fn ask<D: DeserializeOwned + Send + 'static>(
     gzip: bool,
     reply_timeout: Duration,
 ) -> Result<ApiReply<D>, String> {
-    let mut headers = HeaderMap::new();
-    headers.insert("Accept-Encoding", "gzip");
-    let request = OpenRequest { headers: gzip.then_some(headers), ..OpenRequest::new(subject, payload) };
-    let reply = async {
-        let mut replies = request.send(client).await?;
-        loop {
-            let message = replies.next().await.ok_or("nobody takes the request")?;
-            let reply = run_blocking(move || decode::<D>(&message)).await?;
-            if reply.is_from(run) {
-                return Ok(reply);
-            }
-        }
-    };
+    let request = OpenRequest::new(subject, payload);
+    let reply =
+        if gzip { request.compressed() } else { request }.first_reply(client, reply_from(run.clone()));
     let late = |_| Err(format!("no reply within {} (--timeout)", humantime::format_duration(reply_timeout)));
     timeout(reply_timeout, reply).await.unwrap_or_else(late)
 }
@@ -270,14 +249,5 @@ pub(super) async fn broken(link: &mut Link, concerns_us: impl Fn(&str) -> bool) 
             }
             Some(_) => {}
         }
-    }
-}
-
-fn decode<D: DeserializeOwned>(message: &Message) -> Result<ApiReply<D>, String> {
-    let encoding = message.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
-    if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
-        ApiReply::read(GzDecoder::new(&*message.payload))
-    } else {
-        ApiReply::read(&*message.payload)
     }
 }

@@ -5,16 +5,13 @@ use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_nats::{HeaderMap, Message};
-use flate2::read::GzDecoder;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::asset_snapshot::run_blocking;
 use super::collect::PING_JSZ;
 use super::connect::FailoverHandle;
-use super::request::OpenRequest;
+use super::request::{OpenRequest, reply_from, run_blocking};
 use crate::base::name::{Name, bytes, is_subject};
 use crate::decide::diagnosis::Question;
 use crate::decide::impact::{HealthAnswer, HealthAnswers, HealthRound};
@@ -29,8 +26,6 @@ const AT_ONCE: usize = 16;
 const REQUESTS_AT_ONCE: usize = 8;
 /// A complaint that may pass by itself must be repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// A reply of up to this many bytes is not worth another thread.
-const SMALL: usize = 1 << 10;
 
 /// Which complaints of a server count.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -256,9 +251,7 @@ async fn ask_api<D: DeserializeOwned + Send + 'static>(
     payload: String,
     run: &Name,
 ) -> Result<ApiReply<D>, String> {
-    let run = run.clone();
-    let decode = move |json: &mut dyn Read| Ok(Some(ApiReply::read(json)?).filter(|it| it.is_from(&run)));
-    requester.in_time(ask(requester.link, subject, subject, payload, decode)).await
+    requester.in_time(ask(requester.link, subject, subject, payload, reply_from(run.clone()))).await
 }
 
 /// Returns the first reply that `decode` takes. `permission` is what a refusal names.
@@ -269,33 +262,16 @@ async fn ask<T: Send + 'static>(
     payload: String,
     decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
 ) -> Result<T, String> {
-    let (mut refusals, mut headers) = (link.refusals(), HeaderMap::new());
-    headers.insert("Accept-Encoding", "gzip");
-    let request = OpenRequest { headers: Some(headers), ..OpenRequest::new(subject, payload) };
-    let mut replies = request.send(&link.client).await?;
+    let mut refusals = link.refusals();
+    let mut reply =
+        std::pin::pin!(OpenRequest::new(subject, payload).compressed().first_reply(&link.client, decode));
     loop {
-        let reply = tokio::select! {
+        tokio::select! {
             biased;
-            reply = replies.next() => reply.ok_or("nobody takes the request")?,
+            reply = &mut reply => return reply,
             Ok(refused) = refusals.recv() => if refused == subject {
                 return Err(format!("no permission for {permission}"));
-            } else {
-                continue;
             },
-        };
-        let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
-        let decode = move || unpack(&reply, decode);
-        if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {
-            return Ok(value);
         }
-    }
-}
-
-fn unpack<T>(reply: &Message, decode: impl Fn(&mut dyn Read) -> T) -> T {
-    let encoding = reply.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
-    if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
-        decode(&mut GzDecoder::new(&*reply.payload))
-    } else {
-        decode(&mut &*reply.payload)
     }
 }

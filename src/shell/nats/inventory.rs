@@ -8,10 +8,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
-use super::asset_snapshot::{self, run_blocking};
+use super::asset_snapshot;
 use super::config::ConnectConfig;
 use super::connect::{FailoverHandle, Link, Retry, connect};
 use super::health::{self, Complaints, Requester};
+use super::request::run_blocking;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::{self, AssetReports, HealthAnswers, HealthRound};
 use crate::observe::asset_snapshot::{AssetSnapshot, ListDetail};

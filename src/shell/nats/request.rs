@@ -1,10 +1,19 @@
-//! Sends a request that any number of servers may answer.
+//! Sends a request that any number of servers may answer, and decodes the replies.
 
 use std::future::ready;
+use std::io::Read;
 
 use async_nats::{Client, HeaderMap, Message};
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use futures_util::{Stream, StreamExt};
+use serde::de::DeserializeOwned;
+
+use crate::base::name::Name;
+use crate::observe::asset_snapshot::ApiReply;
+
+/// A reply of up to this many bytes is not worth another thread.
+const SMALL: usize = 1 << 10;
 
 pub(super) struct OpenRequest {
     pub(super) subject: String,
@@ -17,6 +26,29 @@ pub(super) struct OpenRequest {
 impl OpenRequest {
     pub(super) fn new(subject: impl Into<String>, payload: impl Into<Bytes>) -> Self {
         Self { subject: subject.into(), payload: payload.into(), headers: None, inbox: None }
+    }
+
+    /// Asks the servers to compress their replies.
+    pub(super) fn compressed(mut self) -> Self {
+        self.headers.get_or_insert_default().insert("Accept-Encoding", "gzip");
+        self
+    }
+
+    /// Returns the first reply that `decode` takes. The caller limits the time.
+    pub(super) async fn first_reply<T: Send + 'static>(
+        self,
+        client: &Client,
+        decode: impl Fn(&mut dyn Read) -> Result<Option<T>, String> + Clone + Send + 'static,
+    ) -> Result<T, String> {
+        let mut replies = self.send(client).await?;
+        loop {
+            let reply = replies.next().await.ok_or("nobody takes the request")?;
+            let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
+            let decode = move || unpack(&reply, decode);
+            if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {
+                return Ok(value);
+            }
+        }
     }
 
     /// Returns the replies as they arrive. They end only if nobody listens to the request or the client is
@@ -34,5 +66,31 @@ impl OpenRequest {
         };
         sent.map_err(|error| error.to_string())?;
         Ok(replies.take_while(|message| ready(message.status.is_none())))
+    }
+}
+
+/// Returns a decoder that takes only the reply of the server with this id.
+pub(super) fn reply_from<D: DeserializeOwned>(
+    run: Name,
+) -> impl Fn(&mut dyn Read) -> Result<Option<ApiReply<D>>, String> + Clone {
+    move |json: &mut dyn Read| Ok(Some(ApiReply::read(json)?).filter(|it| it.is_from(&run)))
+}
+
+fn unpack<T>(reply: &Message, decode: impl Fn(&mut dyn Read) -> T) -> T {
+    let encoding = reply.headers.as_ref().and_then(|headers| headers.get("Content-Encoding"));
+    if encoding.is_some_and(|encoding| encoding.as_str() == "gzip") {
+        decode(&mut GzDecoder::new(&*reply.payload))
+    } else {
+        decode(&mut &*reply.payload)
+    }
+}
+
+/// Runs work that grows with the number of assets on another thread.
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
     }
 }

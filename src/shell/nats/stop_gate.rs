@@ -18,11 +18,11 @@ use crate::observe::wire::decode_jsz;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::ask_watcher::{NoAnswer, watcher_report};
-use crate::shell::nats::asset_snapshot::run_blocking;
 use crate::shell::nats::collect::{CollectorOptions, PING_JSZ, PING_STATSZ};
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::{FailoverHandle, Link, Retry, connect};
 use crate::shell::nats::poller::{PollResult, Poller};
+use crate::shell::nats::request::run_blocking;
 use crate::shell::nats::{asset_snapshot, gate_reports, health, request};
 
 /// The pause between two attempts.

@@ -19,9 +19,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::observe::inventory::Inventories;
-use crate::shell::nats::asset_snapshot::{broken, run_blocking};
+use crate::shell::nats::asset_snapshot::broken;
 use crate::shell::nats::connect::Link;
 use crate::shell::nats::request::OpenRequest;
+use crate::shell::nats::request::run_blocking;
 
 /// The largest page, in bytes: small enough not to hold up the observing connection.
 const PAGE_MAX: usize = 64 << 10;

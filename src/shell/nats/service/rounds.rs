@@ -27,9 +27,9 @@ use crate::present::assessment::Assessment;
 use crate::present::report::open_alerts;
 use crate::present::report::settled::{More, Settled};
 use crate::shell::clock::Clock;
-use crate::shell::nats::asset_snapshot::run_blocking;
 use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect::FailoverHandle;
+use crate::shell::nats::request::run_blocking;
 use crate::shell::nats::{inventory, stop_gate};
 use crate::tools::stop_report::StopReport;
 
