@@ -1,13 +1,14 @@
 """The application that judges a recipe. It writes all the time, and at the end reads back what was acknowledged.
 
-Each stream has two subjects. A worker takes `now` at once. `later` is a backlog that is read only at the end, so
-every replica must hold all of it.
+Each consumer has its own subject. Workers take their messages at once, but leave a few without an acknowledgement
+until the end. `later` is a backlog that is read only at the end, so every replica must hold all of it.
 """
 
 import asyncio
 import contextlib
 import itertools
 import json
+from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,10 +20,12 @@ from servers import MAX_FILE, Failed, Servers, until
 # The last three have interest retention, and differ in what the operator does for them during a recipe: nothing,
 # stop their publishers, or switch them to limits retention.
 KINDS = ("LIMITS", "QUEUE", "KV", "INTEREST", "PAUSED", "SWITCHED")
-RETENTION = {"LIMITS": "limits", "KV": "limits", "QUEUE": "workqueue"}
+RETENTION = {"LIMITS": "limits", "KV": "limits", "NOACK": "limits", "QUEUE": "workqueue"}
 # Messages a second. A replica of an interest stream skips messages only for a moment, so those get more.
 RATES = {"INTEREST": 25, "SWITCHED": 25}
 RATE = 5
+# So many messages of each worker wait for their acknowledgement throughout a recipe.
+WITHHELD = 2
 # These idle streams of one replica on s3 bring the account to 40 % of its limit.
 ARCHIVES = tuple(f"ARCHIVE{number}" for number in range(8))
 ARCHIVED = 10
@@ -36,8 +39,10 @@ class Stream:
     is_paused: bool = False
     # How many messages were refused for lack of room.
     refused: int = 0
+    # The configurations that the stream and its consumers must have after the recipe.
     config: dict[str, Any] = field(default_factory=dict)
-    acknowledged: dict[str, set[int]] = field(default_factory=lambda: {"now": set(), "later": set()})
+    consumer_configs: dict[str, dict[str, Any]] = field(default_factory=dict)
+    acknowledged: dict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
     received: set[int] = field(default_factory=set)
 
     @property
@@ -48,8 +53,16 @@ class Stream:
     def prefix(self) -> str:
         return "$KV." + self.name.removeprefix("KV_") if self.kind == "KV" else self.name
 
-    def lost(self) -> int:
-        return len((self.acknowledged["now"] | self.acknowledged["later"]) - self.received)
+    @property
+    def workers(self) -> dict[str, int]:
+        """The `num_replicas` of each worker's consumer. Only under limits retention may it differ from the stream's."""
+        if self.replicas > 1 and RETENTION.get(self.kind) == "limits":
+            return {"now": 3, "inherits": 0, "single": 1}
+        return {"now": self.replicas, "inherits": 0}
+
+    def lost(self) -> dict[str, int]:
+        """Counts the lost messages of each consumer that has any."""
+        return {name: len(lost) for name, sent in self.acknowledged.items() if (lost := sent - self.received)}
 
 
 async def connect(servers: Servers, user: str) -> Client:
@@ -65,6 +78,9 @@ class Application:
     def __init__(self, client: Client, replicas: tuple[int, ...]) -> None:
         self.client = client
         self.streams = [Stream(*each) for each in itertools.product(KINDS, ("file", "memory"), replicas)]
+        # A stream with `no_ack` promises nothing to a publisher, so these are idle and only their settings count.
+        self.idle_streams = [Stream("NOACK", "file", count) for count in replicas]
+        self.withholds_acks = True
         self.tasks: list[asyncio.Task[None]] = []
         # The client can swallow the cancellation of a task, so each one ends by itself.
         self.is_running = True
@@ -89,11 +105,12 @@ class Application:
         return answer
 
     async def start(self) -> None:
-        for stream in self.streams:
+        for stream in self.streams + self.idle_streams:
             await self.create(stream)
         for stream in self.streams:
             self.tasks.append(asyncio.create_task(self.write(stream)))
-            await self.read(stream, "now")
+            for worker in stream.workers:
+                await self.read(stream, worker)
 
     async def fill_archives(self) -> None:
         message = b"x" * (MAX_FILE * 40 // 100 // len(ARCHIVES) // ARCHIVED)
@@ -110,6 +127,8 @@ class Application:
             "retention": RETENTION.get(stream.kind, "interest"),
             "storage": stream.storage,
             "num_replicas": stream.replicas,
+            "no_ack": stream.kind == "NOACK",
+            "deny_delete": stream.kind == "KV",
         }
         if stream.kind == "KV":
             config |= {"max_msgs_per_subject": 5, "discard": "new", "allow_rollup_hdrs": True, "allow_direct": True}
@@ -119,8 +138,7 @@ class Application:
         if placement:
             await self.insist(f"STREAM.UPDATE.{stream.name}", config)
         stream.config = (await self.insist(f"STREAM.INFO.{stream.name}"))["config"]
-        # One consumer names its number of replicas, and the other inherits the stream's.
-        for name, replicas in (("now", 3 if stream.replicas == 3 else 0), ("later", 0)):
+        for name, replicas in (stream.workers | {"later": 0}).items():
             consumer = {
                 "durable_name": name,
                 "filter_subject": f"{stream.prefix}.{name}.*",
@@ -130,14 +148,16 @@ class Application:
                 "num_replicas": replicas,
             }
             request = {"stream_name": stream.name, "config": consumer}
-            await self.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+            created = await self.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
+            stream.consumer_configs[name] = created["config"]
 
     async def write(self, stream: Stream) -> None:
+        workers = itertools.cycle(stream.workers)
         for number in itertools.takewhile(lambda _: self.is_running, itertools.count()):
             await asyncio.sleep(1 / RATES.get(stream.kind, RATE))
             if stream.is_paused:
                 continue
-            part = "now" if number % 4 == 0 else "later"
+            part = next(workers) if number % 4 == 0 else "later"
             with contextlib.suppress(nats.errors.Error):
                 reply = await self.client.request(f"{stream.prefix}.{part}.{number}", b"message", 2)
                 if "error" not in json.loads(reply.data):
@@ -145,9 +165,16 @@ class Application:
                 stream.refused += b"resource" in reply.data
 
     async def read(self, stream: Stream, consumer: str) -> None:
+        withheld: set[int] = set()
+
         async def take(message: Msg) -> None:
-            if message.reply.startswith("$JS.ACK."):
-                stream.received.add(int(message.subject.rsplit(".", 1)[1]))
+            if not message.reply.startswith("$JS.ACK."):
+                return
+            number = int(message.subject.rsplit(".", 1)[1])
+            if len(withheld) < WITHHELD:
+                withheld.add(number)
+            if not (self.withholds_acks and number in withheld):
+                stream.received.add(number)
                 await message.ack()
 
         async def pull() -> None:
@@ -182,12 +209,13 @@ class Application:
 
     async def read_backlogs(self) -> None:
         """Reads until all has arrived, or nothing more for longer than a redelivery takes."""
+        self.withholds_acks = False
         for stream in self.streams:
             await self.read(stream, "later")
         missing, idle = None, 0
-        while missing != 0 and idle < 10:
+        while missing != 0 and idle < 20:
             await asyncio.sleep(1)
-            before, missing = missing, sum(stream.lost() for stream in self.streams)
+            before, missing = missing, sum(sum(stream.lost().values()) for stream in self.streams)
             idle = idle + 1 if missing == before else 0
 
     async def close(self) -> None:

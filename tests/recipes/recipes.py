@@ -9,11 +9,13 @@ import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from application import ARCHIVED, ARCHIVES, Application, Stream
 from servers import TIMEOUT, Failed, Servers, until
 
 ALL = ("s1", "s2", "s3")
+FIVE = (*ALL, "s4", "s5")
 
 
 @dataclass
@@ -22,7 +24,8 @@ class Operator:
     application: Application
 
     def streams(self, kind: str | None = None, replicas: int | None = None) -> list[Stream]:
-        return [it for it in self.application.streams if kind in (None, it.kind) and replicas in (None, it.replicas)]
+        streams = self.application.streams + self.application.idle_streams
+        return [it for it in streams if kind in (None, it.kind) and replicas in (None, it.replicas)]
 
     def unprotected(self) -> list[str]:
         """The gate rightly stays shut once these have lost messages, and the trial must go on."""
@@ -38,7 +41,65 @@ class Operator:
 
     async def edit_one(self, name: str, change: str) -> None:
         command = f"kv edit {name[3:]}" if name.startswith("KV_") else f"stream edit {name} --force"
+        if (await self.application.insist(f"STREAM.INFO.{name}"))["config"].get("no_ack"):
+            command += " --no-ack"
         await self.servers.insist(f"nats {command} {change}")
+
+    async def consumers(self, stream: str) -> list[dict[str, Any]]:
+        names = (await self.application.insist(f"CONSUMER.NAMES.{stream}"))["consumers"]
+        return [await self.application.insist(f"CONSUMER.INFO.{stream}.{name}") for name in names]
+
+    async def scale_consumer(self, stream: str, name: str, replicas: int) -> None:
+        async def is_current() -> bool:
+            cluster = (await self.application.insist(f"CONSUMER.INFO.{stream}.{name}")).get("cluster", {})
+            followers = [it["current"] for it in cluster.get("replicas", [])]
+            return "leader" in cluster and followers == [True] * (replicas - 1)
+
+        await self.servers.insist(f"nats consumer edit {stream} {name} --replicas {replicas} --force")
+        await until(f"{stream} > {name} has {replicas} current replicas", is_current)
+
+    async def raise_consumers(self, stream: str, replicas: int = 3) -> None:
+        for consumer in await self.consumers(stream):
+            if 0 < consumer["config"]["num_replicas"] < replicas:
+                await self.scale_consumer(stream, consumer["name"], replicas)
+
+    async def restore_consumers(self) -> None:
+        for stream in self.streams():
+            for consumer in await self.consumers(stream.name):
+                replicas = stream.consumer_configs[consumer["name"]]["num_replicas"]
+                if consumer["config"]["num_replicas"] != replicas:
+                    await self.scale_consumer(stream.name, consumer["name"], replicas)
+
+    @contextlib.asynccontextmanager
+    async def protecting_consumers(self) -> AsyncIterator[None]:
+        for stream in self.streams():
+            if stream.replicas > 1:
+                await self.raise_consumers(stream.name)
+        yield
+        await self.restore_consumers()
+
+    async def lower_to_three(self, holders: int) -> None:
+        for stream in self.streams():
+            await self.raise_consumers(stream.name, holders)
+            await self.edit_one(stream.name, "--replicas 3")
+            for config in (stream.config, *stream.consumer_configs.values()):
+                config["num_replicas"] = min(config["num_replicas"], 3)
+        await self.application.writes_again()
+        if " voters for " in (await self.servers.attempt("metawatch ok-to-stop --any --wait 20s"))[1]:
+            await self.scale_down_and_up()
+            for stream in self.streams():
+                await self.raise_consumers(stream.name)
+
+    async def scale_down_and_up(self) -> None:
+        await self.edit(self.streams(), "--replicas 1")
+        await self.application.writes_again()
+        await self.edit(self.streams(), "--replicas 3")
+
+    async def remove_s3(self) -> None:
+        await self.gate("s3 --strict")
+        await self.servers.stop("s3")
+        await self.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        self.servers.reload_routes(tuple(name for name in self.servers.routes if name != "s3"))
 
     async def move_off_s3(self, name: str) -> None:
         async def has_another_leader() -> bool:
@@ -48,6 +109,7 @@ class Operator:
             return leader not in (None, "s3")
 
         await self.edit_one(name, "--replicas 3")
+        await self.raise_consumers(name)
         await self.gate("s3")
         await until(f"another server leads {name}", has_another_leader)
         await self.edit_one(name, "--replicas 1")
@@ -74,6 +136,7 @@ class Operator:
     async def add_server(self) -> None:
         await self.servers.start("s4")
         await self.gate("s4")
+        self.servers.reload_routes((*ALL, "s4"))
 
     async def stop_all(self) -> None:
         await asyncio.gather(*(self.servers.stop(name, signal.SIGTERM) for name in ALL))
@@ -100,7 +163,7 @@ async def start_after_a_crash(operator: Operator) -> None:
     await operator.application.writes_again()
     await operator.servers.start("s3")
     # It starts with the retention that it knew, so its replicas in memory can only be rebuilt afterwards.
-    async with operator.protecting_interest_streams():
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
         await operator.gate("s3 --keep-messages")
         await operator.servers.stop("s3")
         await operator.servers.start("s3")
@@ -126,7 +189,7 @@ async def start_with_an_empty_store(operator: Operator) -> None:
 
 
 async def rebuild_a_replica(operator: Operator) -> None:
-    async with operator.protecting_interest_streams():
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
         await operator.gate("s3 --keep-messages")
         await operator.servers.stop("s3")
         for stream in operator.streams():
@@ -139,12 +202,34 @@ async def rebuild_a_replica(operator: Operator) -> None:
 
 async def drop_stale_voters(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
-        await operator.edit(operator.streams(), "--replicas 1")
-        await operator.application.writes_again()
-        await operator.edit(operator.streams(), "--replicas 3")
-        for stream in operator.streams():
-            await operator.servers.insist(f"nats consumer edit {stream.name} now --replicas 3 --force")
+        async with operator.protecting_consumers():
+            await operator.scale_down_and_up()
+        await operator.gate("--any")
+
+
+async def shrink(operator: Operator) -> None:
+    async with operator.protecting_interest_streams():
+        await operator.lower_to_three(holders=5)
+        await operator.remove_s3()
         await operator.gate("--any --strict")
+        await operator.restore_consumers()
+
+
+async def lower_after_a_removal(operator: Operator) -> None:
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        await operator.remove_s3()
+        await operator.application.writes_again()
+        await operator.lower_to_three(holders=4)
+        await operator.gate("--any --strict")
+
+
+async def move_consumer_leaders(operator: Operator) -> None:
+    for stream in operator.streams("QUEUE") + operator.streams("SWITCHED"):
+        for consumer in await operator.consumers(stream.name):
+            if consumer["cluster"].get("leader") != "s1":
+                command = f"nats consumer cluster step-down {stream.name} {consumer['name']} --preferred s1"
+                await operator.servers.run(command, "app")
+    await operator.gate("--any")
 
 
 async def remove_a_dead_peer(operator: Operator) -> None:
@@ -159,12 +244,10 @@ async def remove_a_dead_peer(operator: Operator) -> None:
 async def retire(operator: Operator) -> None:
     await operator.application.fill_archives()
     await operator.add_server()
-    async with operator.protecting_interest_streams():
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
         for name in (*ARCHIVES, *(stream.name for stream in operator.streams(replicas=1))):
             await operator.move_off_s3(name)
-        await operator.gate("s3 --strict")
-        await operator.servers.stop("s3")
-        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        await operator.remove_s3()
         await operator.gate("--any")
     await operator.expect_archives()
 
@@ -179,9 +262,7 @@ async def evacuate(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
         await operator.servers.run("nats server cluster evacuate s3 --force")
         await until("s3 holds no stream", is_empty)
-        await operator.gate("s3 --strict")
-        await operator.servers.stop("s3")
-        await operator.servers.insist("nats server cluster peer-remove s3 --force", "admin")
+        await operator.remove_s3()
         await operator.gate("--any")
     await operator.expect_archives()
 
@@ -239,9 +320,9 @@ async def recreate_consumers(operator: Operator) -> None:
     await servers.start("s3")
     await application.writes_again()
     await operator.edit(operator.streams("SWITCHED"), "--retention limits")
-    for name in (stream.name for stream in operator.streams()):
-        await servers.run(f"nats consumer info {name} now --json | jq -e .config > consumer.json", "app")
-        await servers.run(f"nats consumer rm {name} now --force", "app")
+    for name, worker in ((stream.name, worker) for stream in application.streams for worker in stream.workers):
+        await servers.run(f"nats consumer info {name} {worker} --json | jq -e .config > consumer.json", "app")
+        await servers.run(f"nats consumer rm {name} {worker} --force", "app")
         await servers.run(f"nats consumer add {name} --config consumer.json", "app")
     await operator.edit(operator.streams("SWITCHED"), "--retention interest")
 
@@ -289,7 +370,10 @@ class Recipe:
     since: tuple[int, int] = (2, 10)
     # A part of the names of the streams that nothing can save after this fault, as the manual says.
     gives_up: str | None = None
+    servers: tuple[str, ...] = ALL
     servers_left: int = 3
+    # The servers that everybody's `routes` name at first.
+    routes: tuple[str, ...] = ALL
 
 
 RECIPES = {
@@ -300,8 +384,11 @@ RECIPES = {
     "rebuild-replica": Recipe(rebuild_a_replica),
     "stale-voters": Recipe(drop_stale_voters),
     "dead-peer": Recipe(remove_a_dead_peer),
-    "retire": Recipe(retire, replicas=(1, 3)),
-    "evacuate": Recipe(evacuate, replicas=(1, 3), since=(2, 15)),
+    "retire": Recipe(retire, replicas=(1, 3), routes=("s3",)),
+    "evacuate": Recipe(evacuate, replicas=(1, 3), routes=("s3",), since=(2, 15)),
+    "shrink": Recipe(shrink, replicas=(5,), servers=FIVE, servers_left=4),
+    "too-few-servers": Recipe(lower_after_a_removal, replicas=(5,), servers=FIVE, servers_left=4),
+    "differing": Recipe(move_consumer_leaders, since=(2, 11)),
     "step-down": Recipe(step_down),
     "rejoin": Recipe(rejoin_after_a_removal),
     "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),

@@ -10,11 +10,13 @@ from pathlib import Path
 
 TIMEOUT = 120
 MAX_FILE = 100_000_000
+# Each trial has its own loopback address, so that trials side by side cannot take each other's ports.
+HOST = socket.inet_ntoa((127 << 24 | os.getpid()).to_bytes(4, "big"))
 
 CONFIGURATION = """
 server_name: {server_name}
 server_tags: [{name}]
-listen: "127.0.0.1:{port}"
+listen: "{host}:{port}"
 pid_file: "{folder}/{name}.pid"
 lame_duck_grace_period: 1s
 lame_duck_duration: 30s
@@ -42,17 +44,17 @@ async def until(what: str, condition: Callable[[], Awaitable[bool]], seconds: fl
 
 def free_port() -> int:
     with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
+        listener.bind((HOST, 0))
         return int(listener.getsockname()[1])
 
 
 class Servers:
-    """s1 to s3 form the cluster. s4 can join it."""
+    """s1 to s3 form the cluster. s4 and s5 can join it."""
 
-    def __init__(self, binary: Path, folder: Path) -> None:
-        self.binary, self.folder = binary, folder
-        self.ports = {name: (free_port(), free_port()) for name in ("s1", "s2", "s3", "s4")}
-        self.urls = [f"nats://127.0.0.1:{port}" for port, _ in self.ports.values()]
+    def __init__(self, binary: Path, folder: Path, routes: tuple[str, ...]) -> None:
+        self.binary, self.folder, self.routes = binary, folder, routes
+        self.ports = {name: (free_port(), free_port()) for name in ("s1", "s2", "s3", "s4", "s5")}
+        self.urls = [f"nats://{HOST}:{port}" for port, _ in self.ports.values()]
         self.processes: dict[str, asyncio.subprocess.Process] = {}
 
     def store(self, name: str) -> Path:
@@ -61,7 +63,8 @@ class Servers:
     def configuration(self, name: str, server_name: str, cluster: str) -> str:
         port = self.ports[name][0]
         return CONFIGURATION.format(
-            name=name, server_name=server_name, folder=self.folder, port=port, cluster=cluster, max_file=MAX_FILE
+            name=name, server_name=server_name, folder=self.folder, host=HOST, port=port, cluster=cluster,
+            max_file=MAX_FILE,
         )
 
     async def start_alone(self, name: str) -> str:
@@ -70,17 +73,26 @@ class Servers:
         file = self.folder / f"{name}.conf"
         file.write_text(self.configuration(name, name, ""))
         self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", f"{file}.log")
-        return f"nats://127.0.0.1:{self.ports[name][0]}"
+        return f"nats://{HOST}:{self.ports[name][0]}"
 
-    async def start(self, name: str, server_name: str | None = None) -> None:
-        routes = ", ".join(f'"nats://127.0.0.1:{self.ports[other][1]}"' for other in ("s1", "s2", "s3"))
+    def configure(self, name: str, server_name: str | None = None) -> Path:
+        routes = ", ".join(f'"nats://{HOST}:{self.ports[other][1]}"' for other in self.routes)
         route = self.ports[name][1]
         file = self.folder / f"{name}.conf"
         file.write_text(
-            self.configuration(name, server_name or name, f'cluster {{ name: trial, listen: "127.0.0.1:{route}", '
-                               f"routes: [{routes}] }}")
+            self.configuration(name, server_name or name, f'cluster {{ name: trial, listen: "{HOST}:{route}", '
+                               f'advertise: "{HOST}:{route}", routes: [{routes}] }}')
         )
-        log = self.folder / f"{name}.log"
+        return file
+
+    def reload_routes(self, routes: tuple[str, ...]) -> None:
+        self.routes = routes
+        for name in self.processes.keys() & self.ports.keys():
+            self.configure(name)
+            self.processes[name].send_signal(signal.SIGHUP)
+
+    async def start(self, name: str, server_name: str | None = None) -> None:
+        file, log = self.configure(name, server_name), self.folder / f"{name}.log"
         self.processes[name] = await asyncio.create_subprocess_exec(self.binary, "-c", file, "-l", log)
 
     async def stop(self, name: str, how: signal.Signals = signal.SIGUSR2) -> None:

@@ -13,11 +13,12 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from application import Application, Stream, connect
 from nats.aio.client import Client
 from nats.aio.msg import Msg
-from recipes import ALL, RECIPES, Operator, Recipe
+from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers
 
 
@@ -33,23 +34,43 @@ async def shortfalls(admin: Client, application: Application) -> dict[str, int]:
                 counts.setdefault(replica["name"], []).append(replica["state"]["messages"])
 
     def shortfall(stream: Stream) -> int:
-        kept = ("now", "later") if stream.kind in ("LIMITS", "KV") else ("later",)
+        kept = tuple(stream.acknowledged) if stream.kind in ("LIMITS", "KV") else ("later",)
         return max(0, sum(len(stream.acknowledged[part]) for part in kept) - min(counts.get(stream.name, [0])))
 
     return {stream.name: shortfall(stream) for stream in application.streams}
 
 
+def settings(config: dict[str, Any]) -> dict[str, Any]:
+    """The `nats` CLI writes some empty defaults out, and the servers keep their versions in `metadata`."""
+    return {key: value for key, value in config.items() if value and key != "metadata"}
+
+
 async def changes(application: Application, stream: Stream, recipe: Recipe) -> list[str]:
     """Returns how a stream and its consumers differ from what they were before the recipe."""
-    config = (await application.insist(f"STREAM.INFO.{stream.name}"))["config"]
-    # The `nats` CLI writes some defaults out, and the servers keep their versions in `metadata`.
-    before = {key: value for key, value in stream.config.items() if value and key != "metadata"}
-    found = [f"{key} is now {config.get(key)}" for key, value in before.items() if config.get(key) != value]
-    for subject in (f"STREAM.INFO.{stream.name}", *(f"CONSUMER.INFO.{stream.name}.{it}" for it in ("now", "later"))):
-        replicas = 1 + len((await application.insist(subject)).get("cluster", {}).get("replicas", []))
-        if replicas != min(stream.replicas, recipe.servers_left):
-            found.append(f"{subject.split('.', 2)[2]} has {replicas} replicas")
+    configs = {f"CONSUMER.INFO.{stream.name}.{name}": it for name, it in stream.consumer_configs.items()}
+    found = []
+    for subject, config in ({f"STREAM.INFO.{stream.name}": stream.config} | configs).items():
+        name, info = subject.split(".", 2)[2], await application.insist(subject)
+        before, after = settings(config), settings(info["config"])
+        changed = [key for key in before | after if before.get(key) != after.get(key)]
+        found += [f"{key} of {name} was {before.get(key)}, and is {after.get(key)}" for key in changed]
+        replicas = 1 + len(info.get("cluster", {}).get("replicas", []))
+        if replicas != min(config["num_replicas"] or stream.config["num_replicas"], recipe.servers_left):
+            found.append(f"{name} has {replicas} replicas")
     return found
+
+
+async def rejoins(servers: Servers) -> bool:
+    """Returns whether s1 finds the others after a restart."""
+    await servers.stop("s1")
+    # The others try once more to reach a server that their routes do not name.
+    await asyncio.sleep(10)
+    await servers.start("s1")
+    try:
+        await servers.insist(f"nats --server {servers.urls[0]} stream ls")
+    except Failed:
+        return False
+    return True
 
 
 async def judge(admin: Client, application: Application, recipe: Recipe) -> tuple[bool, list[str]]:
@@ -60,11 +81,11 @@ async def judge(admin: Client, application: Application, recipe: Recipe) -> tupl
     short = await shortfalls(admin, application)
     await application.read_backlogs()
     passed, lines = True, []
-    for stream in application.streams:
+    for stream in application.streams + application.idle_streams:
         found = await changes(application, stream, recipe)
-        if stream.lost() or short[stream.name]:
+        if stream.lost() or short.get(stream.name):
             total = sum(map(len, stream.acknowledged.values()))
-            found.append(f"{stream.lost()} of {total} lost, the worst replica lacks {short[stream.name]}")
+            found.append(f"{stream.lost() or 0} of {total} lost, the worst replica lacks {short[stream.name]}")
         is_warned_of = stream.kind in ("INTEREST", "PAUSED") or bool(recipe.gives_up and recipe.gives_up in stream.name)
         passed &= is_warned_of or not found
         if stream.refused:
@@ -80,7 +101,7 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
     async def note(message: Msg) -> None:
         alerts.add(f"META_109: {json.loads(message.data)['summary']}")
 
-    for name in ALL:
+    for name in recipe.servers:
         await servers.start(name)
     admin = await connect(servers, "admin")
     application = Application(await connect(servers, "app"), recipe.replicas)
@@ -92,7 +113,10 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
         await recipe.steps(Operator(servers, application))
         await application.writes_again()
         passed, lines = await judge(admin, application, recipe)
-        return passed, lines + sorted(alerts)
+        lines += sorted(alerts)
+        if len(recipe.routes) == 1 and not await rejoins(servers):
+            return False, [*lines, "s1 does not rejoin after a restart"]
+        return passed, lines
     except Failed as failure:
         return False, str(failure).splitlines()
     finally:
@@ -112,7 +136,7 @@ def trial(binary: Path, name: str) -> bool:
     version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[-1]
     if tuple(int(part) for part in re.findall(r"\d+", version)[:2]) < RECIPES[name].since:
         return True
-    servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")))
+    servers = Servers(binary, Path(tempfile.mkdtemp(prefix=f"recipe-{name}-")), RECIPES[name].routes)
     passed, lines = asyncio.run(attempt_and_stop(servers, RECIPES[name]))
     verdict = "ok" if passed else f"FAILED, see {servers.folder}"
     print("\n  ".join([f"{name} on {version}: {verdict}", *lines]), flush=True)
