@@ -1,6 +1,7 @@
 //! The runbook of the manual, as text for a terminal.
 //!
 //! An entry begins with `## CODE: title`. Below it, `### cause, cause` begins the part about those causes.
+//! An entry also answers for the alerts of our Prometheus rules that it names between backticks.
 
 use crate::decide::check::CauseKind;
 use crate::present::text::style::{Style, Tone, wrapped};
@@ -29,6 +30,11 @@ pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
 }
 
 impl RunbookEntry {
+    /// Returns the alerts of our Prometheus rules that this entry explains under another code.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = &'static str> {
+        self.body.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("Metawatch"))
+    }
+
     /// Returns the heading and the text of each part about causes.
     fn parts(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.body.split("\n### ").skip(1).filter_map(|part| part.split_once('\n'))

@@ -113,7 +113,8 @@ impl<'a> StopReport<'a> {
         } else if self.verdict == Safety::Unsafe
             && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
         {
-            let way_on = "Give these three replicas if there is room for that, or accept the loss:\n--ignore ACCOUNT/STREAM.";
+            let way_on = "Give these three replicas as `metawatch explain scale` says, or accept the loss:\n\
+                          --ignore ACCOUNT/STREAM.";
             lines.push(format!("\n{way_on}"));
         } else if changing.iter().any(|entry| entry.may_have_holes) {
             let way_on = "Let the consumers catch up, and ask again. If the replicas still differ, see\n\

@@ -54,7 +54,7 @@ fn every_link_leads_somewhere_and_every_page_is_linked() {
 #[test]
 fn every_entry_that_a_page_names_can_be_printed() {
     let named =
-        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|differing|evacuate|interest|lost-store|rebuild|rejoin|restart|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
+        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|all-down|differing|edit|evacuate|interest|lost-store|rebuild|rejoin|remove|restart|scale-down|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
     let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {
@@ -86,6 +86,16 @@ fn explain_prints_an_entry_or_one_cause_of_it() {
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
     // A page may name the cause of any alert.
     check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
+}
+
+#[test]
+fn explain_knows_every_alert_of_the_prometheus_rules() {
+    let rules = check(&["example", "metawatch.rules.yml"], "", 0, &["- alert: "], &[]).out;
+    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        check(&["explain", alert], "", 0, &[alert, "Confirm"], &[]);
+    }
+    check(&["explain", "metawatchpeeroffline", "crashed"], "", 0, &["META_001: ", "Cause: crashed"], &[]);
+    check(&["explain", "MetawatchQuorumLost"], "", 0, &["META_006: "], &[]);
 }
 
 #[test]

@@ -230,7 +230,13 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
     assert!(browser.text().await.contains("is back after"));
     // The security policy blocked no script, and no script failed.
     assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
+    assert!(!browser.text().await.contains("explain all-down"));
+    for server in ["s1", "s2", "s3"] {
+        cluster.kill(server).unwrap();
+    }
+    browser.wait("document.querySelector('header').textContent.includes('explain all-down')").await;
     watch.stop().await;
+    browser.wait("!document.querySelector('header').textContent.includes('explain all-down')").await;
     browser.wait("document.title.startsWith('STALE')").await;
     assert!(
         browser.text().await.contains("metawatch cannot be reached"),

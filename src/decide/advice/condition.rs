@@ -61,11 +61,13 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::ReservationFilling => vec![
             storage(),
-            say("raise the limits of the streams that are nearly full, or let them keep less data"),
+            say("raise the limits of the streams that are nearly full, or let them keep less data, as \
+                 `metawatch explain edit` says"),
         ],
         CauseKind::StorageFilling => vec![
             storage(),
-            say("delete data that is not needed, or let streams keep less (max_bytes, max_age)"),
+            say("delete data that is not needed, or let streams keep less (max_bytes, max_age), as \
+                 `metawatch explain edit` says"),
             say(format!(
                 "or give {shown} more space: install a larger disk and set a higher max_file_store; the restart \
                  empties its one-replica memory streams, so first read `metawatch explain restart`"

@@ -110,7 +110,7 @@ impl PeerAdviceInput<'_> {
     /// Advises to remove the peer under a condition.
     fn remove(&self, condition: &str) -> Advice {
         let cost = "its one-replica streams lose their messages and come back empty, and a removed server that \
-                    is started again cannot rejoin for 5 minutes";
+                    is started again cannot rejoin for 5 minutes; first read `metawatch explain remove`";
         if !self.can_agree {
             return say(format!(
                 "{condition}, its peer can be removed later: a removal needs a majority of the members, so \

@@ -35,6 +35,18 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
     ]
 }
 
+/// Returns the advice for streams that ask for more replicas than servers were found for.
+pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
+    vec![
+        ask("list the streams that have fewer servers than replicas", "impact"),
+        say(
+            "if the cluster was shrunk on purpose, lower their replicas, as with `--replicas 3`; their consumers \
+             can lose messages that way, so follow `metawatch explain scale-down`",
+        ),
+        say("otherwise add a server that has room for them, and the tags that their placement asks for"),
+    ]
+}
+
 /// Returns the advice for streams whose messages are gone.
 pub(super) fn for_lost_messages() -> Vec<Advice> {
     vec![
@@ -57,7 +69,8 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
-        say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age)"),
+        say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age), as \
+             `metawatch explain edit` says"),
         say(format!(
             "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica, so \
              first read `metawatch explain restart`"

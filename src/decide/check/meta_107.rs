@@ -12,7 +12,7 @@ use crate::base::stamp::Stamp;
 use crate::decide::asset_words::{assets_in_words, condition_in_words, some_names};
 use crate::observe::asset_snapshot::AssetKey;
 use crate::observe::inventory::{BROKEN_AFTER, Inventory, Placement};
-use crate::observe::replication::{Availability, ReplicaState};
+use crate::observe::replication::{AssetCondition, Availability, ReplicaState};
 use crate::observe::view::{Answer, GroupView};
 
 /// How many assets the evidence names.
@@ -182,7 +182,16 @@ impl<'a> GroupInventory<'a> {
         let assets = parts.collect::<Vec<_>>().join(", ");
         let due_to: BTreeSet<PeerId> = broken.iter().flat_map(|it| self.cannot_write(it)).collect();
         let (probable_cause, words) = if due_to.is_empty() {
-            (ProbableCause::AssetsBroken, format!("{assets} with all peers online"))
+            let lacks_only_servers = broken.iter().all(|it| {
+                let otherwise = AssetCondition { unassigned: 0, ..it.condition.clone() };
+                it.condition.unassigned > 0 && !otherwise.is_broken()
+            });
+            let probable_cause = if lacks_only_servers {
+                ProbableCause::ReplicasUnassigned
+            } else {
+                ProbableCause::AssetsBroken
+            };
+            (probable_cause, format!("{assets} with all peers online"))
         } else {
             let error = first.iter().find_map(|(.., it)| it.condition.errors.values().next());
             (

@@ -43,6 +43,8 @@ pub(crate) enum ProbableCause {
     StreamsLost,
     /// Group: streams or consumers lack a leader or a replica although all peers are online.
     AssetsBroken,
+    /// Group: streams or consumers have replicas that are assigned to no server, and nothing else is wrong with them.
+    ReplicasUnassigned,
     /// Group: a failed write has ended replicas on servers that are online.
     ReplicasCannotWrite,
     /// Group: the watcher keeps failing to open a connection, or to take its inventory.
@@ -69,6 +71,7 @@ impl ProbableCause {
             | Self::CannotWrite
             | Self::LeaderDisputed
             | Self::AssetsBroken
+            | Self::ReplicasUnassigned
             | Self::ReplicasCannotWrite
             | Self::WatcherImpaired
             | Self::MessagesLost

@@ -111,11 +111,15 @@
     ] : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
       : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
+    // No incident carries this advice, because nothing can be judged while no server answers.
+    const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
+    const advice = hearsNobody && el('p', {}, prose('If this lasts, all servers may be down or out of reach. '
+      + 'Start them with their old names and stores, as `metawatch explain all-down` says.'));
     const [headline, ...rest] = status ? status.summary.split('; ') : ['Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
       el('div', {}, el('h1', {}, headline), rest.length > 0 && el('p', {}, rest.join('; ')),
-        el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner)),
+        el('div', { class: 'soft small' }, facts), banner && el('div', { class: 'banner' }, banner), advice),
     ];
   };
 

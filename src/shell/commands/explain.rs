@@ -11,6 +11,7 @@ pub(super) const HELP: &str = "\
 Examples:
   metawatch explain
   metawatch explain META_006
+  metawatch explain MetawatchPeerOffline
   metawatch explain META_001 crashed";
 
 /// Longer lines are hard to read.
@@ -43,7 +44,9 @@ fn list() -> String {
 }
 
 fn find(code: &str) -> Result<RunbookEntry, Failure> {
-    entries().find(|entry| entry.code.eq_ignore_ascii_case(code)).ok_or_else(|| {
+    let is_wanted = |name: &str| name.eq_ignore_ascii_case(code);
+    let by_alias = || entries().find(|entry| entry.aliases().any(is_wanted));
+    entries().find(|entry| is_wanted(entry.code)).or_else(by_alias).ok_or_else(|| {
         let cause = code.to_lowercase();
         let hint = match entries().find(|entry| entry.causes().any(|own| own == cause)) {
             Some(entry) => format!("that is a cause: try metawatch explain {} {cause}", entry.code),

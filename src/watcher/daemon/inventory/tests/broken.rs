@@ -58,6 +58,20 @@ fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
 }
 
 #[test]
+fn a_stream_with_too_few_servers_is_not_blamed_on_a_disk() {
+    let cases: [(Edit, bool); 2] = [
+        (|world| world.change_all("R3", "/config/num_replicas", 5), true),
+        (|world| world.change(3, "R3", "", Value::Null), false),
+    ];
+    for (meanwhile, lacks_servers) in cases {
+        let (_, events) = restarted(|_| {}, meanwhile);
+        let advice = events.iter().find(|event| event["check"] == "META_107").unwrap()["advice"].to_string();
+        assert_eq!(advice.contains("explain scale-down"), lacks_servers, "{advice}");
+        assert_eq!(advice.contains("full disk"), !lacks_servers, "{advice}");
+    }
+}
+
+#[test]
 fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
     let cases: [Edit; 6] = [
         |_| {},
