@@ -16,6 +16,7 @@ macro_rules! renamed {
 }
 
 pub(crate) mod daemon;
+mod forward;
 pub(crate) mod pipeline;
 pub(crate) mod present;
 #[cfg(feature = "cli")]

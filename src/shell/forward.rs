@@ -167,7 +167,7 @@ pub(crate) async fn test(
     let mut forward = forwarder(&receivers, config, now);
     forward.test(now).iter().for_each(log);
     let mut answers = Vec::new();
-    while let Some(post) = forward.next(now) {
+    while let Some(post) = forward.poll_post(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
         let outcome = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
         let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
@@ -237,7 +237,7 @@ impl Driver {
     /// something is due.
     async fn step<T>(&mut self, next: impl Future<Output = T>) -> Option<T> {
         let now = self.clock.now();
-        while let Some(post) = self.forward.next(now) {
+        while let Some(post) = self.forward.poll_post(now) {
             let Some(receiver) = self.receivers.get(post.receiver).cloned() else { continue };
             let is_over = self.forward.is_already_over(post.receiver);
             self.posts.spawn(async move { (post.receiver, receiver.post(&post, is_over, now).await) });
@@ -251,7 +251,7 @@ impl Driver {
             Some(done) = self.posts.join_next() => {
                 if let Ok((receiver, PostResult { answer, clock_ns, .. })) = done {
                     let now = self.clock.now();
-                    self.forward.done(receiver, &answer, now).iter().for_each(log);
+                    self.forward.handle_answer(receiver, &answer, now).iter().for_each(log);
                     if let Some(clock_ns) = clock_ns {
                         self.forward.set_clock(receiver, clock_ns, now);
                     }
@@ -261,7 +261,7 @@ impl Driver {
             next = next => Some(next),
             // This comes last: a heartbeat that is waiting to be read is not missing.
             () = overdue(until) => {
-                self.forward.wake(self.clock.now()).iter().for_each(log);
+                self.forward.handle_timeout(self.clock.now()).iter().for_each(log);
                 None
             }
         }

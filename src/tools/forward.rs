@@ -1,7 +1,7 @@
 //! Forwards alerts to receivers that notify people: decides what to post where and when.
 //!
 //! This is a pure state machine. `shell::forward` receives the alerts and heartbeats, posts what
-//! [`Forward::next`] returns, and reports the answer to [`Forward::done`]. It follows state: it knows which
+//! `poll_post` returns, and reports the answer to `handle_answer`. It follows state: it knows which
 //! alerts are open and what each receiver has accepted, and posts the difference. Events make that quick, and
 //! heartbeats make it right (`reconcile`).
 //!
@@ -218,7 +218,7 @@ impl Forward {
     }
 
     /// Handles a received alert event. `raw` is its original payload.
-    pub fn event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
+    pub(crate) fn handle_event(&mut self, event: &AlertEvent, raw: &str, now: Stamp) -> Vec<Line> {
         // A watcher that was cut off again may report a catch-up while the peer is offline for all others.
         let is_open = self.incidents.state_of(&event.incident).is_some_and(|state| state != State::Resolved);
         if is_open && Details::of_payload(raw.as_bytes()).recovered_at.is_some() {
@@ -323,7 +323,7 @@ impl Forward {
     }
 
     /// Handles the passing of time. Everything that has arrived by now must have been handled before.
-    pub fn wake(&mut self, now: Stamp) -> Vec<Line> {
+    pub(crate) fn handle_timeout(&mut self, now: Stamp) -> Vec<Line> {
         let expected = self.incidents.expected();
         let mut lines = self.miss_heartbeats(now);
         self.revision += u64::from(self.incidents.expected() != expected);
@@ -336,7 +336,7 @@ impl Forward {
     }
 
     /// Returns the next post, for any receiver that is not busy, and counts it as being sent.
-    pub fn next(&mut self, now: Stamp) -> Option<Post> {
+    pub(crate) fn poll_post(&mut self, now: Stamp) -> Option<Post> {
         let mut receivers = self.receivers.iter_mut().enumerate();
         receivers.find_map(|(receiver, it)| {
             it.poll_post(&self.alerts, &self.systems, now).map(|(key, body)| Post { receiver, key, body })
@@ -350,7 +350,7 @@ impl Forward {
     }
 
     /// Handles the answer to the current post of this receiver.
-    pub fn done(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
+    pub(crate) fn handle_answer(&mut self, receiver: usize, answer: &Answer, now: Stamp) -> Vec<Line> {
         let Some(receiver) = self.receivers.get_mut(receiver).filter(|receiver| receiver.on_the_way) else {
             return Vec::new();
         };

@@ -125,7 +125,7 @@ impl Subscriptions {
             }
             FeedMessage::Alert(message) => {
                 match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
-                    (Ok(event), Ok(raw)) => forward.event(&event, raw, now).iter().for_each(log),
+                    (Ok(event), Ok(raw)) => forward.handle_event(&event, raw, now).iter().for_each(log),
                     (Err(detail), _) => unreadable(&message, detail),
                     (_, Err(error)) => unreadable(&message, error.to_string()),
                 }

@@ -97,7 +97,7 @@ impl Stage {
     fn event(&mut self, incident: &str, seq: u64, state: State) {
         let event = event(incident, seq, state);
         let raw = serde_json::to_string(&event).expect("JSON");
-        let lines = self.forward.event(&event, &raw, at(self.now));
+        let lines = self.forward.handle_event(&event, &raw, at(self.now));
         self.tell(lines);
     }
 
@@ -108,12 +108,12 @@ impl Stage {
 
     /// Posts everything that is due now, with these answers.
     fn post(&mut self, answer: impl Fn(&Post) -> Answer) {
-        let lines = self.forward.wake(at(self.now));
+        let lines = self.forward.handle_timeout(at(self.now));
         self.tell(lines);
         for _ in 0..10_000 {
-            let Some(post) = self.forward.next(at(self.now)) else { return };
+            let Some(post) = self.forward.poll_post(at(self.now)) else { return };
             self.over.extend(post.key.clone().filter(|_| self.forward.is_already_over(post.receiver)));
-            let lines = self.forward.done(post.receiver, &answer(&post), at(self.now));
+            let lines = self.forward.handle_answer(post.receiver, &answer(&post), at(self.now));
             self.tell(lines);
             self.posts.push((self.now, post));
         }
@@ -211,7 +211,7 @@ fn every_receiver_gets_a_short_line_and_what_is_down_apart_from_what_is_degraded
     // As from a watcher of 0.2.0.
     let long = "s1 is offline; ".repeat(20);
     raw["summary"] = long.clone().into();
-    stage.forward.event(&serde_json::from_value(raw.clone()).unwrap(), &raw.to_string(), at(0));
+    stage.forward.handle_event(&serde_json::from_value(raw.clone()).unwrap(), &raw.to_string(), at(0));
     stage.post(|_| OK);
     let (message, read) =
         (Message::of(&raw.to_string()), |body: &str| serde_json::from_str::<Value>(body).unwrap());
@@ -319,7 +319,7 @@ fn two_incidents_about_the_same_are_one_alert_until_both_are_over() {
     for incident in ["a", "b"] {
         let mut event = event(incident, 1, State::Firing);
         event.peer.as_mut().unwrap().name = Some("s3".to_owned());
-        stage.forward.event(&event, "{}", at(0));
+        stage.forward.handle_event(&event, "{}", at(0));
     }
     stage.post(|_| OK);
     stage.event("a", 2, State::Resolved);
@@ -446,13 +446,13 @@ fn a_proxy_that_answers_404_while_the_receiver_starts_costs_seconds_and_not_minu
 fn a_long_lane_keeps_its_newest_state_and_what_is_on_its_way() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
     stage.event("a", 1, State::Firing);
-    let on_the_way = stage.forward.next(at(0)).unwrap();
+    let on_the_way = stage.forward.poll_post(at(0)).unwrap();
     for seq in 2..1_000 {
         stage.event("a", seq, State::Firing);
     }
     stage.event("a", 1_000, State::Resolved);
     assert!(stage.forward.waiting() <= LANE_MAX, "{}", stage.forward.waiting());
-    stage.forward.done(on_the_way.receiver, &OK, at(0));
+    stage.forward.handle_answer(on_the_way.receiver, &OK, at(0));
     stage.post(|_| OK);
     let keys = stage.keys();
     assert_eq!(keys.last().unwrap(), "a.1000");

@@ -103,14 +103,14 @@ impl Story {
             for (from, messages) in inbox.iter_mut().filter(|(from, _)| self.route(**from, *host).is_some()) {
                 messages.drain(..).for_each(|message| self.hand_over(message, *from, forward, now));
             }
-            forward.wake(now);
-            while let Some(post) = forward.next(now) {
+            forward.handle_timeout(now);
+            while let Some(post) = forward.poll_post(now) {
                 let (receiver, mut answer) = (post.receiver, Answer::None("timed out".to_owned()));
                 if *reaches_pagers {
                     self.pagers.receive(post, forward.is_already_over(receiver), self.now);
                     answer = Answer::Status { code: 200, retry_after: None };
                 }
-                forward.done(receiver, &answer, now);
+                forward.handle_answer(receiver, &answer, now);
             }
         }
         self.forwarders = forwarders;
@@ -119,7 +119,11 @@ impl Story {
     fn hand_over(&self, message: Message, from: usize, forward: &mut Forward, now: metawatch::stamp::Stamp) {
         match message {
             Message::Event(outgoing) => {
-                forward.event(&outgoing.event, &serde_json::to_string(&outgoing.document()).unwrap(), now);
+                forward.handle_event(
+                    &outgoing.event,
+                    &serde_json::to_string(&outgoing.document()).unwrap(),
+                    now,
+                );
             }
             Message::Heartbeat(heartbeat) => {
                 let (is_behind, node) = (forward.is_behind(&heartbeat, now), &self.nodes[from]);

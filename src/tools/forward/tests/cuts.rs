@@ -26,7 +26,11 @@ fn unheard(incident: &str, seq: u64, state: State, now: u64) -> Value {
 
 impl Stage {
     pub(super) fn raw(&mut self, event: &Value) {
-        self.forward.event(&serde_json::from_value(event.clone()).unwrap(), &event.to_string(), at(self.now));
+        self.forward.handle_event(
+            &serde_json::from_value(event.clone()).unwrap(),
+            &event.to_string(),
+            at(self.now),
+        );
     }
 
     pub(super) fn folded(&mut self, incident: &str, seq: u64, state: State) {

@@ -304,9 +304,9 @@ fn an_end_that_failed_is_not_tried_again_once_its_page_has_begun_again() {
     stage.forward.set_audience(0, ReceiverAudience::Pager);
     stage.publish(&event("a", 1, State::Firing));
     stage.event("a", 2, State::Resolved);
-    assert!(stage.forward.next(at(0)).is_some());
+    assert!(stage.forward.poll_post(at(0)).is_some());
     stage.event("a", 3, State::Firing);
-    stage.forward.done(0, &down(), at(0));
+    stage.forward.handle_answer(0, &down(), at(0));
     stage.now = 5;
     stage.post(|_| OK);
     assert_eq!(stage.keys(), ["a.1", "a.3"]);

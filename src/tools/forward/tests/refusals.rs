@@ -107,7 +107,7 @@ fn an_alert_never_begins_after_its_end_or_at_no_time_at_all() {
         let mut stage = Stage::new(&[ReceiverKind::Alertmanager]);
         for (seq, state) in [(1, State::Firing), (2, State::Resolved)] {
             let event = AlertEvent { since: since.to_owned(), ..event("a", seq, state) };
-            stage.forward.event(&event, "{}", at(0));
+            stage.forward.handle_event(&event, "{}", at(0));
             stage.post(|_| OK);
         }
         for (_, post) in &stage.posts {
@@ -127,7 +127,7 @@ fn what_waits_is_limited_in_bytes_and_newest_states_go_last() {
     for seq in 1..=3 {
         for number in 0..100 {
             let incident = format!("i{number:03}");
-            stage.forward.event(&event(&incident, seq, State::Firing), &large, at(0));
+            stage.forward.handle_event(&event(&incident, seq, State::Firing), &large, at(0));
         }
     }
     let kept = stage.forward.waiting();
@@ -138,7 +138,7 @@ fn what_waits_is_limited_in_bytes_and_newest_states_go_last() {
     assert_eq!(newest, 100, "of each incident its newest state");
     let enough = BYTES_MAX / large.len() + 20;
     for number in 0..enough {
-        stage.forward.event(&event(&format!("j{number:03}"), 1, State::Firing), &large, at(0));
+        stage.forward.handle_event(&event(&format!("j{number:03}"), 1, State::Firing), &large, at(0));
     }
     stage.post(|_| OK);
     assert!(stage.lines.iter().any(|line| line.contains("events were dropped")), "{:?}", stage.lines);
@@ -174,7 +174,7 @@ fn invented_incidents_about_the_same_are_limited_too() {
             peer: event("a", 1, State::Firing).peer,
             ..event(&format!("i{number}"), 1, State::Firing)
         };
-        let lines = stage.forward.event(&event, "{}", at(0));
+        let lines = stage.forward.handle_event(&event, "{}", at(0));
         stage.tell(lines);
     }
     assert_eq!(stage.forward.followed.len(), 1_000);
@@ -189,7 +189,7 @@ fn pages_come_first_and_stay_however_many_warnings_come_before_and_after() {
     (0..1_000).for_each(|number| stage.event(&format!("a{number}"), 1, State::Suspected));
     stage.event("page", 1, State::Firing);
     stage.now = 15;
-    stage.forward.wake(at(15));
+    stage.forward.handle_timeout(at(15));
     (0..100).for_each(|number| stage.event(&format!("z{number}"), 1, State::Suspected));
     stage.post(|post| if post.key.as_deref() == Some("page.1") { OK } else { down() });
     let first: Vec<_> = stage.alerts().into_iter().take(2).map(|(_, name, _)| name).collect();

@@ -176,7 +176,11 @@ fn a_pager_gets_no_warning_but_the_end_of_every_page() {
     ] {
         stage.restart(&[ReceiverKind::Webhook], 1);
         stage.forward.set_audience(0, ReceiverAudience::Pager);
-        stage.forward.event(&AlertEvent { severity, ..event(incident, seq, state) }, "{}", at(stage.now));
+        stage.forward.handle_event(
+            &AlertEvent { severity, ..event(incident, seq, state) },
+            "{}",
+            at(stage.now),
+        );
         stage.post(|_| OK);
     }
     assert_eq!(stage.keys(), ["overdue.2", "overdue.5"]);

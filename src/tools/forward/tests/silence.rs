@@ -60,7 +60,7 @@ fn a_system_that_was_renamed_is_missed_only_until_it_is_heard_and_its_alerts_go_
             stage.post(|_| OK);
         }
         let next = AlertEvent { system: Some("prod".to_owned()), ..event("a", 2, State::Firing) };
-        let lines = stage.forward.event(&next, "{}", at(stage.now));
+        let lines = stage.forward.handle_event(&next, "{}", at(stage.now));
         stage.tell(lines);
         stage.post(|_| OK);
         let quiet = stage.all_keys().iter().filter(|key| key.starts_with("quiet.")).count();

@@ -80,9 +80,9 @@ impl Site {
         let ForwarderProcess { forward, wake_at, saved, posts, .. } = &mut process;
         if has_news || wake_at.is_some_and(|at| now.has_reached(at)) {
             if forward.next_wake(now).is_some_and(|at| now.has_reached(at)) {
-                forward.wake(now);
+                forward.handle_timeout(now);
             }
-            while let Some(post) = forward.next(now) {
+            while let Some(post) = forward.poll_post(now) {
                 let request = Request { host, is_over: forward.is_already_over(post.receiver), post };
                 posts.push(OpenPost { request, began: self.story.now + TICK });
             }
@@ -102,7 +102,7 @@ impl Site {
         process.posts.retain(|open| {
             let Some(answer) = self.answer(open) else { return true };
             let number = open.request.post.receiver;
-            process.forward.done(number, &answer, now);
+            process.forward.handle_answer(number, &answer, now);
             if let Answer::Status { .. } = answer {
                 // The header `Date` has whole seconds.
                 let clock_ns = stamp(self.story.now, 0).wall_ns();
@@ -160,7 +160,7 @@ impl Site {
         parcels.sort_by_key(|parcel| matches!(*parcel.message, Message::Heartbeat(..)));
         for parcel in &parcels {
             match &*parcel.message {
-                Message::Event(event, payload) => drop(process.forward.event(event, payload, now)),
+                Message::Event(event, payload) => drop(process.forward.handle_event(event, payload, now)),
                 Message::Heartbeat(heartbeat, details) => {
                     process.heard_at = self.story.now;
                     let is_behind = process.forward.is_behind(heartbeat, now);
