@@ -20,7 +20,7 @@ use crate::decide::diagnosis::{self, QUESTIONS_MAX, Question, Replies};
 use crate::decide::health_questions::HealthQuestions;
 use crate::decide::impact::{AssetReports, InventoryKeeper, PublishedImpacts, replicas_of};
 use crate::decide::open_alert::OpenAlert;
-use crate::decide::paged::WatcherExplanations;
+use crate::decide::watcher_explanations::WatcherExplanations;
 use crate::observe::epoch::{EpochData, Plan};
 use crate::observe::gate_reports::LastGateReports;
 use crate::observe::inventory::Inventories;
@@ -96,7 +96,7 @@ pub(crate) struct EpochResult {
     /// What the epoch means for streams and consumers.
     pub(crate) assets: AssetReports,
     /// The findings that a running watcher has explained to a command.
-    pub(crate) paged: WatcherExplanations,
+    pub(crate) explanations: WatcherExplanations,
     /// The name that the user gave to the system.
     pub(crate) system_name: Option<String>,
     /// For how long an announced stop is only a warning.
@@ -113,7 +113,7 @@ impl EpochResult {
     /// Takes over the causes that a running watcher has paged.
     pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
         let Step { view, findings, .. } = &mut self.step;
-        self.paged = WatcherExplanations::adopt(
+        self.explanations = WatcherExplanations::adopt(
             alerts,
             view,
             rules,
@@ -307,7 +307,7 @@ impl Pipeline {
     /// Takes in the alerts of a running watcher. Call it before [`Self::plan`], which expects the peers that they name.
     #[cfg(any(feature = "shell", test))]
     pub(crate) fn hear_watcher(&mut self, alerts: Vec<OpenAlert>) {
-        crate::decide::paged::add_missing_members(&alerts, &mut self.history);
+        crate::decide::watcher_explanations::add_missing_members(&alerts, &mut self.history);
         self.watcher_alerts = alerts;
     }
 
@@ -370,7 +370,7 @@ impl Pipeline {
         let now = gathered.closed;
         let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
         let (mut findings, mut check_results) = self.judge(&view);
-        let paged = WatcherExplanations::adopt(
+        let explanations = WatcherExplanations::adopt(
             &self.watcher_alerts,
             &view,
             rules,
@@ -399,15 +399,15 @@ impl Pipeline {
             check_results,
             remarks,
             assets,
-            paged,
+            explanations,
             system_name: self.system.name().map(str::to_owned),
             planned_grace: self.planned_grace,
         }
     }
 
     /// See [`check::conclude_early`].
-    pub(crate) fn conclude(&self, outcome: &mut EpochResult, least: Duration) {
-        let EpochResult { step: Step { view, findings, .. }, check_results, .. } = outcome;
+    pub(crate) fn conclude(&self, result: &mut EpochResult, least: Duration) {
+        let EpochResult { step: Step { view, findings, .. }, check_results, .. } = result;
         self.with_context(view, |context| {
             for finding in findings {
                 let group = view.group(&finding.group);
@@ -426,11 +426,11 @@ impl Pipeline {
         let (mut findings, mut check_results) = (Vec::new(), CheckResults::default());
         self.with_context(view, |context| {
             for group in &view.groups {
-                let mut judged = context.judge(group);
+                let mut results = context.judge(group);
                 if let Some(grace) = self.planned_grace {
-                    self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut judged);
+                    self.alert_table.grant_grace(grace, group, &self.history, context.now, &mut results);
                 }
-                for check_result in judged {
+                for check_result in results {
                     if check_result.verdict.is_bad() || context.is_open(&check_result) {
                         let is_flapping = self.alert_table.is_flapping(&check_result, group, &self.history);
                         let lacks_quorum = group.quorum_gone();

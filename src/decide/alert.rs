@@ -172,7 +172,7 @@ pub struct Alert {
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
     /// The last restart or removal ([`check::CheckResult::occurrence`]).
     last_change: Option<u64>,
-    standing: QuorumRelation,
+    quorum_relation: QuorumRelation,
     /// Whether it is resolved, and its last event said that the replicas of the peer had not caught up.
     awaits_replicas: bool,
 }

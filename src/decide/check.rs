@@ -115,11 +115,11 @@ checks! {
 
 /// The released [`Check::run`] of every check.
 fn findings_only(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<Finding>) {
-    let mut judged = findings.drain(..).map(CheckResult::from).collect();
+    let mut results = findings.drain(..).map(CheckResult::from).collect();
     for (_, judge) in CHECKS.iter().zip(JUDGES).filter(|(known, _)| known.code == check.code) {
-        judge(check, group, context, &mut judged);
+        judge(check, group, context, &mut results);
     }
-    findings.extend(judged.into_iter().map(|judged| judged.finding));
+    findings.extend(results.into_iter().map(|result| result.finding));
 }
 
 /// Returns the checks that run under these rules.

@@ -276,15 +276,14 @@ impl AssetReport {
     }
 
     /// Whether any selected asset is known, affected or not.
-    pub(crate) fn holds(&self, selection: &AssetFilter) -> bool {
+    pub(crate) fn holds(&self, filter: &AssetFilter) -> bool {
         let Inventory { placements, accounts, .. } = &self.inventory;
         let mut keys = placements.iter().flat_map(Placement::keys);
-        keys.any(|key| {
-            selection.has(&key.account, accounts.get(&key.account).map(String::as_str), &key.stream)
-        }) || self
-            .lost_data()
-            .iter()
-            .any(|it| selection.has(&it.account, it.account_name.as_deref(), &it.stream))
+        keys.any(|key| filter.has(&key.account, accounts.get(&key.account).map(String::as_str), &key.stream))
+            || self
+                .lost_data()
+                .iter()
+                .any(|it| filter.has(&it.account, it.account_name.as_deref(), &it.stream))
     }
 
     /// Returns what a removal of this peer would cost.

@@ -75,10 +75,10 @@ pub(crate) fn list(inventory: &Inventory) -> Vec<LostData> {
         })
     });
     let mut list: Vec<LostData> = streams.collect();
-    for (stream, overtaken) in inventory.consumers_ahead.iter() {
-        list.extend(overtaken.consumers.iter().map(|(name, delivered)| {
+    for (stream, behind) in inventory.consumers_ahead.iter() {
+        list.extend(behind.consumers.iter().map(|(name, delivered)| {
             let key = AssetKey { consumer: Some(name.clone()), ..stream.clone() };
-            entry(&key, consumer_in_words(*delivered, overtaken.last_sequence))
+            entry(&key, consumer_in_words(*delivered, behind.last_sequence))
         }));
     }
     list

@@ -11,6 +11,6 @@ pub(crate) mod health_questions;
 pub(crate) mod impact;
 pub(crate) mod lost_data;
 pub(crate) mod open_alert;
-pub(crate) mod paged;
 pub(crate) mod stop_gate;
+pub(crate) mod watcher_explanations;
 pub(crate) mod watcher_report;

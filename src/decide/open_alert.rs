@@ -149,9 +149,9 @@ mod tests {
 
     /// Returns which of five servers may stop. `s5` is dead.
     fn allowed(alerts: &[OpenAlert]) -> String {
-        let (mut world, mut history) = (FakeCluster::new(5, &[]), History::default());
-        world.dead.insert(5);
-        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let (mut cluster, mut history) = (FakeCluster::new(5, &[]), History::default());
+        cluster.dead.insert(5);
+        let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
         let view = view::merge(&gathered, &mut history, &Rules::default());
         let may_stop = |number: &char| {
             forbidding(alerts, &view.groups[0], &[PeerId::of_server(&format!("s{number}"))].into()).is_empty()

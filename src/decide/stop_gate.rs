@@ -17,9 +17,9 @@ mod evidence;
 #[allow(dead_code, clippy::unwrap_used, reason = "it serves tests, and the fuzzer uses a part")]
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fixture;
-mod lists;
 mod members;
 mod routes;
+mod snapshots;
 
 use std::collections::BTreeSet;
 

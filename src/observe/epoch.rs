@@ -4,10 +4,10 @@
 //! woken and why it ended. [`Epoch::close`] turns it into [`EpochData`]. A reply can never fail an epoch: a
 //! bad one is data. [`crate::shell`] talks to the servers, and [`crate::observe::view`] interprets the replies.
 
-mod announced;
 mod conflict;
 mod gathered;
 mod key;
+mod last_announcements;
 mod last_replies;
 mod plan;
 mod servers;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
 use crate::observe::wire::{self, Advisory, AdvisoryKind, JetStream, Reject, Reply, Server, Statsz};
-use announced::LastAnnouncements;
+use last_announcements::LastAnnouncements;
 use last_replies::Read;
 use servers::{MemberCoverage, PolledServers, ReceivedReplies};
 

@@ -5,8 +5,8 @@
 
 mod backlog;
 mod losses;
-mod own_health;
 mod refresh;
+mod task_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use backlog::CatchUpBacklog;
 pub(crate) use losses::{ConsumersAhead, LostStream, MessageLoss};
 use losses::{ProcessContinuity, StreamSequences};
-pub(crate) use own_health::{RecurringTask, TaskHealth};
 pub(crate) use refresh::{InventoryRefresh, RefreshResult};
+pub(crate) use task_health::{RecurringTask, TaskHealth};
 
 use super::asset_snapshot::{AccountNames, AssetKey};
 use super::replication::AssetCondition;

@@ -14,7 +14,7 @@ use super::assets::AssetOverview;
 use crate::base::name::Name;
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::check::{self, CheckResults, Finding, Impact, Severity, Subject, Verdict};
-use crate::decide::paged::WatcherExplanations;
+use crate::decide::watcher_explanations::WatcherExplanations;
 use crate::observe::view::{EpochFacts, GroupView, Part, PeerView, Remarks};
 use crate::pipeline::{EpochResult, Step};
 use crate::publish::event;
@@ -29,7 +29,7 @@ pub(crate) struct Assessment<'a> {
     pub(super) alerts: &'a AlertTable,
     /// What is known of streams and consumers. No verdict depends on it.
     pub(super) assets: &'a AssetOverview,
-    pub(super) paged: &'a WatcherExplanations,
+    pub(super) explanations: &'a WatcherExplanations,
     system_name: Option<&'a str>,
     /// OK needs at least one group, and positive evidence for every part of every group. An epoch without any
     /// information is unknown, whatever is remembered.
@@ -90,11 +90,11 @@ pub struct Counts {
 }
 
 impl<'a> Assessment<'a> {
-    pub(crate) fn new(outcome: &'a EpochResult, alerts: &'a AlertTable) -> Self {
+    pub(crate) fn new(result: &'a EpochResult, alerts: &'a AlertTable) -> Self {
         Self {
-            paged: &outcome.paged,
-            system_name: outcome.system_name.as_deref(),
-            ..Self::of_parts(&outcome.step, &outcome.check_results, &outcome.remarks, alerts)
+            explanations: &result.explanations,
+            system_name: result.system_name.as_deref(),
+            ..Self::of_parts(&result.step, &result.check_results, &result.remarks, alerts)
         }
     }
 
@@ -125,7 +125,7 @@ impl<'a> Assessment<'a> {
                 alerts: alerted.contains(&group.key).then_some(alerts),
             };
             GroupAssessment {
-                status: group.judged().map(|judged| judged.status).fold(status, Ord::max),
+                status: group.judged().map(|assessed| assessed.status).fold(status, Ord::max),
                 ..group
             }
         });
@@ -142,13 +142,13 @@ impl<'a> Assessment<'a> {
         }
         let status = if view.epoch.informative { status } else { Status::Unknown };
         let unknown = if status == Status::Ok { Vec::new() } else { reasons::reasons(view, findings) };
-        let (assets, paged) = (AssetOverview::NONE, WatcherExplanations::NONE);
+        let (assets, explanations) = (AssetOverview::NONE, WatcherExplanations::NONE);
         Self {
             step,
             check_results,
             alerts,
             assets,
-            paged,
+            explanations,
             system_name: None,
             status,
             groups,
@@ -186,8 +186,8 @@ impl<'a> Assessment<'a> {
         }
         let assets = self.assets.of_group(group.view.key.as_str()).map(|report| &report.impact);
         let (check_result, now) = (self.check_results.of(finding), self.step.view.epoch.closed);
-        let paged = self.paged.of(finding).and_then(|paged| paged.page.clone());
-        paged.or_else(|| {
+        let explanations = self.explanations.of(finding).and_then(|explanations| explanations.page.clone());
+        explanations.or_else(|| {
             event::page_summary(
                 alert,
                 &check_result,
@@ -201,11 +201,16 @@ impl<'a> Assessment<'a> {
     }
 
     /// Returns what is wrong with a whole group, without the reasons.
-    pub(super) fn group_headline(&self, group: &GroupAssessment<'_>, judged: AssessedFinding<'_>) -> String {
-        let AssessedFinding { finding, alert, .. } = judged;
+    pub(super) fn group_headline(
+        &self,
+        group: &GroupAssessment<'_>,
+        assessed: AssessedFinding<'_>,
+    ) -> String {
+        let AssessedFinding { finding, alert, .. } = assessed;
         let diagnosis = alert.map_or(&[][..], |alert| &alert.diagnosis);
-        let paged = self.paged.of(finding).and_then(|paged| paged.headline.clone());
-        paged.unwrap_or_else(|| {
+        let explanations =
+            self.explanations.of(finding).and_then(|explanations| explanations.headline.clone());
+        explanations.unwrap_or_else(|| {
             event::group_headline(finding.check, group.view, Some(&self.check_results.of(finding)), diagnosis)
         })
     }
@@ -215,8 +220,9 @@ impl<'a> Assessment<'a> {
     pub(super) fn ranked(&self) -> Vec<&GroupAssessment<'a>> {
         let mut ranked: Vec<&GroupAssessment<'a>> = self.groups.iter().collect();
         ranked.sort_by_cached_key(|group| {
-            let fails =
-                |judged: AssessedFinding<'_>| judged.status == group.status && judged.is_about_the_group();
+            let fails = |assessed: AssessedFinding<'_>| {
+                assessed.status == group.status && assessed.is_about_the_group()
+            };
             let margin = || (!group.judged().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
             (Reverse(group.status), (group.status != Status::Ok).then(margin))
         });
@@ -273,12 +279,12 @@ impl<'a> GroupAssessment<'a> {
 
     /// Returns the peers, the worst first, then the leader, then by name. Those that META_001 judges come with it.
     pub(super) fn peers(&self) -> Vec<(&'a PeerView, Option<AssessedFinding<'a>>)> {
-        let judged: BTreeMap<_, _> =
+        let assessed: BTreeMap<_, _> =
             check::peers_of(self.found).map(|finding| (finding.peer, self.judge(finding))).collect();
         let mut peers: Vec<_> =
-            self.view.peers.iter().map(|peer| (peer, judged.get(&Some(peer.id)).copied())).collect();
-        peers.sort_by_key(|&(peer, judged)| {
-            let status = judged.map_or(Status::Unknown, |judged| judged.status);
+            self.view.peers.iter().map(|peer| (peer, assessed.get(&Some(peer.id)).copied())).collect();
+        peers.sort_by_key(|&(peer, assessed)| {
+            let status = assessed.map_or(Status::Unknown, |assessed| assessed.status);
             (Reverse(status), !peer.leader, peer.name.is_none(), &peer.name, peer.id)
         });
         peers

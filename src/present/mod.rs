@@ -7,9 +7,9 @@ mod peers;
 pub mod report;
 pub(crate) mod runbook;
 pub mod screen;
-#[cfg(feature = "shell")]
-pub(crate) mod served;
 pub mod status;
+#[cfg(feature = "shell")]
+pub(crate) mod status_document;
 pub mod table;
 #[cfg(test)]
 mod tests;

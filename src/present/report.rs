@@ -93,15 +93,16 @@ impl CheckReport {
         let view = &step.view;
         let mut findings = Vec::new();
         for group in assessment.ranked().into_iter().filter(|group| group.status >= least) {
-            let mut own: Vec<_> = group.judged().filter(|judged| judged.status >= least).collect();
+            let mut own: Vec<_> = group.judged().filter(|assessed| assessed.status >= least).collect();
             // A lost quorum comes before the peers that are missing. There can be too many to list them all.
-            own.sort_by_cached_key(|judged| {
-                let name = judged.finding.peer.map(|id| group.view.label_of(id));
-                (!judged.is_about_the_group(), name.is_none(), name)
+            own.sort_by_cached_key(|assessed| {
+                let name = assessed.finding.peer.map(|id| group.view.label_of(id));
+                (!assessed.is_about_the_group(), name.is_none(), name)
             });
             let impact = group.impact();
-            findings
-                .extend(own.into_iter().map(|judged| FindingReport::new(judged, group, impact, assessment)));
+            findings.extend(
+                own.into_iter().map(|assessed| FindingReport::new(assessed, group, impact, assessment)),
+            );
         }
         findings.sort_by_key(|finding| Reverse(finding.status()));
         let (summary, numbers) = summary::of_system(assessment, &findings);
@@ -165,14 +166,14 @@ impl CheckReport {
 
     /// Returns the findings that report a problem.
     pub fn bad(&self) -> impl Iterator<Item = &FindingReport> {
-        self.findings.iter().filter(|judged| judged.is_bad())
+        self.findings.iter().filter(|finding| finding.is_bad())
     }
 
     /// Keeps only the findings and groups that have a problem or are unknown.
     #[must_use]
     pub fn only_problems(mut self) -> Self {
-        self.findings.retain(|judged| judged.status() != Status::Ok);
-        let groups: BTreeSet<&str> = self.findings.iter().map(|judged| judged.group.as_str()).collect();
+        self.findings.retain(|finding| finding.status() != Status::Ok);
+        let groups: BTreeSet<&str> = self.findings.iter().map(|finding| finding.group.as_str()).collect();
         self.groups.retain(|group| groups.contains(group.numbers.name.as_str()));
         self
     }

@@ -126,9 +126,10 @@ fn overview(groups: &[&GroupAssessment<'_>], assessment: &Assessment<'_>, style:
     let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
     for group in groups {
         let (view, impact) = (group.view, group.impact());
-        let unwell = || group.judged().filter(|judged| judged.status != Status::Ok);
-        let verdict = unwell().map(|judged| judged.verdict).max();
-        let worst = unwell().filter(|judged| Some(judged.verdict) == verdict).map(|judged| judged.finding);
+        let unwell = || group.judged().filter(|assessed| assessed.status != Status::Ok);
+        let verdict = unwell().map(|assessed| assessed.verdict).max();
+        let worst =
+            unwell().filter(|assessed| Some(assessed.verdict) == verdict).map(|assessed| assessed.finding);
         let names = join_some(
             worst.map(|finding| finding.peer.map_or(finding.check.to_owned(), |id| view.label_of(id))),
         );

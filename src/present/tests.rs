@@ -1,6 +1,6 @@
 //! What only the program's own outputs have: the assets, and remarks that know their group.
 
-mod paged;
+mod watcher_explanations;
 
 use std::time::Duration;
 
@@ -24,19 +24,19 @@ fn outage(lasts: Duration) -> (Pipeline, EpochResult) {
     let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
     let settings =
         Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "m".into() };
-    let (mut world, mut pipeline) = (FakeCluster::new(3, &[("R1", &[3])]), Pipeline::new(settings));
-    let end = world.now.plus(lasts);
+    let (mut cluster, mut pipeline) = (FakeCluster::new(3, &[("R1", &[3])]), Pipeline::new(settings));
+    let end = cluster.now.plus(lasts);
     loop {
-        let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
-        let (outcome, now) = (pipeline.run_epoch(&gathered), world.now);
+        let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let (result, now) = (pipeline.run_epoch(&gathered), cluster.now);
         if now.has_reached(end) {
-            return (pipeline, outcome);
+            return (pipeline, result);
         }
-        if let Some(refresh) = pipeline.keeper().due(&outcome.step.view, now) {
-            let snapshot = world.snapshot(refresh.begin(now), &refresh.targets);
+        if let Some(refresh) = pipeline.keeper().due(&result.step.view, now) {
+            let snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
             pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
         }
-        world.dead.insert(3);
+        cluster.dead.insert(3);
     }
 }
 
@@ -50,9 +50,9 @@ fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroup
 
 #[test]
 fn every_output_has_the_impact_right_after_its_verdict() {
-    let (pipeline, outcome) = outage(Duration::from_secs(10));
-    let (assets, plain) = (&AssetOverview::new(&outcome.assets, &outcome.step.view), Style::new(false));
-    let assessment = Assessment::new(&outcome, pipeline.alert_table()).with_assets(assets);
+    let (pipeline, result) = outage(Duration::from_secs(10));
+    let (assets, plain) = (&AssetOverview::new(&result.assets, &result.step.view), Style::new(false));
+    let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
     let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
     for page in [
         nagios::render(report),
@@ -73,13 +73,13 @@ fn every_output_has_the_impact_right_after_its_verdict() {
 
 #[test]
 fn the_screen_selects_remarks_by_their_group_whatever_they_say() {
-    let (pipeline, mut outcome) = outage(Duration::ZERO);
+    let (pipeline, mut result) = outage(Duration::ZERO);
     for (group, says) in [("default", "meta group other"), ("other", "s1 of meta group default")] {
-        outcome.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
+        result.remarks.add(RemarkKind::Note, RemarkScope::Group(Name::new(group)), says.to_owned());
     }
-    outcome.remark(RemarkKind::Caveat, "about everything".to_owned());
+    result.remark(RemarkKind::Caveat, "about everything".to_owned());
     let chosen = ChosenGroups::new(&["default".to_owned()]);
-    let selected = chosen.selected(&outcome);
+    let selected = chosen.selected(&result);
     let status = status(&pipeline, &Assessment::new(&selected, pipeline.alert_table()), &chosen);
     assert_eq!(status.notes, ["meta group other", "about everything"]);
 }

@@ -3,7 +3,6 @@
 //! The alert event is a contract (version 1): fields are only ever added. Unknown values are absent.
 
 mod assets;
-pub(crate) mod brief;
 mod build;
 pub(super) mod details;
 mod explain;
@@ -12,6 +11,7 @@ pub mod incidents;
 mod schema;
 pub mod snapshot;
 mod summary;
+pub(crate) mod summary_parts;
 mod truncate;
 
 use std::collections::BTreeMap;

@@ -141,7 +141,7 @@ impl IncidentLog {
         }
         self.incidents.retain(|id, record| !parts.contains(id) && record.lasted_until(ago_ns(KEPT_FOR, now)));
         let mut records: Vec<IncidentRecord> = std::mem::take(&mut self.incidents).into_values().collect();
-        records.sort_by_cached_key(|record| Reverse(worth(record)));
+        records.sort_by_cached_key(|record| Reverse(importance(record)));
         records.truncate(RECORDS_MAX);
         let (mut open, mut closed) = (0, 0);
         for mut record in records {
@@ -158,7 +158,7 @@ impl IncidentLog {
 
     fn worst_first(&self) -> Vec<&IncidentRecord> {
         let mut records: Vec<&IncidentRecord> = self.incidents.values().collect();
-        records.sort_by_cached_key(|record| Reverse(worth(record)));
+        records.sort_by_cached_key(|record| Reverse(importance(record)));
         records
     }
 
@@ -197,7 +197,7 @@ impl IncidentLog {
 }
 
 /// How much is lost with an incident.
-fn worth(record: &IncidentRecord) -> (Severity, bool, bool, Option<i64>) {
+fn importance(record: &IncidentRecord) -> (Severity, bool, bool, Option<i64>) {
     (record.worst.severity, record.is_open(), record.worst.fired, parse_wall_ns(&record.updated))
 }
 

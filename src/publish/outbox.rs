@@ -87,7 +87,7 @@ pub struct Outbox {
     /// The places of events with a newer event of the same incident.
     superseded: BTreeSet<u64>,
     /// The places of all events, in the order in which they are given up.
-    by_worth: BTreeSet<(DropPriority, u64)>,
+    by_drop_priority: BTreeSet<(DropPriority, u64)>,
     stages: Stages,
     /// Queued events without an earlier event of the same incident.
     ready: BTreeSet<u64>,
@@ -106,7 +106,7 @@ impl Outbox {
             by_id: BTreeMap::new(),
             incidents: BTreeMap::new(),
             superseded: BTreeSet::new(),
-            by_worth: BTreeSet::new(),
+            by_drop_priority: BTreeSet::new(),
             stages: Stages::default(),
             ready: BTreeSet::new(),
             limit: limit.max(1),
@@ -372,7 +372,7 @@ impl Outbox {
         }
         // Dropping the previous event may have removed the incident, so look it up again.
         self.incidents.entry(outgoing.event.incident.clone()).or_default().insert(place);
-        self.by_worth.insert((DropPriority::of(&outgoing, true), place));
+        self.by_drop_priority.insert((DropPriority::of(&outgoing, true), place));
         self.by_id.insert(outgoing.event.id.clone(), place);
         let entry = Entry { outgoing, stage, repeat_at, failures: 0, refused: false };
         self.entries.insert(place, entry);
@@ -399,14 +399,14 @@ impl Outbox {
             Stage::Parked { .. } if entry.refused => self.drop_one(place, Loss::Superseded),
             Stage::Held | Stage::Queued | Stage::InFlight { .. } | Stage::Parked { .. } => {
                 self.superseded.insert(place);
-                self.by_worth.remove(&(DropPriority::of(&entry.outgoing, true), place));
-                self.by_worth.insert((DropPriority::of(&entry.outgoing, false), place));
+                self.by_drop_priority.remove(&(DropPriority::of(&entry.outgoing, true), place));
+                self.by_drop_priority.insert((DropPriority::of(&entry.outgoing, false), place));
             }
         }
     }
 
     fn most_dispensable(&self) -> Option<u64> {
-        self.stages.repeats.first().or_else(|| self.by_worth.first().map(|(_, place)| place)).copied()
+        self.stages.repeats.first().or_else(|| self.by_drop_priority.first().map(|(_, place)| place)).copied()
     }
 
     fn drop_one(&mut self, place: u64, loss: Loss) {
@@ -440,7 +440,7 @@ impl Outbox {
         self.stages.remove(place, entry.stage);
         self.ready.remove(&place);
         let is_newest = !self.superseded.remove(&place);
-        self.by_worth.remove(&(DropPriority::of(&entry.outgoing, is_newest), place));
+        self.by_drop_priority.remove(&(DropPriority::of(&entry.outgoing, is_newest), place));
         self.by_id.remove(&entry.outgoing.event.id);
         let incident = &entry.outgoing.event.incident;
         if let Some(places) = self.incidents.get_mut(incident) {

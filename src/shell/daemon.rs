@@ -342,7 +342,7 @@ impl Driver {
                 LoopEvent::Publication(report) => self.take_publication(report).map(Input::Wake),
                 LoopEvent::Request(request) => {
                     let Some(request) = self.requests.tell_history(request, &self.daemon) else { continue };
-                    let last = self.daemon.current_outcome(self.clock.now());
+                    let last = self.daemon.current_result(self.clock.now());
                     let alerts = self.daemon.pipeline().alert_table();
                     let waits = self.requests.receive(request, last, self.daemon.epochs(), alerts);
                     waits.then_some(Input::Wake(Wake::CheckWanted))
@@ -364,11 +364,11 @@ impl Driver {
         };
         let election = election.entered();
         if ended.is_some()
-            && let Some(outcome) = self.daemon.last_outcome()
+            && let Some(result) = self.daemon.last_result()
         {
             let alerts = self.daemon.pipeline().alert_table();
-            self.rounds.epoch_ended(outcome, alerts);
-            if self.requests.answer_waiting(outcome, self.daemon.epochs(), alerts) {
+            self.rounds.epoch_ended(result, alerts);
+            if self.requests.answer_waiting(result, self.daemon.epochs(), alerts) {
                 self.wake_next(Wake::CheckWanted);
             }
         }

@@ -1,11 +1,11 @@
 //! Receives alerts and heartbeats and posts them as [`crate::tools::forward`] decides, each post in a task of its
 //! own.
 
-mod feed;
 mod format;
 mod receiver;
 mod saver;
 mod setup;
+mod subscriptions;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -29,10 +29,10 @@ use crate::shell::service_manager::StatusLine;
 use crate::tools::doctor::forwarders;
 use crate::tools::forward::answer::{Answer, Meaning};
 use crate::tools::forward::{Forward, ForwardRules, LinkState, ReceiverKind};
-use feed::Subscriptions;
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
 use setup::receivers;
+use subscriptions::Subscriptions;
 
 /// How long it may take to post what is left after the command was stopped.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -121,10 +121,10 @@ pub(crate) async fn run(
         link = connect_subscriber(connection, Retry::Forever, &options.prefix, show) => link?,
         never = driver.forever() => match never {},
     };
-    let (alerts_on, _) = feed::subjects(&options.prefix);
+    let (alerts_on, _) = subscriptions::subjects(&options.prefix);
     let server = link.client.server_info().server_name;
     link.spawn(warn_outside_system_account);
-    let mut feed = Subscriptions::open(link, &options.prefix).await?;
+    let mut subscriptions = Subscriptions::open(link, &options.prefix).await?;
     for receiver in &driver.receivers {
         tracing::info!(subject = alerts_on, server, "forwarding to {}", receiver.name);
     }
@@ -132,13 +132,13 @@ pub(crate) async fn run(
         let input = tokio::select! {
             biased;
             () = &mut shutdown => break,
-            input = driver.step(feed.next()) => input,
+            input = driver.step(subscriptions.next()) => input,
         };
         if let Some(input) = input {
             if let Some(link) = input.link() {
                 status.show(&driver.status(link));
             }
-            feed.handle(input, &mut driver.forward, clock).await?;
+            subscriptions.handle(input, &mut driver.forward, clock).await?;
         }
     }
     driver.leave().await;
@@ -169,16 +169,16 @@ pub(crate) async fn test(
     let mut answers = Vec::new();
     while let Some(post) = forward.poll_post(now) {
         let Some(receiver) = receivers.get(post.receiver) else { continue };
-        let outcome = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
-        let answer = if outcome.answer.meaning() == Meaning::Taken && !outcome.was_answered() {
+        let result = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
+        let answer = if result.answer.meaning() == Meaning::Taken && !result.was_answered() {
             Answer::None("its template writes nothing for a test".to_owned())
         } else {
-            outcome.answer.clone()
+            result.answer.clone()
         };
         let says = if answer.meaning() == Meaning::Taken {
             String::new()
         } else {
-            receiver.explanation(outcome).await
+            receiver.explanation(result).await
         };
         answers.push((receiver.name.clone(), answer, says));
     }

@@ -24,10 +24,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::base::stamp::Stamp;
-use crate::present::served::StatusDocument;
 use crate::present::status::SystemStatus;
 use crate::present::status::numbers::Numbers;
 use crate::present::status::vitals::Vitals;
+use crate::present::status_document::StatusDocument;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use answer::Site;
@@ -107,9 +107,9 @@ impl HttpServer {
         self.serve(StatusDocument { status, numbers, ..StatusDocument::default() });
     }
 
-    pub(crate) fn serve(&self, served: StatusDocument) {
+    pub(crate) fn serve(&self, document: StatusDocument) {
         if let Some(snapshots) = &self.snapshots {
-            snapshots.send_replace(Arc::new(StatusSnapshot::new(served)));
+            snapshots.send_replace(Arc::new(StatusSnapshot::new(document)));
         }
     }
 

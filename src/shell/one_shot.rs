@@ -56,7 +56,7 @@ pub struct Observation {
 /// What was seen, with the whole result of the last epoch that saw anything.
 #[derive(Debug)]
 pub(crate) struct FullObservation {
-    pub(crate) outcome: EpochResult,
+    pub(crate) result: EpochResult,
     pub(crate) alerts: AlertTable,
     pub(crate) epochs: u32,
 }
@@ -187,15 +187,15 @@ impl<'a> OneShotObserver<'a> {
     pub(crate) fn end(&mut self, done: Option<Result<(), Failure>>) -> Result<FullObservation, Failure> {
         let is_cut_short = done.transpose()?.is_none();
         let deadline = humantime::format_duration(self.deadline);
-        let mut outcome = self.last.take().ok_or_else(|| {
+        let mut result = self.last.take().ok_or_else(|| {
             let message = format!("the servers did not answer within the deadline of {deadline}");
             Failure::new(FailureKind::NoReply, message, "check the connection, or raise --deadline")
         })?;
         if is_cut_short {
             let text = format!("the deadline of {deadline} ended the check: the verdict may not be final");
-            outcome.remark(RemarkKind::Caveat, text);
+            result.remark(RemarkKind::Caveat, text);
         }
-        Ok(FullObservation { outcome, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
+        Ok(FullObservation { result, alerts: self.pipeline.alert_table().clone(), epochs: self.epochs })
     }
 
     /// Asks the servers for the reasons of open problems. A missing answer does not make the verdict worse.

@@ -86,16 +86,16 @@ impl ImpactList {
     }
 
     /// Keeps the selected assets, and counts only them.
-    pub(crate) fn only(mut self, selection: &AssetFilter) -> Self {
+    pub(crate) fn only(mut self, filter: &AssetFilter) -> Self {
         let count = |list: &mut Vec<ImpactRow>| {
             list.retain(|ImpactRow { asset, .. }| {
-                selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
+                filter.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
             });
             let consumers = list.iter().filter(|listed| listed.asset.consumer.is_some()).count();
             ((list.len() - consumers) as u64, consumers as u64)
         };
         self.lost.retain(|ImpactRow { asset, .. }| {
-            selection.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
+            filter.has(&asset.account, asset.account_name.as_deref(), &asset.stream)
         });
         let AssetImpact { streams, consumers, .. } = &mut self.sums;
         (streams.unavailable, consumers.unavailable) = count(&mut self.unavailable);

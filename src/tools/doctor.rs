@@ -8,7 +8,7 @@
 pub(crate) mod forwarders;
 pub mod judge;
 pub(crate) mod layout;
-pub(crate) mod remedy;
+pub(crate) mod permission_fix;
 pub mod rights;
 pub(crate) mod test_alert;
 pub mod text;

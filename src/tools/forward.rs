@@ -161,11 +161,11 @@ pub struct Forward {
     rules: ForwardRules,
     started: Stamp,
     incidents: Incidents,
-    followed: BTreeMap<String, OpenIncident>,
+    open_incidents: BTreeMap<String, OpenIncident>,
     alerts: BTreeMap<AlertIdentity, AlertmanagerAlert>,
     receivers: Vec<Receiver>,
     systems: Systems,
-    catch_up: HistoryCursor,
+    history_cursor: HistoryCursor,
     link: LinkState,
     link_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
@@ -189,11 +189,11 @@ impl Forward {
             rules,
             started: now,
             incidents: Incidents::default(),
-            followed: BTreeMap::new(),
+            open_incidents: BTreeMap::new(),
             alerts: BTreeMap::new(),
             receivers: receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect(),
             systems: Systems::default(),
-            catch_up: HistoryCursor::default(),
+            history_cursor: HistoryCursor::default(),
             link: LinkState::default(),
             link_changed_at: now,
             watchers: 0,
@@ -299,8 +299,8 @@ impl Forward {
         }
         // Whoever lists an incident answers for it now.
         for incident in &heartbeat.active {
-            if let Some(followed) = self.followed.get_mut(&incident.incident) {
-                followed.system.clone_from(&heartbeat.system);
+            if let Some(open_incident) = self.open_incidents.get_mut(&incident.incident) {
+                open_incident.system.clone_from(&heartbeat.system);
             }
         }
         let mut lines = self.hear_system(heartbeat, &learned, now);
@@ -412,7 +412,7 @@ impl Forward {
 
     /// Whether an incident is open, and has a page of its own.
     fn is_page(&self, incident: &str) -> bool {
-        self.followed.get(incident).is_some_and(OpenIncident::is_page)
+        self.open_incidents.get(incident).is_some_and(OpenIncident::is_page)
     }
 
     /// Applies a notice to the open alerts, and offers it to every receiver. `before` is the previous state of its
@@ -438,7 +438,7 @@ impl Forward {
     }
 
     fn relevance(&self, notice: &Notice, before: Option<State>) -> Relevance {
-        let (is_end, open) = (notice.state == State::Resolved, self.followed.get(&notice.incident));
+        let (is_end, open) = (notice.state == State::Resolved, self.open_incidents.get(&notice.incident));
         // A firing alert whose end was missed can be suspected again. It stays open until the next end. The news of
         // a catch-up follows only an alert that has fired.
         let has_fired = before == Some(State::Firing) || open.is_some() || notice.is_catch_up;

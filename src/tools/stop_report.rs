@@ -143,9 +143,9 @@ impl<'a> StopReport<'a> {
 
     /// Returns what the answer lacks, and the notes.
     fn caveats(&self) -> [(&str, Vec<String>); 2] {
-        let GateDecision { not_checked, differing, notes, .. } = self.decision;
+        let GateDecision { not_checked, diverged, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
-        let differences = differing.iter().take(NAMED_MAX).map(|it| {
+        let differences = diverged.iter().take(NAMED_MAX).map(|it| {
             let name = labelled(&it.asset, (self.decision.meta.len() > 1).then_some(&it.group));
             format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
         });
@@ -172,8 +172,8 @@ impl<'a> StopReport<'a> {
     }
 }
 
-fn topic(topic: EvidenceKind) -> &'static str {
-    match topic {
+fn topic(kind: EvidenceKind) -> &'static str {
+    match kind {
         EvidenceKind::Servers => "which servers run",
         EvidenceKind::Routes => "whether those that stay hear each other",
         EvidenceKind::Replicas => "the replicas, and their room to store messages",

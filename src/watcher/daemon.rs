@@ -258,10 +258,10 @@ impl Daemon {
 
     /// The result of the last epoch.
     pub fn last(&self) -> Option<&Step> {
-        self.last_outcome().map(|outcome| &outcome.step)
+        self.last_result().map(|result| &result.step)
     }
 
-    pub(crate) fn last_outcome(&self) -> Option<&EpochResult> {
+    pub(crate) fn last_result(&self) -> Option<&EpochResult> {
         self.last.as_deref()
     }
 
@@ -395,8 +395,8 @@ impl Daemon {
         self.tick(now);
         // Frees the last view before the next one is built.
         self.last = None;
-        let mut outcome = self.pipeline.run_epoch(&gathered);
-        let step = &mut outcome.step;
+        let mut result = self.pipeline.run_epoch(&gathered);
+        let step = &mut result.step;
         self.log_status(step);
         self.count_losses(&gathered);
         self.shown.take(&step.view);
@@ -418,7 +418,7 @@ impl Daemon {
         // If the next epoch was due while this one ran, it opens now, and the interval counts from there.
         let longest = if is_active && !was_active { SECOND_HEARTBEAT_WITHIN } else { step.next_in };
         let due = self.opened.plus(step.next_in.min(longest));
-        self.last = Some(Box::new(outcome));
+        self.last = Some(Box::new(result));
         if matches!(self.phase, Phase::Gathering(..)) {
             self.phase = Phase::Resting(if now.has_reached(due) { now } else { due });
         }

@@ -46,8 +46,8 @@ mod aux_state;
 mod candidacy;
 mod chunk;
 mod claims;
-mod members;
 mod message;
+mod other_watchers;
 mod receive;
 mod replication;
 mod rivals;
@@ -68,8 +68,8 @@ use crate::publish::replicated_state::{NAME_MAX, ReplicatedState, StateVersion};
 pub(crate) use aux_state::{AUX_STATE_BYTES_MAX, AuxState, AuxStates};
 pub use chunk::{Chunk, TooLarge};
 use claims::Claims;
-use members::OtherWatchers;
 pub use message::{Audience, MESSAGE_VERSION, PeerMessage, StateRequest};
+use other_watchers::OtherWatchers;
 use replication::Replication;
 use rivals::Rivals;
 use timing::{ISOLATED_UNITS, SeededRng, Timing};
@@ -151,7 +151,7 @@ pub struct Election {
     me: WatcherIdentity,
     interval: Duration,
     timing: Timing,
-    chance: SeededRng,
+    rng: SeededRng,
     role: Role,
     sees_servers: bool,
     /// Whether its disk stores the state, and no server has refused its alerts lately.
@@ -186,7 +186,7 @@ pub struct Election {
     claims: Claims,
     rivals: Rivals,
     candidates: BTreeMap<String, (PeerMessage, Stamp)>,
-    members: OtherWatchers,
+    others: OtherWatchers,
     standbys: Vec<String>,
     replication: Replication,
     /// The states to merge now that this watcher is active.
@@ -203,7 +203,7 @@ impl Election {
         let replication = Replication::restored(restored, &me.instance);
         let term = replication.version().map_or(0, |version| version.term);
         Self {
-            chance: SeededRng::new(me.seed),
+            rng: SeededRng::new(me.seed),
             me,
             interval,
             timing: Timing::new(interval),
@@ -227,7 +227,7 @@ impl Election {
             claims: Claims::default(),
             rivals: Rivals::default(),
             candidates: BTreeMap::new(),
-            members: OtherWatchers::default(),
+            others: OtherWatchers::default(),
             standbys: Vec::new(),
             replication,
             to_merge: Vec::new(),
@@ -329,7 +329,7 @@ impl Election {
 
     /// The approximate number of watchers, including this one. A lost reserve still counts for some time.
     pub fn watchers(&self) -> u64 {
-        if self.subscribes_to_all() { self.members.len() as u64 + 1 } else { self.watchers }
+        if self.subscribes_to_all() { self.others.len() as u64 + 1 } else { self.watchers }
     }
 
     /// How many messages were not believed or not understood.
@@ -388,7 +388,7 @@ impl Election {
         self.role = Role::Joining;
         (self.joined, self.echoed, self.candidate_since, self.takeover_due) = (None, None, None, None);
         (self.seeing_since, self.followed) = (None, None);
-        self.members.clear_standbys();
+        self.others.clear_standbys();
         self.next_message = None;
     }
 
@@ -455,8 +455,8 @@ impl Election {
         self.candidates
             .retain(|_, (candidate, at)| now.since(*at) <= timing.with(candidate.interval_ms).candidacy());
         if self.subscribes_to_all() {
-            let watchers = self.watchers.max(self.members.len() as u64 + 1);
-            self.members.expire(self.timing, watchers, now);
+            let watchers = self.watchers.max(self.others.len() as u64 + 1);
+            self.others.expire(self.timing, watchers, now);
         }
         self.replication.expire(self.timing, now);
     }
@@ -471,7 +471,7 @@ impl Election {
         let timing = self.claims.timing(self.timing);
         let wait = match self.standby_index() {
             Some(standby) => timing.silence() + timing.turn_of(standby),
-            None => timing.unit * 3 + self.chance.part_of(timing.spread(self.watchers)),
+            None => timing.unit * 3 + self.rng.part_of(timing.spread(self.watchers)),
         };
         self.takeover_due = Some(now.plus(wait));
     }
@@ -487,7 +487,7 @@ impl Election {
         }
         let before = std::mem::replace(&mut self.role, role);
         if before == Role::Active {
-            self.members.clear_standbys();
+            self.others.clear_standbys();
             self.resigned = false;
         }
         match role {
@@ -495,7 +495,7 @@ impl Election {
             Role::Reserve if before != Role::Reserve || is_new => {
                 (self.joined, self.echoed) = (None, None);
                 let soon =
-                    self.chance.part_of(self.timing.announcement_window(self.watchers.max(leader.watchers)));
+                    self.rng.part_of(self.timing.announcement_window(self.watchers.max(leader.watchers)));
                 self.next_message =
                     Some(now.plus(if before == Role::Active { Duration::ZERO } else { soon }));
             }

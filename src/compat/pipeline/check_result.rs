@@ -77,7 +77,7 @@ pub(in crate::compat) fn check_results_of(findings: &[Finding], view: Option<&Cl
 pub fn evaluate(view: &ClusterView, rules: &Rules, known: KnownAlerts<'_>) -> Vec<Finding> {
     let (history, inventories) = (History::default(), Inventories::new());
     let context = Context::new(view, rules, known, &history, &inventories);
-    view.groups.iter().flat_map(|group| context.judge(group)).map(|judged| judged.finding).collect()
+    view.groups.iter().flat_map(|group| context.judge(group)).map(|result| result.finding).collect()
 }
 
 /// Does the same as [`evaluate`].
@@ -127,6 +127,6 @@ pub fn explain(
     impact: Impact,
     diagnosis: &[Diagnosis],
 ) -> Option<Explained> {
-    let around = AdviceContext { view, group, findings, impact, diagnosis, losses: None };
-    event::explain_check_result(&check_result_of(finding, Some(group)), around)
+    let context = AdviceContext { view, group, findings, impact, diagnosis, losses: None };
+    event::explain_check_result(&check_result_of(finding, Some(group)), context)
 }

@@ -6,13 +6,13 @@ use super::remarks::warnings_of;
 use crate::compat::pipeline::check_result::check_results_of;
 use crate::decide::alert::AlertTable;
 use crate::decide::impact::AssetReports;
-use crate::decide::paged::WatcherExplanations;
+use crate::decide::watcher_explanations::WatcherExplanations;
 use crate::pipeline::{EpochResult, Step};
 use crate::shell::nats::service::{Request, Requests};
 use crate::shell::one_shot::{FullObservation, Observation};
 
 /// Returns the outcome that a step most likely came from.
-fn outcome_of(step: &Step) -> EpochResult {
+fn result_of(step: &Step) -> EpochResult {
     let check_results = Arc::new(check_results_of(&step.findings, Some(&step.view)));
     let (remarks, assets) = (warnings_of(&step.view), AssetReports::new());
     EpochResult {
@@ -20,7 +20,7 @@ fn outcome_of(step: &Step) -> EpochResult {
         check_results,
         remarks,
         assets,
-        paged: WatcherExplanations::default(),
+        explanations: WatcherExplanations::default(),
         system_name: None,
         planned_grace: None,
     }
@@ -31,18 +31,18 @@ impl Requests {
     /// the request needs a new epoch; it then waits until that ends. The number of waiting requests is
     /// limited.
     pub fn take(&mut self, asked: Request, last: Option<&Step>, epochs: u64, alerts: &AlertTable) -> bool {
-        self.receive(asked, last.map(outcome_of).as_ref(), epochs, alerts)
+        self.receive(asked, last.map(result_of).as_ref(), epochs, alerts)
     }
 
     /// Answers all requests that waited for an epoch.
     pub fn epoch_ended(&mut self, step: &Step, epochs: u64, alerts: &AlertTable) {
-        self.answer_waiting(&outcome_of(step), epochs, alerts);
+        self.answer_waiting(&result_of(step), epochs, alerts);
     }
 }
 
 impl FullObservation {
     pub(crate) fn into_observation(self) -> Observation {
-        Observation { step: self.outcome.step, alerts: self.alerts, epochs: self.epochs }
+        Observation { step: self.result.step, alerts: self.alerts, epochs: self.epochs }
     }
 }
 

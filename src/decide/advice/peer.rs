@@ -152,12 +152,12 @@ pub fn for_peer(cause: CauseKind, case: &PeerCase<'_>) -> Vec<Advice> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "with any other cause, its server may run")]
-pub(super) fn advise(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let shown = case.shown();
-    if let Some(advice) = by_diagnosis(case) {
+pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice> {
+    let shown = input.shown();
+    if let Some(advice) = by_diagnosis(input) {
         return advice;
     }
-    if let Some(advice) = for_condition(cause, case.name) {
+    if let Some(advice) = for_condition(cause, input.name) {
         return advice;
     }
     match cause {
@@ -169,51 +169,51 @@ pub(super) fn advise(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice
             list(),
         ],
         CauseKind::Crashed => vec![
-            case.start(),
+            input.start(),
             say(format!(
                 "look for the reason in the log of {shown} and of its host: a panic, out of memory, a full \
                  disk"
             )),
             list(),
         ],
-        CauseKind::CrashedOrUnreachable if case.name.is_none() => vec![list(), case.start()],
+        CauseKind::CrashedOrUnreachable if input.name.is_none() => vec![list(), input.start()],
         CauseKind::CrashedOrUnreachable => vec![
             list(),
             say(format!("check on its host whether {shown} runs; if not, its log says why: start it again")),
             say(format!("if it runs, check the network between {shown} and the other servers")),
         ],
         CauseKind::DownBeforeTerm => vec![
-            case.start(),
+            input.start(),
             say("its log says when and why it went down; the other servers no longer know"),
             list(),
         ],
-        CauseKind::Ghost => for_ghost(case),
+        CauseKind::Ghost => for_ghost(input),
         CauseKind::Replaced => {
-            vec![case.remove("if a new server has taken its place"), case.start_otherwise(), list()]
+            vec![input.remove("if a new server has taken its place"), input.start_otherwise(), list()]
         }
         CauseKind::DamagedId => vec![
-            case.remove("if none of your servers is missing (no server can have this id)"),
+            input.remove("if none of your servers is missing (no server can have this id)"),
             say("find the server whose disk damaged its list of peers, before it restarts"),
         ],
-        _ => while_it_may_run(cause, case),
+        _ => while_it_may_run(cause, input),
     }
 }
 
-fn for_ghost(case: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let back = match case.name {
-        Some(_) => say(format!("if {} should still exist, start its server with that name", case.shown())),
-        None => case.start(),
+fn for_ghost(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
+    let back = match input.name {
+        Some(_) => say(format!("if {} should still exist, start its server with that name", input.shown())),
+        None => input.start(),
     };
-    vec![back, case.remove("if you scaled down, renamed or replaced it and it will never come back")]
+    vec![back, input.remove("if you scaled down, renamed or replaced it and it will never come back")]
 }
 
 /// Returns the advice for a peer whose server may still be running.
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other cause says nothing about what to do")]
-fn while_it_may_run(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    let shown = case.shown();
+fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice> {
+    let shown = input.shown();
     match cause {
-        CauseKind::JetstreamDisabled => for_disabled(case),
-        CauseKind::FrozenOrPartitioned if case.answers => vec![
+        CauseKind::JetstreamDisabled => for_disabled(input),
+        CauseKind::FrozenOrPartitioned if input.answers => vec![
             say(format!("{shown} runs and answers metawatch: check the network between it and the leader")),
             raft(),
         ],
@@ -259,18 +259,18 @@ fn while_it_may_run(cause: CauseKind, case: &PeerAdviceInput<'_>) -> Vec<Advice>
             ),
             raft(),
         ],
-        _ => [Some(list()), case.ask_health(), Some(raft())].into_iter().flatten().collect(),
+        _ => [Some(list()), input.ask_health(), Some(raft())].into_iter().flatten().collect(),
     }
 }
 
 /// Returns the advice that follows from a server's own answer.
-fn by_diagnosis(case: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
-    let shown = case.shown();
-    let kind = case.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
+fn by_diagnosis(input: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
+    let shown = input.shown();
+    let kind = input.diagnosis.iter().find_map(|diagnosis| diagnosis.kind)?;
     Some(match kind {
-        DiagnosisKind::NotConfigured => vec![case.remove_if_on_purpose(), case.configure()],
-        DiagnosisKind::NotEnabled if case.removed => vec![case.restart_after_removal()],
-        DiagnosisKind::NotEnabled => case.mend().into(),
+        DiagnosisKind::NotConfigured => vec![input.remove_if_on_purpose(), input.configure()],
+        DiagnosisKind::NotEnabled if input.removed => vec![input.restart_after_removal()],
+        DiagnosisKind::NotEnabled => input.mend().into(),
         DiagnosisKind::Recovering => vec![say(format!("wait: {shown} is still loading its data"))],
         DiagnosisKind::NotCurrent => vec![say(format!(
             "wait until {shown} has caught up with the leader; if it stays behind, check its disk and its \
@@ -291,13 +291,13 @@ fn by_diagnosis(case: &PeerAdviceInput<'_>) -> Option<Vec<Advice>> {
 }
 
 /// Returns the advice for a server whose JetStream is off and that has not said why yet.
-fn for_disabled(case: &PeerAdviceInput<'_>) -> Vec<Advice> {
-    if case.removed {
-        return vec![case.restart_after_removal()];
+fn for_disabled(input: &PeerAdviceInput<'_>) -> Vec<Advice> {
+    if input.removed {
+        return vec![input.restart_after_removal()];
     }
-    let health = case.ask_health().into_iter();
-    if case.off_since_start {
-        return health.chain([case.remove_if_on_purpose(), case.configure()]).collect();
+    let health = input.ask_health().into_iter();
+    if input.off_since_start {
+        return health.chain([input.remove_if_on_purpose(), input.configure()]).collect();
     }
-    health.chain(case.mend()).collect()
+    health.chain(input.mend()).collect()
 }

@@ -29,24 +29,24 @@ pub(crate) struct AdviceContext<'a> {
 }
 
 /// Returns what to do about a fault or a suspicion.
-pub(crate) fn for_check_result(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<Advice> {
-    let mut versions = around.group.peers.iter().filter_map(|peer| peer.load.as_ref());
+pub(crate) fn for_check_result(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
+    let mut versions = context.group.peers.iter().filter_map(|peer| peer.load.as_ref());
     let can_rescue = versions.all(|load| has_rescue(load.version.as_str()));
-    let mut steps = on_any_version(check_result, around);
+    let mut steps = on_any_version(check_result, context);
     steps.retain(|step| can_rescue || !step.is_rescue());
     steps
 }
 
-fn on_any_version(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<Advice> {
+fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec<Advice> {
     let probable_cause = check_result.probable_cause.unwrap_or(ProbableCause::Plain(CauseKind::Unknown));
-    let peer = check_result.peer.and_then(|id| around.group.peer(id));
+    let peer = check_result.peer.and_then(|id| context.group.peer(id));
     let name = peer.map(PeerView::label).unwrap_or_default();
     // What a peer says about itself comes first.
     let is_diagnosed =
-        around.diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
+        context.diagnosis.iter().any(|answer| answer.kind.is_some() && answer.asked == "HEALTHZ");
     let by_cause = || match peer {
-        Some(peer) => of_peer(probable_cause.kind(), peer, around),
-        None => of_group(probable_cause.kind(), around),
+        Some(peer) => of_peer(probable_cause.kind(), peer, context),
+        None => of_group(probable_cause.kind(), context),
     };
     match probable_cause {
         ProbableCause::MemoryFilling => for_full_memory(&name),
@@ -76,12 +76,12 @@ fn on_any_version(check_result: &CheckResult, around: AdviceContext<'_>) -> Vec<
         ProbableCause::LameDuck => for_lame_duck(&name),
         ProbableCause::RouteMissing => for_missing_route(),
         ProbableCause::OutOfSight | ProbableCause::Plain(CauseKind::HiddenFromUs)
-            if peer.is_some() && around.group.authority.is_none() =>
+            if peer.is_some() && context.group.authority.is_none() =>
         {
             check_own_routes().into()
         }
         ProbableCause::MajorityUnreachable | ProbableCause::Plain(CauseKind::TooFewMembers) => {
-            beside_a_cut(around.group, by_cause())
+            beside_a_cut(context.group, by_cause())
         }
         ProbableCause::Renamed => for_group(CauseKind::Renamed, &GroupCase::default()),
         ProbableCause::Busy => vec![
@@ -183,8 +183,8 @@ fn for_crash_loop() -> Vec<Advice> {
     ]
 }
 
-fn of_peer(cause: CauseKind, peer: &PeerView, around: AdviceContext<'_>) -> Vec<Advice> {
-    let AdviceContext { view, group, impact, diagnosis, losses, .. } = around;
+fn of_peer(cause: CauseKind, peer: &PeerView, context: AdviceContext<'_>) -> Vec<Advice> {
+    let AdviceContext { view, group, impact, diagnosis, losses, .. } = context;
     let answers = |peer: &&PeerView| peer.answer == Answer::Member;
     let member = group.peers.iter().find(answers).and_then(|peer| peer.name.as_ref()).map(Name::as_str);
     let others = view.answering_groups > usize::from(group.answering > 0);
@@ -202,8 +202,8 @@ fn of_peer(cause: CauseKind, peer: &PeerView, around: AdviceContext<'_>) -> Vec<
     peer::advise(cause, &peer::PeerAdviceInput { peer: &case, losses })
 }
 
-fn of_group(cause: CauseKind, around: AdviceContext<'_>) -> Vec<Advice> {
-    let AdviceContext { view, group, findings, diagnosis, .. } = around;
+fn of_group(cause: CauseKind, context: AdviceContext<'_>) -> Vec<Advice> {
+    let AdviceContext { view, group, findings, diagnosis, .. } = context;
     let down = check::of_group(findings, &group.key).iter().filter(|other| other.verdict.is_bad());
     let down = down.filter_map(|other| other.peer.and_then(|id| group.peer(id)));
     let down =

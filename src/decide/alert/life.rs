@@ -61,7 +61,7 @@ impl Alert {
             last_event_at: now,
             announced_causes: Vec::new(),
             last_change: None,
-            standing: QuorumRelation::Unpaged,
+            quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: false,
         }
     }
@@ -77,17 +77,17 @@ impl Alert {
     }
 
     /// Applies the finding of an epoch. Returns the reason if the change is to be published.
-    pub(super) fn take(&mut self, finding: &CheckResult, now: Stamp, rules: &AlertRules) -> Option<Reason> {
-        self.verdict = finding.verdict;
-        if matches!((finding.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
+    pub(super) fn take(&mut self, result: &CheckResult, now: Stamp, rules: &AlertRules) -> Option<Reason> {
+        self.verdict = result.verdict;
+        if matches!((result.verdict, self.state), (Verdict::Fault, _) | (Verdict::Suspect, State::Suspected))
         {
             self.end_is_told = false;
         }
-        self.drop_outdated_answers(finding);
+        self.drop_outdated_answers(result);
         // Subscribers end a page only at a `resolved`, so a critical alert never turns into a warning. It ends, and
         // the fault that is left reopens it.
-        let is_eased = finding.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
-        let verdict = if is_eased { Verdict::Clear } else { finding.verdict };
+        let is_eased = result.rules_out_critical && self.is_open() && self.severity() == Severity::Critical;
+        let verdict = if is_eased { Verdict::Clear } else { result.verdict };
         self.clear_epochs = if verdict == Verdict::Clear { self.clear_epochs.saturating_add(1) } else { 0 };
         // A lost reply does not start this time again, or a lossy network would keep the alert open for good.
         self.well_since =
@@ -96,15 +96,15 @@ impl Alert {
             Verdict::Unknown => None,
             Verdict::Clear if self.clear_epochs < rules.resolve_after => None,
             // A leader that is cut off calls itself well, while it is offline for the majority.
-            Verdict::Clear if finding.lacks_quorum && finding.peer.is_some() && self.has_own_page() => None,
-            Verdict::Clear if finding.is_flapping && !self.has_settled(now) => None,
+            Verdict::Clear if result.lacks_quorum && result.peer.is_some() && self.has_own_page() => None,
+            Verdict::Clear if result.is_flapping && !self.has_settled(now) => None,
             Verdict::Clear | Verdict::Gone => {
                 // Any other alert has stayed open for want of evidence, so its outage ends only now.
-                self.well_since.take_if(|_| !finding.is_flapping);
+                self.well_since.take_if(|_| !result.is_flapping);
                 self.resolve(verdict)
             }
-            Verdict::Suspect => self.suspect(finding, now),
-            Verdict::Fault => self.fire(finding, now),
+            Verdict::Suspect => self.suspect(result, now),
+            Verdict::Fault => self.fire(result, now),
         }
     }
 
@@ -150,16 +150,16 @@ impl Alert {
         self.followed_up.clear();
     }
 
-    fn suspect(&mut self, finding: &CheckResult, now: Stamp) -> Option<Reason> {
+    fn suspect(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         if self.is_open() {
             // A crash loop holds the alert open, but its last event must not call a running server offline.
-            let is_news = finding.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
+            let is_news = result.probable_cause == Some(ProbableCause::CrashLoop) && !self.runs_again();
             return is_news.then(|| {
                 self.announced_causes = vec![RUNS_AGAIN];
                 Reason::Updated
             });
         }
-        self.reopen(finding, now);
+        self.reopen(result, now);
         self.state = State::Suspected;
         Some(Reason::Suspected)
     }
@@ -169,20 +169,20 @@ impl Alert {
         self.announced_causes.last() == Some(&RUNS_AGAIN)
     }
 
-    fn fire(&mut self, finding: &CheckResult, now: Stamp) -> Option<Reason> {
-        let again = self.has_happened_again(finding);
-        let news = self.news(finding, again);
+    fn fire(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
+        let again = self.has_happened_again(result);
+        let news = self.news(result, again);
         if !self.is_open() {
-            self.reopen(finding, now);
+            self.reopen(result, now);
         }
         (self.state, self.fired) = (State::Firing, true);
-        (self.worst, self.grounds) = (self.worst.max(finding.severity), finding.problem.grounds);
+        (self.worst, self.grounds) = (self.worst.max(result.severity), result.problem.grounds);
         let news = news?;
         if self.runs_again() {
             self.announced_causes.clear();
         }
         if news != EventTrigger::Worse {
-            self.announced_causes.push((self.grounds, finding.cause()));
+            self.announced_causes.push((self.grounds, result.cause()));
         }
         Some(match (news, self.grounds) {
             (EventTrigger::Confirmed, Some(Grounds::Observed)) => Reason::Observed,
@@ -213,8 +213,8 @@ impl Alert {
     }
 
     /// Whether a restart or a removal has followed the last one. After a takeover, the first is only remembered.
-    fn has_happened_again(&mut self, finding: &CheckResult) -> bool {
-        let Some(occurrence) = finding.occurrence else { return false };
+    fn has_happened_again(&mut self, result: &CheckResult) -> bool {
+        let Some(occurrence) = result.occurrence else { return false };
         self.last_change.replace(occurrence).is_some_and(|before| before != occurrence)
     }
 
@@ -227,7 +227,7 @@ impl Alert {
             self.fired = false;
             self.worst = Severity::Warning;
             self.merged.clear();
-            self.standing = QuorumRelation::Unpaged;
+            self.quorum_relation = QuorumRelation::Unpaged;
             self.announced_causes.clear();
         }
     }

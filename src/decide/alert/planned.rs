@@ -33,12 +33,12 @@ impl AlertTable {
         group: &GroupView,
         history: &History,
         now: Stamp,
-        judged: &mut [CheckResult],
+        results: &mut [CheckResult],
     ) {
-        for index in 0..judged.len() {
-            let Some(stop) = self.stop(&judged[index], group, history) else { continue };
-            let state = self.state_of(&stop, grace, now, judged);
-            let check_result = &mut judged[index];
+        for index in 0..results.len() {
+            let Some(stop) = self.stop(&results[index], group, history) else { continue };
+            let state = self.state_of(&stop, grace, now, results);
+            let check_result = &mut results[index];
             let words = headline(state, &stop, check_result);
             check_result.stop = Some(state);
             check_result.severity =
@@ -76,24 +76,24 @@ impl AlertTable {
     /// Returns the announced stop that a finding is about, unless its alert is critical already.
     fn stop<'a>(
         &'a self,
-        finding: &CheckResult,
+        result: &CheckResult,
         group: &'a GroupView,
         history: &'a History,
     ) -> Option<AnnouncedStop<'a>> {
-        if finding.verdict.is_well() || finding.check != code::META_001 {
+        if result.verdict.is_well() || result.check != code::META_001 {
             return None;
         }
-        let peer = group.peer(finding.peer?)?;
-        let open = self.get(&Identity::of(finding)).filter(|alert| alert.is_open());
-        let since = open.map(|alert| alert.since).or(finding.problem.since)?;
+        let peer = group.peer(result.peer?)?;
+        let open = self.get(&Identity::of(result)).filter(|alert| alert.is_open());
+        let since = open.map(|alert| alert.since).or(result.problem.since)?;
         let planned = open.filter(|alert| alert.is_planned_stop());
         let (is_fault, is_lame_duck) =
-            (finding.verdict == Verdict::Fault, finding.probable_cause == Some(ProbableCause::LameDuck));
+            (result.verdict == Verdict::Fault, result.probable_cause == Some(ProbableCause::LameDuck));
         let stop = AnnouncedStop { group, history, peer, since, planned, is_fault, is_lame_duck };
         let begins = stop.is_fault
             && open.is_none_or(|alert| alert.severity() == Severity::Warning)
             && (peer.symptoms.announced.is_some() || peer.symptoms.flag_announced)
-            && !finding.problem.witnesses.contains(&Witness::OutOfStorage)
+            && !result.problem.witnesses.contains(&Witness::OutOfStorage)
             && !stop.has_crashed();
         (begins || planned.is_some()).then_some(stop)
     }
@@ -103,9 +103,9 @@ impl AlertTable {
         stop: &AnnouncedStop<'_>,
         grace: Duration,
         now: Stamp,
-        judged: &[CheckResult],
+        results: &[CheckResult],
     ) -> PlannedStop {
-        let mut faults = judged.iter().filter(|finding| finding.verdict == Verdict::Fault);
+        let mut faults = results.iter().filter(|result| result.verdict == Verdict::Fault);
         // The last server of a roll may answer again before the leader's list says so.
         let is_second = |other: &&CheckResult| {
             other.check == code::META_001

@@ -35,20 +35,20 @@ pub(super) enum QuorumRelation {
 impl Alert {
     /// Returns the incident of the lost quorum that this alert is part of.
     pub(crate) fn quorum_incident(&self) -> Option<&str> {
-        match &self.standing {
+        match &self.quorum_relation {
             QuorumRelation::PartOf(incident, _) => Some(incident),
             QuorumRelation::Unpaged | QuorumRelation::Paged => None,
         }
     }
 
-    pub(super) fn own_standing(&self) -> QuorumRelation {
+    pub(super) fn own_relation(&self) -> QuorumRelation {
         let pages = self.state == State::Firing && self.severity() == Severity::Critical;
         if pages { QuorumRelation::Paged } else { QuorumRelation::Unpaged }
     }
 
     /// `lost`: the open incident about the quorum of its group.
-    fn next_standing(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> QuorumRelation {
-        match (&self.standing, lost) {
+    fn next_relation(&self, lost: Option<&String>, is_silent: bool, now: Stamp) -> QuorumRelation {
+        match (&self.quorum_relation, lost) {
             (QuorumRelation::Unpaged, Some(incident)) if is_silent => {
                 QuorumRelation::PartOf(incident.clone(), now)
             }
@@ -59,9 +59,9 @@ impl Alert {
                     Verdict::Suspect | Verdict::Unknown => now.since(*seen) >= OUTLASTS_MAX,
                     Verdict::Clear | Verdict::Gone => false,
                 };
-                if outlasts { self.own_standing() } else { self.standing.clone() }
+                if outlasts { self.own_relation() } else { self.quorum_relation.clone() }
             }
-            (QuorumRelation::Unpaged | QuorumRelation::Paged, _) => self.own_standing(),
+            (QuorumRelation::Unpaged | QuorumRelation::Paged, _) => self.own_relation(),
         }
     }
 }
@@ -89,16 +89,16 @@ impl AlertTable {
                 check::of_group(findings, group).iter().find(|it| Identity::of(it) == alert.identity);
             let is_silent =
                 finding.is_some_and(|it| it.problem.witnesses.iter().any(|it| ABSENCE.contains(it)));
-            let standing = alert.next_standing(lost.get(group), is_silent, now);
-            if alert.quorum_incident().is_some() && standing == QuorumRelation::Paged {
+            let quorum_relation = alert.next_relation(lost.get(group), is_silent, now);
+            if alert.quorum_incident().is_some() && quorum_relation == QuorumRelation::Paged {
                 outlasting.push(alert.identity.clone());
             }
-            alert.standing = standing;
+            alert.quorum_relation = quorum_relation;
         }
         for Transition { alert, .. } in transitions.iter_mut() {
             outlasting.retain(|identity| *identity != alert.identity);
             if let Some(current) = self.alerts.get(&alert.identity) {
-                alert.standing = current.standing.clone();
+                alert.quorum_relation = current.quorum_relation.clone();
             }
         }
         for identity in outlasting {

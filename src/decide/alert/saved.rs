@@ -203,13 +203,13 @@ impl SavedAlert {
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
             last_change: None,
-            standing: QuorumRelation::Unpaged,
+            quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
         };
-        let standing = self
+        let quorum_relation = self
             .quorum_incident
-            .map_or(alert.own_standing(), |incident| QuorumRelation::PartOf(incident, now));
-        Ok(Alert { standing, ..alert })
+            .map_or(alert.own_relation(), |incident| QuorumRelation::PartOf(incident, now));
+        Ok(Alert { quorum_relation, ..alert })
     }
 }
 
@@ -265,11 +265,11 @@ impl Alert {
     fn merge(&mut self, mut other: Self) {
         if self.is_open() && other.is_open() {
             // Of two incidents, the one that has paged goes on, so that nobody is paged again.
-            if self.quorum_incident().is_some() && other.standing == QuorumRelation::Paged {
+            if self.quorum_incident().is_some() && other.quorum_relation == QuorumRelation::Paged {
                 std::mem::swap(self, &mut other);
             }
-            let standing = self.standing.clone().max(other.standing.clone());
-            (self.standing, other.standing) = (standing.clone(), standing);
+            let quorum_relation = self.quorum_relation.clone().max(other.quorum_relation.clone());
+            (self.quorum_relation, other.quorum_relation) = (quorum_relation.clone(), quorum_relation);
             // Their common end must reach those who receive only critical events and know one of the two.
             let (fired, worst) = (self.fired || other.fired, self.worst.max(other.worst));
             (self.fired, self.worst) = (fired, worst);

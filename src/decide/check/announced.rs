@@ -16,24 +16,24 @@ pub type Announced<'a> = &'a dyn Fn(&Finding) -> Option<CauseKind>;
 
 /// Keeps the announced cause if this watcher knows less: it has never heard the peer, it has been blind since
 /// the peer's last answer, or the peer is coming back and no longer shows what had happened.
-pub(super) fn keep_announced(findings: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
-    for finding in findings {
+pub(super) fn keep_announced(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
+    for result in results {
         // A server's own word is no guess.
-        let is_certain = finding.probable_cause == Some(ProbableCause::CannotWrite);
-        let Some(kind) = finding.cause().filter(|_| !is_certain) else { continue };
-        let known = (context.known.announced)(finding).filter(|known| *known != kind);
-        let peer = finding.peer.and_then(|id| group.peer(id)).filter(|peer| {
+        let is_certain = result.probable_cause == Some(ProbableCause::CannotWrite);
+        let Some(kind) = result.cause().filter(|_| !is_certain) else { continue };
+        let known = (context.known.announced)(result).filter(|known| *known != kind);
+        let peer = result.peer.and_then(|id| group.peer(id)).filter(|peer| {
             (says_little(kind) && knows_less(peer, kind, context.now))
                 || is_starting(group, peer, kind, context)
         });
         let (Some(known), Some(peer)) = (known, peer) else { continue };
         let mut because = vec!["this is the cause that was reported first".to_owned()];
-        finding.problem.change(|problem| {
+        result.problem.change(|problem| {
             problem.words = None;
             because.extend(problem.cause.take().into_iter().flat_map(|cause| cause.because));
         });
-        finding.occurrence = None;
-        finding.explain(ProbableCause::of_reported(known, peer), because);
+        result.occurrence = None;
+        result.explain(ProbableCause::of_reported(known, peer), because);
     }
 }
 

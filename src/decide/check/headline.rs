@@ -3,11 +3,11 @@
 use super::{Cause, CauseKind, CheckResult};
 
 /// Returns a headline such as `s3 is offline (stopped)`.
-pub(crate) fn offline(name: &str, finding: Option<&CheckResult>) -> String {
-    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
+pub(crate) fn offline(name: &str, result: Option<&CheckResult>) -> String {
+    if let Some(words) = result.and_then(|result| result.problem.words.clone()) {
         return words;
     }
-    let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
+    let cause = result.and_then(|result| result.problem.cause.as_ref());
     match cause.map(|cause| cause.kind) {
         Some(CauseKind::FlagContradicted) => {
             format!("{name} is flagged as offline by its leader, but it answers and is in contact")

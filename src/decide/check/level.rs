@@ -9,40 +9,40 @@ use crate::observe::view::{GroupView, PeerView};
 
 /// Turns a finding into a fault with its text, on the grounds that the servers report it themselves.
 pub(super) fn fault(
-    mut finding: CheckResult,
+    mut result: CheckResult,
     probable_cause: impl Into<ProbableCause>,
     words: String,
     because: Vec<String>,
 ) -> CheckResult {
-    finding.problem =
+    result.problem =
         Problem { grounds: Some(Grounds::Reported), words: Some(words), ..Problem::default() }.into();
-    finding.explain(probable_cause.into(), because);
-    finding.with(Verdict::Fault)
+    result.explain(probable_cause.into(), because);
+    result.with(Verdict::Fault)
 }
 
 /// Compares a number with its limits. An open alert about it ends only when the number is well below the
 /// limit, and the same holds for its critical part. `explain` returns the text of a fault and its reasons.
 pub(super) fn compare(
-    mut finding: CheckResult,
+    mut result: CheckResult,
     measure: Measure,
     context: &Context<'_>,
     kind: CauseKind,
     explain: impl FnOnce() -> (String, Vec<String>),
 ) -> CheckResult {
     let Measure { value, limit, critical, .. } = measure;
-    finding.measure = Some(measure);
+    result.measure = Some(measure);
     let is_well_below = |limit: u64| value.saturating_mul(100) < limit.saturating_mul(RELEASE_PERCENT);
-    if value < limit && (is_well_below(limit) || !context.is_open(&finding)) {
-        return finding.with(Verdict::Clear);
+    if value < limit && (is_well_below(limit) || !context.is_open(&result)) {
+        return result.with(Verdict::Clear);
     }
-    finding.rules_out_critical = critical.is_some_and(is_well_below);
-    finding.severity = match critical {
+    result.rules_out_critical = critical.is_some_and(is_well_below);
+    result.severity = match critical {
         Some(critical) if value >= critical => Severity::Critical,
         Some(_) => Severity::Warning,
-        None => finding.severity,
+        None => result.severity,
     };
     let (words, because) = explain();
-    fault(finding, kind, words, because)
+    fault(result, kind, words, because)
 }
 
 /// Returns the finding for a case without data. An open alert stays as it is, except that an alert about a
@@ -56,8 +56,8 @@ pub(super) fn without_data(
     let gone = |peer: &PeerView| peer.symptoms.absent_epochs >= STANDING_EPOCHS_MIN;
     let verdict =
         if peer.and_then(|id| group.peer(id)).is_some_and(gone) { Verdict::Gone } else { Verdict::Unknown };
-    let finding = CheckResult::new(check, group, peer, verdict);
-    context.is_open(&finding).then_some(finding)
+    let result = CheckResult::new(check, group, peer, verdict);
+    context.is_open(&result).then_some(result)
 }
 
 /// Adds a finding about each member: the result of `judge`, or of [`without_data`] if `judge` returns `None`.
@@ -65,11 +65,11 @@ pub(super) fn each_member(
     check: &Check,
     group: &GroupView,
     context: &Context<'_>,
-    findings: &mut Vec<CheckResult>,
+    results: &mut Vec<CheckResult>,
     judge: impl Fn(CheckResult, &PeerView) -> Option<CheckResult>,
 ) {
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let found = judge(CheckResult::new(check, group, Some(peer.id), Verdict::Unknown), peer);
-        findings.extend(found.or_else(|| without_data(check, group, Some(peer.id), context)));
+        results.extend(found.or_else(|| without_data(check, group, Some(peer.id), context)));
     }
 }

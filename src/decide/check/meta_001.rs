@@ -36,15 +36,15 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let has_majority = group.has_majority();
     // A server that is in no list is not a peer, whatever it answers.
     for peer in group.peers.iter().filter(|peer| !peer.outsider) {
         let examined = ExaminedPeer::new(group, peer, has_majority, context);
         let rule = table::first_match(examined.facts);
         let (verdict, grounds) = rule.verdict(context.rules.basis);
-        let mut finding = CheckResult::new(check, group, Some(peer.id), verdict);
-        finding.rule = Some(rule.name);
+        let mut result = CheckResult::new(check, group, Some(peer.id), verdict);
+        result.rule = Some(rule.name);
         if verdict.is_bad() {
             let witnesses = examined.facts.witnesses(rule.needs);
             let (probable_cause, because, words) = causes::most_likely(&examined);
@@ -52,11 +52,11 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             let unlisted = peer.symptoms.unlisted.map(|streak| streak.since);
             let since = [peer.symptoms.down_since, announced, unlisted].into_iter().flatten().min();
             let since = Some(since.unwrap_or(context.opened));
-            finding.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
-            finding.explain(probable_cause, because);
-            finding.occurrence = phase(probable_cause);
+            result.problem = Problem { grounds, witnesses, cause: None, since, words }.into();
+            result.explain(probable_cause, because);
+            result.occurrence = phase(probable_cause);
         }
-        findings.push(finding);
+        results.push(result);
     }
 }
 

@@ -25,16 +25,16 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let disagreement = group.disagreement.filter(|_| !is_only_of_offline_peers(group, findings));
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    let disagreement = group.disagreement.filter(|_| !is_only_of_offline_peers(group, results));
     let lasting = disagreement.filter(|streak| {
         group.heard && streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() > DISAGREEMENT_MIN
     });
-    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
+    let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
     // If only a minority answers, it may be one side of the disagreement. That does not end an open alert.
-    let is_one_side = group.quorum_gone() && context.is_open(&finding);
+    let is_one_side = group.quorum_gone() && context.is_open(&result);
     let agreed = group.authority.is_some() && disagreement.is_none() && !is_one_side;
-    finding.verdict = match (lasting, agreed) {
+    result.verdict = match (lasting, agreed) {
         (Some(_), _) => Verdict::Fault,
         (None, true) => Verdict::Clear,
         (None, false) => Verdict::Unknown,
@@ -50,18 +50,18 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             since: Some(streak.since),
             ..Problem::default()
         };
-        finding.problem = problem.into();
-        finding.explain(ProbableCause::LeaderDisputed, named.collect());
+        result.problem = problem.into();
+        result.explain(ProbableCause::LeaderDisputed, named.collect());
     }
-    findings.push(finding);
+    results.push(result);
 }
 
 /// Whether only offline peers name another leader, and none of them leads anybody. A server whose Raft node has
 /// stopped names its last leader for ever, even itself. META_001 reports that server.
-fn is_only_of_offline_peers(group: &GroupView, findings: &[CheckResult]) -> bool {
+fn is_only_of_offline_peers(group: &GroupView, results: &[CheckResult]) -> bool {
     let Some(leader) = group.authority.as_ref().map(|leader| &leader.name) else { return false };
     let faults =
-        findings.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);
+        results.iter().filter(|found| found.check == code::META_001 && found.verdict == Verdict::Fault);
     let offline: BTreeSet<&Name> =
         faults.filter_map(|found| group.peer(found.peer?)?.name.as_ref()).collect();
     let named = group.named_leaders.iter().filter_map(|(member, named)| Some((member, named.as_ref()?)));

@@ -24,8 +24,8 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    let result = CheckResult::new(check, group, None, Verdict::Unknown);
     let counts =
         |change: &&LeaderChange| !change.announced && context.now.since(change.at) >= LEADER_CHANGE_SETTLES;
     let changes: Vec<&LeaderChange> = group.leader_changes.iter().filter(counts).collect();
@@ -33,7 +33,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let limit = context.rules.limits.leader_changes.saturating_add(1);
     // While there is no leader, a low count does not show that the group has settled.
     if group.authority.is_none() && value < limit {
-        findings.extend(without_data(check, group, None, context));
+        results.extend(without_data(check, group, None, context));
         return;
     }
     let measure = Measure { value, limit, critical: None, unit: Unit::Changes };
@@ -48,15 +48,15 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         (words, vec![join_some(reported)])
     };
     let kind = CauseKind::LeaderFlapping;
-    let mut finding = compare(finding, measure, context, kind, explain);
+    let mut result = compare(result, measure, context, kind, explain);
     // An open alert ends only after a whole window that we have watched, and without any change in it.
     let window = context.rules.limits.leader_window;
     let watched = group.first_heard.is_some_and(|first| context.now.since(first) >= window);
-    if finding.verdict == Verdict::Clear && (value > 0 || !watched) && context.is_open(&finding) {
-        finding.verdict = Verdict::Unknown;
+    if result.verdict == Verdict::Clear && (value > 0 || !watched) && context.is_open(&result) {
+        result.verdict = Verdict::Unknown;
     }
-    if finding.verdict == Verdict::Fault {
-        finding = finding.since(changes.first().map(|change| change.at));
+    if result.verdict == Verdict::Fault {
+        result = result.since(changes.first().map(|change| change.at));
     }
-    findings.push(finding);
+    results.push(result);
 }

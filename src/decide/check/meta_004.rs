@@ -27,14 +27,14 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let limits = &context.rules.limits;
-    each_member(check, group, context, findings, |finding, peer: &PeerView| {
+    each_member(check, group, context, results, |result, peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         let Some(took) = usage.snapshot_ns.get().map(Duration::from_nanos) else {
-            let has_none = usage.snapshot_time.get() == Some(0) && context.is_open(&finding);
+            let has_none = usage.snapshot_time.get() == Some(0) && context.is_open(&result);
             let words = || format!("{} has written no meta snapshot since its start", peer.label());
-            return has_none.then(|| over(finding, words()));
+            return has_none.then(|| over(result, words()));
         };
         let measure = Measure {
             value: millis(took),
@@ -43,15 +43,15 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             unit: Unit::Ms,
         };
         let words = || format!("{} took {} for its last meta snapshot", peer.label(), human_duration(took));
-        let finding = compare(finding, measure, context, CauseKind::SnapshotSlow, || {
+        let result = compare(result, measure, context, CauseKind::SnapshotSlow, || {
             let limit = human_duration(limits.snapshot_warning);
             (words(), vec![format!("less than {limit} is normal")])
         });
-        if finding.verdict != Verdict::Fault || !is_old(&usage, took, context.now) {
-            return Some(finding);
+        if result.verdict != Verdict::Fault || !is_old(&usage, took, context.now) {
+            return Some(result);
         }
         let age = human_duration(CHANGE_SHOWN);
-        Some(over(finding, format!("{}, and has written none for {age}", words())))
+        Some(over(result, format!("{}, and has written none for {age}", words())))
     });
 }
 
@@ -63,7 +63,7 @@ fn is_old(usage: &Usage, took: Duration, now: Stamp) -> bool {
 }
 
 /// Returns the finding that ends an alert although no faster snapshot was written. `words` say why.
-fn over(mut finding: CheckResult, words: String) -> CheckResult {
-    finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
-    finding.with(Verdict::Clear)
+fn over(mut result: CheckResult, words: String) -> CheckResult {
+    result.problem = Problem { words: Some(words), ..Problem::default() }.into();
+    result.with(Verdict::Clear)
 }

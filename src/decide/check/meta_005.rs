@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let assets = |peer: &PeerView| {
         let usage = peer.load.as_ref()?.usage;
         Some((usage.streams.get()?, usage.consumers.get()?))
@@ -34,12 +34,12 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let consumers = reported.iter().map(|(_, consumers)| *consumers).fold(0, u64::saturating_add);
     let (value, limit) = (streams.saturating_add(consumers), context.rules.limits.assets.saturating_add(1));
     if reported.is_empty() || (!whole && value < limit) {
-        findings.extend(without_data(check, group, None, context));
+        results.extend(without_data(check, group, None, context));
         return;
     }
-    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = CheckResult::new(check, group, None, Verdict::Unknown);
     let measure = Measure { value, limit, critical: None, unit: Unit::Assets };
-    findings.push(compare(finding, measure, context, CauseKind::StateGrowth, || {
+    results.push(compare(result, measure, context, CauseKind::StateGrowth, || {
         let words = format!(
             "meta group {} holds {} replicas of streams and consumers, the limit is {}",
             group.key,

@@ -39,7 +39,7 @@ pub(super) const CHECK: Check = Check {
 /// A probable cause with its reasons.
 type ExplainedCause = (ProbableCause, Vec<String>);
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     // A leader that only we cannot hear or read still leads. A newly elected one may have no list yet.
     let settles_within = if group.claim_followed { WITHOUT_LIST_LEADS_MAX } else { CLAIM_SETTLES_MAX };
     let settles = group.claimed.is_some_and(|claim| claim.duration() < settles_within);
@@ -60,16 +60,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     // Of two contradicting lists, neither outweighs a quorum that follows the leader.
     let short = short.filter(|_| !(group.led && context.history.has_two_leader_answers(group)));
     // These are the numbers that are shown with every alert. They include the findings of META_001.
-    let online = super::impact_of(group, findings.iter().map(|judged| &judged.finding)).online;
+    let online = super::impact_of(group, results.iter().map(|it| &it.finding)).online;
     let enough = online.zip(group.quorum).is_some_and(|(online, quorum)| online >= quorum);
     // A leader whose list cannot be counted still leads if a quorum follows it.
     let can_work = group.led && (enough || group.online.is_none());
-    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
-    let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&finding));
+    let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let can_work = can_work && !(needs_old_contacts(group) && context.is_open(&result));
     let disconnected = disconnected_since(group, context);
     let since =
         [leaderless, short].into_iter().flatten().map(|streak| streak.since).chain(disconnected).min();
-    let outnumbered = outnumbered_since(group, findings, context).filter(|_| since.is_none());
+    let outnumbered = outnumbered_since(group, results, context).filter(|_| since.is_none());
     let since = since.or(outnumbered);
     let verdict = match since {
         Some(_) => Verdict::Fault,
@@ -108,11 +108,11 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         problem.grounds = Some(if short.is_some() { Grounds::Reported } else { Grounds::Observed });
         problem.since = since;
     }
-    finding.problem = problem.into();
+    result.problem = problem.into();
     if let Some((probable_cause, because)) = cause {
-        finding.explain(probable_cause, because);
+        result.explain(probable_cause, because);
     }
-    findings.push(finding.with(verdict));
+    results.push(result.with(verdict));
 }
 
 /// Returns since when too few members for a quorum are left, if the routes to the others have closed. No election
@@ -141,12 +141,12 @@ fn answering(group: &GroupView) -> String {
 
 /// Returns since when the peers that META_001 calls offline have left too few for a quorum. This alert must not come
 /// later than theirs, or each of them would page by itself.
-fn outnumbered_since(group: &GroupView, findings: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
+fn outnumbered_since(group: &GroupView, results: &[CheckResult], context: &Context<'_>) -> Option<Stamp> {
     let broken = unable_to_write(group, context);
     let is_short = |quorum: u64| group.quorum_gone() || group.answering < quorum + broken.len() as u64;
     let (size, quorum) =
         group.size.zip(group.quorum).filter(|(_, quorum)| group.answering > 0 && is_short(*quorum))?;
-    let faults = findings.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
+    let faults = results.iter().filter(|it| it.check == code::META_001 && it.verdict == Verdict::Fault);
     let faulty: BTreeSet<_> = faults.filter_map(|fault| fault.peer).collect();
     let is_offline = |peer: &&PeerView| {
         let has_no_vote = peer.answer != Answer::Member || broken.iter().any(|it| it.id == peer.id);

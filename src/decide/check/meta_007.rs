@@ -21,21 +21,21 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let finding = CheckResult::new(check, group, None, Verdict::Clear);
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    let result = CheckResult::new(check, group, None, Verdict::Clear);
     if let Some(held) = &group.unagreed_removal {
         let lacks = join_some(held.lacks.iter().map(|id| group.label_of(*id)));
         let words = format!("the leader of meta group {} no longer lists {lacks}", group.key);
         let because =
             vec![format!("too few members could agree on the removal of {lacks}: it had no effect")];
         let since = Some(held.streak.since);
-        findings.push(fault(finding, CauseKind::RemovalNotAgreed, words, because).since(since));
+        results.push(fault(result, CauseKind::RemovalNotAgreed, words, because).since(since));
         return;
     }
     let Some(shrunk) = &group.shrunk else {
         // A complete list after an earlier one shows that no peer has left.
         let is_known = group.had_list && group.authority.as_ref().is_some_and(|authority| authority.complete);
-        findings.extend(if is_known { Some(finding) } else { without_data(check, group, None, context) });
+        results.extend(if is_known { Some(result) } else { without_data(check, group, None, context) });
         return;
     };
     let size = group.size.map_or_else(|| "?".to_owned(), |size| size.to_string());
@@ -45,7 +45,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         Removed::Reported => format!("{name} reports that it was removed while it was running"),
         Removed::Down => format!("{name} was removed while it was down"),
     });
-    let mut finding = fault(finding, CauseKind::SizeDecreased, words, removed.collect());
-    finding.occurrence = Some(group.size.unwrap_or_default());
-    findings.push(finding.since(Some(shrunk.at)));
+    let mut result = fault(result, CauseKind::SizeDecreased, words, removed.collect());
+    result.occurrence = Some(group.size.unwrap_or_default());
+    results.push(result.since(Some(shrunk.at)));
 }

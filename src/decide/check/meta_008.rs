@@ -23,17 +23,17 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let (Some(pending), Some(leader)) = (group.pending, &group.authority) else {
-        findings.extend(
+        results.extend(
             too_busy_to_answer(check, group, context).or_else(|| without_data(check, group, None, context)),
         );
         return;
     };
-    let finding = CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = CheckResult::new(check, group, None, Verdict::Unknown);
     let limit = context.rules.limits.pending.saturating_add(1);
     let measure = Measure { value: pending, limit, critical: None, unit: Unit::Requests };
-    let mut finding = compare(finding, measure, context, CauseKind::PendingHigh, || {
+    let mut result = compare(result, measure, context, CauseKind::PendingHigh, || {
         let pending = thousands(pending);
         let words = format!(
             "{pending} API requests are waiting at {}, the leader of meta group {}",
@@ -48,15 +48,15 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         )
     });
     let standing = group.pending_over.is_some_and(|over| over.epochs >= STANDING_EPOCHS_MIN);
-    if finding.verdict == Verdict::Fault && !standing && !context.is_open(&finding) {
+    if result.verdict == Verdict::Fault && !standing && !context.is_open(&result) {
         // A single epoch above the limit may be just a burst.
-        finding = CheckResult::new(check, group, None, Verdict::Unknown);
-        finding.measure = Some(measure);
+        result = CheckResult::new(check, group, None, Verdict::Unknown);
+        result.measure = Some(measure);
     }
-    if finding.verdict == Verdict::Fault {
-        finding = finding.since(group.pending_over.map(|over| over.since));
+    if result.verdict == Verdict::Fault {
+        result = result.since(group.pending_over.map(|over| over.since));
     }
-    findings.push(finding);
+    results.push(result);
 }
 
 /// The longer the queue, the less likely the leader reports it. So a leader that runs, shows load, and leaves
@@ -79,6 +79,6 @@ fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -
     );
     let because =
         vec![format!("it has not answered for {}", human_duration(silence.duration())), load.to_owned()];
-    let finding = CheckResult::new(check, group, None, Verdict::Fault);
-    Some(fault(finding, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
+    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    Some(fault(result, CauseKind::PendingHigh, words, because).since(Some(silence.since)))
 }

@@ -29,7 +29,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let lasting = group
         .unheard
         .filter(|streak| streak.epochs >= STANDING_EPOCHS_MIN && streak.duration() >= UNHEARD_MIN);
@@ -39,13 +39,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         None if group.heard => Verdict::Clear,
         None => Verdict::Unknown,
     };
-    let mut finding = CheckResult::new(check, group, None, verdict);
+    let mut result = CheckResult::new(check, group, None, verdict);
     if let Some(streak) = lasting {
         let duration = human_duration(context.now.since(streak.since));
         let others = if group.neighbours_answer { "other servers of its cluster" } else { "other servers" };
         let because = vec![format!("no member of the group has answered for {duration}, but {others} have")];
         if group.neighbours_answer {
-            finding.severity = Severity::Critical;
+            result.severity = Severity::Critical;
         }
         let problem = Problem {
             grounds: (verdict == Verdict::Fault).then_some(Grounds::Observed),
@@ -53,8 +53,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             since: Some(streak.since),
             ..Problem::default()
         };
-        finding.problem = problem.into();
-        finding.explain(CauseKind::GroupUnheard.into(), because);
+        result.problem = problem.into();
+        result.explain(CauseKind::GroupUnheard.into(), because);
     }
-    findings.push(finding);
+    results.push(result);
 }

@@ -19,16 +19,16 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    each_member(check, group, context, findings, |finding, peer: &PeerView| {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    each_member(check, group, context, results, |result, peer: &PeerView| {
         peer.load.as_ref()?;
         let Some((streak, first, last)) = peer.symptoms.behind else {
             let current = peer.leader || peer.row.as_ref()?.current;
-            return current.then_some(finding.with(Verdict::Clear));
+            return current.then_some(result.with(Verdict::Clear));
         };
         if streak.duration() < context.rules.limits.behind {
             // Being behind for some seconds is normal.
-            return (!context.is_open(&finding)).then_some(finding.with(Verdict::Clear));
+            return (!context.is_open(&result)).then_some(result.with(Verdict::Clear));
         }
         let (name, duration) = (peer.label(), human_duration(streak.duration()));
         let words =
@@ -39,6 +39,6 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             thousands(first),
             thousands(last)
         )];
-        Some(fault(finding, CauseKind::Behind, words, because).since(Some(streak.since)))
+        Some(fault(result, CauseKind::Behind, words, because).since(Some(streak.since)))
     });
 }

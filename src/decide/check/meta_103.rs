@@ -23,25 +23,20 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let Some(restarts) = context.history.restarts(group) else { return };
     if let Some(found) = restarts.running_loop(context.now) {
-        findings.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
+        results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, restarts, found));
     } else if let Some(open) = without_data(check, group, None, context) {
         // A watcher that only knows the alert must see a calm window for itself.
         let calm_since = group.first_heard.max(restarts.recent().back().map(|crash| crash.at));
         let is_calm = calm_since.is_some_and(|since| context.now.since(since) > LOOP_WINDOW);
         let is_over = group.led && (restarts.has_seen_a_loop() || is_calm);
-        findings.push(if is_over { open.with(Verdict::Clear) } else { open });
+        results.push(if is_over { open.with(Verdict::Clear) } else { open });
     }
 }
 
-fn explain(
-    mut finding: CheckResult,
-    group: &GroupView,
-    restarts: &Restarts,
-    found: CrashLoop,
-) -> CheckResult {
+fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, found: CrashLoop) -> CheckResult {
     let recent = restarts.recent();
     let all: BTreeSet<PeerId> = recent.iter().map(|crash| crash.peer).collect();
     // A watcher may have taken over a loop without the crashes that began it.
@@ -75,12 +70,12 @@ fn explain(
     if latest().any(|crash| crash.cost_margin) {
         costs.push("the group could not have lost another member meanwhile".to_owned());
     }
-    finding.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
-    finding.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
+    result.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
+    result.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;
     let changes = if all.len() > 1 { counts(&all) } else { format!("{count} times") };
     costs.insert(0, format!("a server id changed without a SHUTDOWN or lame duck event: {changes}"));
-    finding.rule = Some(CHECK.event);
-    finding.occurrence = Some(count);
-    finding.due_to = looping.into_iter().collect();
-    fault(finding, ProbableCause::CrashLoop, words, costs).since(Some(found.since))
+    result.rule = Some(CHECK.event);
+    result.occurrence = Some(count);
+    result.due_to = looping.into_iter().collect();
+    fault(result, ProbableCause::CrashLoop, words, costs).since(Some(found.since))
 }

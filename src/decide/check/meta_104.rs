@@ -22,9 +22,9 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let Some(mesh) = context.history.mesh(group) else { return };
-    let finding = || CheckResult::new(check, group, None, Verdict::Unknown);
+    let result = || CheckResult::new(check, group, None, Verdict::Unknown);
     let lives = |peer: &PeerView| peer.answer != Answer::None || peer.has_other_sign_of_life();
     let both_live = |ends: &[PeerId; 2]| ends.iter().all(|end| group.peer(*end).is_some_and(lives));
     if let Some(since) = mesh.missing().map(|(_, since)| since).min() {
@@ -37,11 +37,11 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         let words = format!("a route is missing {ends}: requests from one to the other are lost");
         let because =
             vec!["both ends were running with routes to other servers, but none to each other, or one that delivers nothing".to_owned()];
-        let found = fault(finding(), ProbableCause::RouteMissing, words, because).since(Some(since));
-        findings.push(CheckResult { rule: Some(CHECK.event), ..found });
+        let found = fault(result(), ProbableCause::RouteMissing, words, because).since(Some(since));
+        results.push(CheckResult { rule: Some(CHECK.event), ..found });
     } else if mesh.doubtful(context.now).any(both_live) {
-        findings.push(finding());
+        results.push(result());
     } else if let Some(open) = without_data(check, group, None, context) {
-        findings.push(if mesh.is_whole(context.now) { open.with(Verdict::Clear) } else { open });
+        results.push(if mesh.is_whole(context.now) { open.with(Verdict::Clear) } else { open });
     }
 }

@@ -23,14 +23,14 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    let mut finding = CheckResult::new(check, group, None, Verdict::Unknown);
-    let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&finding));
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    let mut result = CheckResult::new(check, group, None, Verdict::Unknown);
+    let (loss, is_open) = (context.history.stores.loss(&group.key), context.is_open(&result));
     // What only an alert has told of ends with that alert, whichever watcher ends it.
     if let Some(loss) = loss.filter(|loss| !loss.is_over && (is_open || loss.emptied.is_some())) {
         let words = format!("the servers of meta group {} came back without their streams", group.key);
-        findings.push(
-            fault(finding, ProbableCause::StreamsLost, words, reasons(loss, group)).since(Some(loss.since)),
+        results.push(
+            fault(result, ProbableCause::StreamsLost, words, reasons(loss, group)).since(Some(loss.since)),
         );
     } else if is_open {
         let stored = StoreUsage::of_group(group);
@@ -41,10 +41,10 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         };
         let words = format!("meta group {} has streams again: {}{but}", group.key, in_words(stored));
         if stored.streams > 0 {
-            finding.verdict = Verdict::Clear;
-            finding.problem = Problem { words: Some(words), ..Problem::default() }.into();
+            result.verdict = Verdict::Clear;
+            result.problem = Problem { words: Some(words), ..Problem::default() }.into();
         }
-        findings.push(finding);
+        results.push(result);
     }
 }
 

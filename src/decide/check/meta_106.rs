@@ -19,13 +19,13 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let inventory = context.inventories.get(&group.key);
     let Some(inventory) = inventory.filter(|inventory| group.heard && !inventory.hosts.is_empty()) else {
         return;
     };
     for peer in &group.peers {
-        let finding = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
+        let result = CheckResult::new(check, group, Some(peer.id), Verdict::Unknown);
         let is_gone = |other: &CheckResult| other.peer == Some(peer.id) && other.verdict == Verdict::Gone;
         // In the epoch in which a peer is heard again, the inventory still shows it as it was while offline.
         let is_offline = |other: &CheckResult| {
@@ -34,22 +34,22 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
                 && other.peer == Some(peer.id)
                 && (other.verdict == Verdict::Fault || is_back())
         };
-        let answers = peer.answer == Answer::Member && !findings.iter().any(is_offline);
+        let answers = peer.answer == Answer::Member && !results.iter().any(is_offline);
         // Losses are left to META_109.
-        let finding = match CatchUp::pending(peer, inventory, i64::MAX, false)
+        let result = match CatchUp::pending(peer, inventory, i64::MAX, false)
             .filter(|_| answers && peer.member)
         {
-            _ if findings.iter().any(is_gone) => finding.with(Verdict::Gone),
+            _ if results.iter().any(is_gone) => result.with(Verdict::Gone),
             Some(catch_up) if catch_up.is_stalled() => {
                 let because = "their own last sequences stay below those of the other replicas".to_owned();
-                fault(finding, CauseKind::Behind, catch_up.words(), vec![because])
+                fault(result, CauseKind::Behind, catch_up.words(), vec![because])
             }
-            Some(catch_up) if catch_up.percent > 0 => finding.with(Verdict::Clear),
-            None if answers => finding.with(Verdict::Clear),
-            _ => finding,
+            Some(catch_up) if catch_up.percent > 0 => result.with(Verdict::Clear),
+            None if answers => result.with(Verdict::Clear),
+            _ => result,
         };
-        if finding.verdict.is_bad() || context.is_open(&finding) {
-            findings.push(finding);
+        if result.verdict.is_bad() || context.is_open(&result) {
+            results.push(result);
         }
     }
 }

@@ -32,30 +32,32 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let Some(inventory) = context.confirmed_inventories.unwrap_or(context.inventories).get(&group.key) else {
-        return findings.extend(without_data(check, group, None, context));
+        return results.extend(without_data(check, group, None, context));
     };
     let is_offline = |peer| {
         let is_doubted = |it: &CheckResult| it.verdict.is_bad() || context.is_open(it);
-        findings.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_doubted(it))
+        results.iter().any(|it| it.peer == Some(peer) && it.check == META_001 && is_doubted(it))
     };
-    let case = GroupInventory::new(group, inventory, is_offline, context.names_assets);
+    let group_inventory = GroupInventory::new(group, inventory, is_offline, context.names_assets);
     let lasts = |it: &&Placement| {
         let has_write_error = it.condition.flaws.values().any(|state| *state == ReplicaState::WriteFailed);
         context.confirmed_inventories.is_some()
             || inventory.unhealthy_for(it)
                 >= Some(if has_write_error { WRITE_ERROR_AFTER } else { BROKEN_AFTER })
     };
-    let lasting: Vec<&Placement> = case.broken().filter(lasts).collect();
+    let lasting: Vec<&Placement> = group_inventory.broken().filter(lasts).collect();
     let found = if lasting.is_empty() {
-        let verdict = if case.is_mended() { Verdict::Clear } else { Verdict::Unknown };
+        let verdict = if group_inventory.is_mended() { Verdict::Clear } else { Verdict::Unknown };
         without_data(check, group, None, context).map(|open| open.with(verdict))
     } else {
         let since = lasting.iter().filter_map(|it| it.since_ns).min();
-        Some(case.describe(&lasting).since(since.map(|ns| Stamp::at_wall(ns, context.now))))
+        Some(group_inventory.describe(&lasting).since(since.map(|ns| Stamp::at_wall(ns, context.now))))
     };
-    findings.extend(found.map(|found| CheckResult { rules_out_critical: case.rules_out_outage(), ..found }));
+    results.extend(
+        found.map(|found| CheckResult { rules_out_critical: group_inventory.rules_out_outage(), ..found }),
+    );
 }
 
 /// Returns the fault that the inventory of a command shows, which cannot wait to see how long it lasts. `findings`
@@ -66,9 +68,9 @@ pub(crate) fn broken_assets(
     inventory: &Inventory,
 ) -> Option<CheckResult> {
     let is_offline = |peer| peers_of(findings).any(|it| it.peer == Some(peer) && it.verdict.is_bad());
-    let case = GroupInventory::new(group, inventory, is_offline, true);
-    let broken: Vec<&Placement> = case.broken().collect();
-    (!broken.is_empty()).then(|| case.describe(&broken))
+    let group_inventory = GroupInventory::new(group, inventory, is_offline, true);
+    let broken: Vec<&Placement> = group_inventory.broken().collect();
+    (!broken.is_empty()).then(|| group_inventory.describe(&broken))
 }
 
 /// One group with its inventory.
@@ -200,15 +202,15 @@ impl<'a> GroupInventory<'a> {
             )
         };
         let because = first.iter().take(NAMED_MAX).filter_map(|(_, key, it)| self.reason(key, it)).collect();
-        let mut finding =
+        let mut result =
             fault(CheckResult::new(&CHECK, self.group, None, Verdict::Fault), probable_cause, words, because);
         if broken.iter().any(|it| self.is_outage(it)) {
-            finding.severity = Severity::Critical;
+            result.severity = Severity::Critical;
         }
         // Consumers that come and go are no news.
-        finding.occurrence =
+        result.occurrence =
             Some(u64::from(due_to.is_empty()).rotate_left(63) ^ unavailable.0.rotate_left(28) ^ degraded.0);
-        CheckResult { due_to: due_to.into_iter().collect(), ..finding }
+        CheckResult { due_to: due_to.into_iter().collect(), ..result }
     }
 
     /// Returns `s1 and s2 cannot write (no space left on device)`.

@@ -22,7 +22,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let open = without_data(check, group, None, context);
     let last = context
         .history
@@ -32,16 +32,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     let is_due =
         |last: &&TotalOutage| last.facts.stage == OutageStage::Confirmed || (open.is_some() && !group.led);
     if let Some(total_outage) = last.filter(is_due) {
-        findings.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, total_outage));
+        results.push(explain(CheckResult::new(check, group, None, Verdict::Fault), group, total_outage));
     } else if let Some(mut open) = open {
         let words = last.map(|last| format!("meta group {} works again; {}", group.key, headline(last)));
         open.problem = Problem { words, ..Problem::default() }.into();
         open.measure = last.map(measure);
-        findings.push(if group.led { open.with(Verdict::Clear) } else { open });
+        results.push(if group.led { open.with(Verdict::Clear) } else { open });
     }
 }
 
-fn explain(mut finding: CheckResult, group: &GroupView, total_outage: &TotalOutage) -> CheckResult {
+fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutage) -> CheckResult {
     let TotalOutage { since, until, facts } = total_outage;
     let (restarted, size) = (facts.restarted.len() as u64, group.size.unwrap_or_default());
     let mut because = vec![
@@ -52,13 +52,13 @@ fn explain(mut finding: CheckResult, group: &GroupView, total_outage: &TotalOuta
         ),
     ];
     if !facts.is_certain {
-        finding.severity = Severity::Warning;
+        result.severity = Severity::Warning;
         because.push("they may have restarted one after the other".to_owned());
     }
-    finding.rule = Some(CHECK.event);
-    finding.measure = Some(measure(total_outage));
-    finding.occurrence = Some(until.since(*since).as_secs());
-    fault(finding, ProbableCause::AllWereDown, headline(total_outage), because).since(Some(*since))
+    result.rule = Some(CHECK.event);
+    result.measure = Some(measure(total_outage));
+    result.occurrence = Some(until.since(*since).as_secs());
+    fault(result, ProbableCause::AllWereDown, headline(total_outage), because).since(Some(*since))
 }
 
 fn headline(TotalOutage { since, until, facts }: &TotalOutage) -> String {

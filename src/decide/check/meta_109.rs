@@ -29,9 +29,9 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let Some(inventory) = context.inventories.get(&group.key) else {
-        return findings.extend(without_data(check, group, None, context));
+        return results.extend(without_data(check, group, None, context));
     };
     let losses: Vec<&MessageLoss> = recent(inventory, context.now.wall_ns()).collect();
     let parts = [of_streams(&losses, context), of_consumers(inventory, context)];
@@ -43,13 +43,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             open.problem = Problem { words, ..Problem::default() }.into();
             open.with(Verdict::Clear)
         });
-        return findings.extend(over);
+        return results.extend(over);
     }
-    let finding = CheckResult::new(check, group, None, Verdict::Fault);
-    let finding = fault(finding, ProbableCause::MessagesLost, words.join(", and "), because.concat());
+    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    let result = fault(result, ProbableCause::MessagesLost, words.join(", and "), because.concat());
     let since = losses.first().map(|oldest| Stamp::at_wall(oldest.found_ns, context.now));
     let occurrence = losses.last().map(|newest| newest.found_ns.unsigned_abs());
-    findings.push(CheckResult { occurrence, ..finding.since(since) });
+    results.push(CheckResult { occurrence, ..result.since(since) });
 }
 
 /// Returns the headline and the reasons for the streams of these losses.

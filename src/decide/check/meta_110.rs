@@ -23,20 +23,20 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a gate that was switched off ends as one that is no longer seen.
     let gate = context.gates.and_then(|gates| gates.of(&group.key, context.now));
     let Some(LastGateReport { report, since, reported }) = gate else { return };
-    let finding = CheckResult::new(check, group, None, Verdict::Clear);
-    let is_open = context.is_open(&finding);
+    let result = CheckResult::new(check, group, None, Verdict::Clear);
+    let is_open = context.is_open(&result);
     if report.open {
-        findings.extend(is_open.then_some(finding));
+        results.extend(is_open.then_some(result));
     } else if is_open || reported.since(*since) >= CLOSED_MAX {
-        findings.push(describe(finding, report, context.names_assets).since(Some(*since)));
+        results.push(describe(result, report, context.names_assets).since(Some(*since)));
     }
 }
 
-fn describe(finding: CheckResult, report: &GateReport, names: bool) -> CheckResult {
+fn describe(result: CheckResult, report: &GateReport, names: bool) -> CheckResult {
     let named = if names { &report.assets[..] } else { &[] };
     let assets = match named.first() {
         Some((first, _)) => some_names(first, report.asset_count),
@@ -49,5 +49,5 @@ fn describe(finding: CheckResult, report: &GateReport, names: bool) -> CheckResu
     let lasts = "`metawatch ok-to-stop --any` has refused for 10 minutes or more".to_owned();
     let of_assets = named.iter().map(|(name, why)| format!("{name}: {why}"));
     let because = [lasts].into_iter().chain(report.reasons.iter().cloned()).chain(of_assets);
-    fault(finding, ProbableCause::StopsBlocked, words, because.collect())
+    fault(result, ProbableCause::StopsBlocked, words, because.collect())
 }

@@ -22,12 +22,12 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
     let Some(health) = context.own_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
         let verdict = if health.is_well(&group.key) { Verdict::Clear } else { Verdict::Unknown };
-        return findings.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
+        return results.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));
     };
     let (what, cost) = match task {
         RecurringTask::Connect => {
@@ -43,8 +43,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
         reason.split_once(": ").filter(|(first, _)| first.contains("://")).map_or(&*reason, |(_, rest)| rest);
     let words = format!("metawatch cannot {what}: {brief}");
     let because = vec![reason, format!("{} attempts in a row have failed", failures.count), cost.to_owned()];
-    let finding = CheckResult::new(check, group, None, Verdict::Fault);
-    let mut finding = fault(finding, ProbableCause::WatcherImpaired, words, because);
-    finding.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
-    findings.push(finding.since(Some(failures.since)));
+    let result = CheckResult::new(check, group, None, Verdict::Fault);
+    let mut result = fault(result, ProbableCause::WatcherImpaired, words, because);
+    result.problem.change(|problem| problem.grounds = Some(Grounds::Observed));
+    results.push(result.since(Some(failures.since)));
 }

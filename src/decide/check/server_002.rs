@@ -21,7 +21,7 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let version = |peer: &PeerView| {
         let version = &peer.load.as_ref()?.version;
         Some((wire::version(version.as_str())?, version.clone()))
@@ -33,16 +33,16 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
     // If two versions are equally common, the later one is taken as the target of the upgrade.
     let usual = counts.iter().max_by_key(|(version, count)| (**count, *version));
     let Some(((_, usual), count)) = usual else {
-        each_member(check, group, context, findings, |_, _| None);
+        each_member(check, group, context, results, |_, _| None);
         return;
     };
-    each_member(check, group, context, findings, |finding, peer| {
+    each_member(check, group, context, results, |result, peer| {
         let (_, own) = version(peer)?;
         if own == *usual {
-            return Some(finding.with(Verdict::Clear));
+            return Some(result.with(Verdict::Clear));
         }
         let words = format!("{} runs nats-server {own}, its group {usual}", peer.label());
         let because = vec![format!("{count} of {} members run {usual}", counts.values().sum::<usize>())];
-        Some(fault(finding, CauseKind::VersionMismatch, words, because))
+        Some(fault(result, CauseKind::VersionMismatch, words, because))
     });
 }

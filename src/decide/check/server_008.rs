@@ -22,14 +22,14 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     let severity =
         if context.rules.limits.restarts_critical { Severity::Critical } else { Severity::Warning };
-    each_member(check, group, context, findings, |mut finding, peer| {
+    each_member(check, group, context, results, |mut result, peer| {
         let restart = match peer.load.as_ref()?.run {
             // An earlier run of the server is not known.
             Run::First => return None,
-            Run::Same => return Some(finding.with(Verdict::Clear)),
+            Run::Same => return Some(result.with(Verdict::Clear)),
             Run::Restarted(restart) => restart,
         };
         let name = peer.label();
@@ -45,8 +45,8 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             format!("its server id has changed to {}", peer.server_id),
             format!("before that it had not answered for {away}"),
         ];
-        finding.severity = severity;
-        finding.occurrence = Some(restart.times.into());
-        Some(fault(finding, CauseKind::Restarted, words, because).since(Some(restart.at)))
+        result.severity = severity;
+        result.occurrence = Some(restart.times.into());
+        Some(fault(result, CauseKind::Restarted, words, because).since(Some(restart.at)))
     });
 }

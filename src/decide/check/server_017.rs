@@ -21,8 +21,8 @@ pub(super) const CHECK: Check = Check {
     run: super::findings_only,
 };
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    each_member(check, group, context, findings, |finding, peer| {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    each_member(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
         let room = load.usage.reserved_storage.get()?;
         let of = server_019::StorageLimit {
@@ -31,6 +31,6 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
             critical: None,
             share_max: STORAGE_SHARE_MAX,
         };
-        server_019::share(finding, peer, load, &of, context, CauseKind::ReservationFilling)
+        server_019::share(result, peer, load, &of, context, CauseKind::ReservationFilling)
     });
 }

@@ -42,14 +42,14 @@ pub(super) struct StorageLimit {
     pub(super) share_max: u64,
 }
 
-pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findings: &mut Vec<CheckResult>) {
-    each_member(check, group, context, findings, |finding, peer| {
+pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
+    each_member(check, group, context, results, |result, peer| {
         let load = peer.load.as_ref()?;
-        let on_disk = judge(finding.clone(), peer, load, "its JetStream storage limit", context);
+        let on_disk = judge(result.clone(), peer, load, "its JetStream storage limit", context);
         let memory = Load { usage: load.usage.of_memory(), growth: None, ..load.clone() };
-        let in_memory = judge(finding, peer, &memory, "its JetStream memory limit", context);
-        let fault = |finding: &CheckResult| {
-            finding.measure.filter(|_| finding.verdict.is_bad()).map(|measure| measure.value)
+        let in_memory = judge(result, peer, &memory, "its JetStream memory limit", context);
+        let fault = |result: &CheckResult| {
+            result.measure.filter(|_| result.verdict.is_bad()).map(|measure| measure.value)
         };
         if in_memory.as_ref().and_then(fault) <= on_disk.as_ref().and_then(fault) {
             // A server may have no file storage at all.
@@ -64,25 +64,25 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, findi
 }
 
 fn judge(
-    mut finding: CheckResult,
+    mut result: CheckResult,
     peer: &PeerView,
     load: &Load,
     called: &'static str,
     context: &Context<'_>,
 ) -> Option<CheckResult> {
     let limits = &context.rules.limits;
-    let room = StorageLimit {
+    let storage_limit = StorageLimit {
         bytes: load.usage.max_storage.get()?,
         called,
         critical: Some(limits.storage_critical),
         share_max: u64::MAX,
     };
-    let judged = share(finding.clone(), peer, load, &room, context, CauseKind::StorageFilling)?;
-    if judged.verdict.is_bad() && is_bounded(&load.usage, room.bytes, limits.storage_warning) {
-        finding.measure = judged.measure;
-        return Some(finding.with(Verdict::Clear));
+    let measured = share(result.clone(), peer, load, &storage_limit, context, CauseKind::StorageFilling)?;
+    if measured.verdict.is_bad() && is_bounded(&load.usage, storage_limit.bytes, limits.storage_warning) {
+        result.measure = measured.measure;
+        return Some(result.with(Verdict::Clear));
     }
-    Some(judged)
+    Some(measured)
 }
 
 /// Whether streams with `max_bytes` explain a share above `warning` percent. They stop growing at what they
@@ -99,29 +99,31 @@ fn is_bounded(usage: &Usage, limit: u64, warning: u64) -> bool {
 
 /// Compares the usage of a member with the available space. Returns `None` if the share is not known.
 pub(super) fn share(
-    finding: CheckResult,
+    result: CheckResult,
     peer: &PeerView,
     load: &Load,
-    room: &StorageLimit,
+    storage_limit: &StorageLimit,
     context: &Context<'_>,
     kind: CauseKind,
 ) -> Option<CheckResult> {
-    let stored = load.usage.storage.get().filter(|stored| *stored <= room.bytes.max(STORAGE_BELIEVED_MAX))?;
+    let stored =
+        load.usage.storage.get().filter(|stored| *stored <= storage_limit.bytes.max(STORAGE_BELIEVED_MAX))?;
     // Both values are below 2^60, so a hundred times as much fits in 128 bits.
-    let value = u64::try_from(u128::from(stored) * 100 / u128::from(room.bytes).max(1)).ok();
-    let value = value.filter(|share| room.bytes > 0 && *share <= room.share_max)?;
+    let value = u64::try_from(u128::from(stored) * 100 / u128::from(storage_limit.bytes).max(1)).ok();
+    let value = value.filter(|share| storage_limit.bytes > 0 && *share <= storage_limit.share_max)?;
     let measure = Measure {
         value,
         limit: context.rules.limits.storage_warning,
-        critical: room.critical,
+        critical: storage_limit.critical,
         unit: Unit::Percent,
     };
-    Some(compare(finding, measure, context, kind, || {
-        let (used, all) = (bytes(stored), bytes(room.bytes));
-        let growth = load.growth.filter(|_| stored < room.bytes);
-        let full = growth.map(|growth| human_duration(growth.time_for(room.bytes - stored)));
+    Some(compare(result, measure, context, kind, || {
+        let (used, all) = (bytes(stored), bytes(storage_limit.bytes));
+        let growth = load.growth.filter(|_| stored < storage_limit.bytes);
+        let full = growth.map(|growth| human_duration(growth.time_for(storage_limit.bytes - stored)));
         let when = full.map_or_else(String::new, |full| format!(", full in {full} at this rate"));
-        let words = format!("{} has used {value} % of {}, {used} of {all}{when}", peer.label(), room.called);
+        let words =
+            format!("{} has used {value} % of {}, {used} of {all}{when}", peer.label(), storage_limit.called);
         let mut because = vec![format!("it stores {used} of {all}")];
         because.extend(growth.map(|growth| {
             format!("it grew by {} in {}", bytes(growth.bytes), human_duration(growth.within))

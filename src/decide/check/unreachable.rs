@@ -55,17 +55,17 @@ pub(super) fn deaf_end<'a>(
 }
 
 /// Gives the findings about such peers words that do not call them offline.
-pub(super) fn reword(findings: &mut [CheckResult], group: &GroupView) {
+pub(super) fn reword(results: &mut [CheckResult], group: &GroupView) {
     let Some(side) = group.quorum_gone().then(|| our_side(group)).flatten() else { return };
-    let is_unheard = |finding: &&mut CheckResult| {
-        finding.check == code::META_001
-            && UNHEARD.iter().any(|kind| finding.probable_cause == Some(ProbableCause::Plain(*kind)))
+    let is_unheard = |result: &&mut CheckResult| {
+        result.check == code::META_001
+            && UNHEARD.iter().any(|kind| result.probable_cause == Some(ProbableCause::Plain(*kind)))
     };
-    for finding in findings.iter_mut().filter(is_unheard) {
-        let peer = finding.peer.and_then(|id| group.peer(id));
+    for result in results.iter_mut().filter(is_unheard) {
+        let peer = result.peer.and_then(|id| group.peer(id));
         if let Some(peer) = peer.filter(|peer| peer.answer == Answer::None && !peer.is_known_to_be_down()) {
             let words = format!("{} is unreachable from {side}", peer.label());
-            finding.problem.change(|problem| problem.words = Some(words));
+            result.problem.change(|problem| problem.words = Some(words));
         }
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct InventoryKeeper {
     pub(crate) options: InventoryOptions,
     inventories: Inventories,
     reports: AssetReports,
-    paces: BTreeMap<Name, RefreshSchedule>,
+    schedules: BTreeMap<Name, RefreshSchedule>,
     /// Whether the inventories have changed in a way that is worth saving and sharing.
     changed: bool,
     /// Whether a refresh is under way.
@@ -97,7 +97,7 @@ impl InventoryKeeper {
     pub(crate) fn adopt(&mut self, inventories: Inventories, now: Stamp) {
         let Some(every) = self.options.every else { return };
         self.inventories = inventories;
-        self.paces.clear();
+        self.schedules.clear();
         self.own_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
             // Nobody has watched what the peers that were online then have been given since.
@@ -123,9 +123,9 @@ impl InventoryKeeper {
                     // What it listed while it was cut off is as outdated as the list of a peer that was silent.
                     (Verdict::Clear, _) if self.cut_off.remove(&(key.clone(), peer.id)) => {
                         host.run = None;
-                        self.paces
+                        self.schedules
                             .values_mut()
-                            .for_each(|pace| pace.runs.retain(|run| *run != peer.server_id));
+                            .for_each(|schedule| schedule.runs.retain(|run| *run != peer.server_id));
                     }
                     _ => {}
                 }
@@ -146,17 +146,17 @@ impl InventoryKeeper {
         self.inventories.retain(|key, inventory| {
             view.group(key).is_some() || between(inventory.taken_ns, now.wall_ns()) < FORGOTTEN_AFTER
         });
-        self.paces.retain(|key, _| view.group(key).is_some());
+        self.schedules.retain(|key, _| view.group(key).is_some());
         let times = view.groups.iter().filter(|group| group.answering > 0).map(|group| {
             let first = || RefreshSchedule { ended: now, runs: Vec::new(), failures: 0 };
-            let pace = self.paces.entry(group.key.clone()).or_insert_with(first);
-            let pause = pace.pause(group, self.inventories.get(&group.key), &self.health_rounds);
-            (pace.ended.plus(pause.min(every)), group)
+            let schedule = self.schedules.entry(group.key.clone()).or_insert_with(first);
+            let pause = schedule.pause(group, self.inventories.get(&group.key), &self.health_rounds);
+            (schedule.ended.plus(pause.min(every)), group)
         });
         let (_, group) = times.filter(|(due, _)| now.has_reached(*due)).min_by_key(|(due, _)| *due)?;
         let runs: Vec<Name> = TargetServer::all_of(group).into_iter().map(|it| it.run).collect();
         self.health_rounds.looked_at(&runs);
-        self.paces.get_mut(&group.key)?.runs = runs;
+        self.schedules.get_mut(&group.key)?.runs = runs;
         self.refreshing = true;
         Some(InventoryRefresh::new(group, self.inventories.get(&group.key)))
     }
@@ -187,13 +187,13 @@ impl InventoryKeeper {
     ) -> u32 {
         self.refreshing = false;
         // Without a pace, another inventory was adopted meanwhile, and this one lacks what that remembers.
-        let Some(pace) = self.paces.get_mut(&group) else { return 0 };
-        (pace.ended, pace.failures) =
-            (now, if failures.is_empty() { 0 } else { pace.failures.saturating_add(1) });
+        let Some(schedule) = self.schedules.get_mut(&group) else { return 0 };
+        (schedule.ended, schedule.failures) =
+            (now, if failures.is_empty() { 0 } else { schedule.failures.saturating_add(1) });
         self.own_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
         self.inventories.insert(group, inventory);
         self.changed = true;
-        pace.failures
+        schedule.failures
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum};
-use super::lists::GroupSnapshots;
 use super::members::{absence, is_out};
+use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest};
 use crate::base::name::{PeerId, printable};
 use crate::decide::asset_words::{
@@ -41,7 +41,7 @@ enum DecisionList {
 #[derive(Clone, Copy)]
 struct AssetEvidence<'a> {
     group: &'a GroupView,
-    lists: &'a GroupSnapshots,
+    snapshots: &'a GroupSnapshots,
 }
 
 impl AssetDecision {
@@ -49,21 +49,21 @@ impl AssetDecision {
         stop: &StopRequest,
         stopping: BTreeSet<PeerId>,
         group: &GroupView,
-        lists: &GroupSnapshots,
+        snapshots: &GroupSnapshots,
     ) -> Self {
-        let (case, mut decision) = (AssetEvidence { group, lists }, GateDecision::default());
+        let (evidence, mut decision) = (AssetEvidence { group, snapshots }, GateDecision::default());
         let (mut uncounted, mut new_streams) = (BTreeSet::new(), 0);
-        for asset in lists.assets() {
-            let left = RemainingReplicas::of(&asset, case, &stopping);
-            let is_ignored = stop.ignore.iter().any(|text| lists.is_named(asset.key, text));
-            let counts = left.is_touched && !is_ignored;
+        for asset in snapshots.assets() {
+            let remaining = RemainingReplicas::of(&asset, evidence, &stopping);
+            let is_ignored = stop.ignore.iter().any(|text| snapshots.is_named(asset.key, text));
+            let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
             if let Some(explanation) = asset.explanation.filter(|_| counts) {
-                let AssetQuorum { mut asset, quorum, .. } = left.describe(case);
+                let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
                 asset.reason = Some(explanation.words().to_owned());
-                decision.differing.push(DivergedStream { asset, group: quorum.group });
+                decision.diverged.push(DivergedStream { asset, group: quorum.group });
             }
-            let list = match left.list(stop) {
+            let list = match remaining.list(stop) {
                 Some(DecisionList::Blocking | DecisionList::Changing) if is_ignored => &mut decision.ignored,
                 Some(DecisionList::Blocking) => &mut decision.blocking,
                 Some(DecisionList::Changing) => &mut decision.changing,
@@ -73,17 +73,17 @@ impl AssetDecision {
                     continue;
                 }
             };
-            list.push(left.describe(case));
+            list.push(remaining.describe(evidence));
         }
-        let listed = lists.earlier.began;
-        let failure = lists.failures().next();
+        let listed = snapshots.earlier.began;
+        let failure = snapshots.failures().next();
         decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
         if new_streams > 0 {
             let why =
                 format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
             decision.record(EvidenceKind::NewStreams, Err(why));
         }
-        let raftz_failure = lists.earlier.raftz_failure.as_deref();
+        let raftz_failure = snapshots.earlier.raftz_failure.as_deref();
         let why = raftz_failure.unwrap_or("no server has listed its Raft groups").to_owned();
         decision.voters_unchecked = uncounted.contains(&RaftzSupport::Absent);
         let uncounted = uncounted.contains(&RaftzSupport::Needed).then_some(why);
@@ -92,7 +92,7 @@ impl AssetDecision {
             let unseen = too_old.or_else(|| raftz_failure.map(str::to_owned)).or_else(|| uncounted.clone());
             decision.record(EvidenceKind::Voters, unseen.map_or(Ok(listed), Err));
             decision.record(EvidenceKind::WriteErrors, Ok(listed));
-            let unchecked = lists.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
+            let unchecked = snapshots.earlier.faults.unchecked().filter(|(peer, _)| !stopping.contains(peer));
             for why in unchecked_in_words(unchecked.map(|(peer, why)| (group.label_of(peer), why))) {
                 decision.record(EvidenceKind::WriteErrors, Err(why));
             }
@@ -124,14 +124,15 @@ struct RemainingReplicas<'a> {
 }
 
 impl<'a> RemainingReplicas<'a> {
-    fn of(asset: &'a JudgedAsset<'a>, case: AssetEvidence<'_>, stopping: &BTreeSet<PeerId>) -> Self {
+    fn of(asset: &'a JudgedAsset<'a>, evidence: AssetEvidence<'_>, stopping: &BTreeSet<PeerId>) -> Self {
         let (going, mut staying): (Vec<_>, Vec<_>) = asset
             .replicas
             .iter()
             .map(|(peer, own)| (*peer, *own))
             .partition(|(peer, _)| stopping.contains(peer));
-        let counts_nowhere =
-            |peer| case.group.peer(peer).is_some_and(is_out) || case.lists.cannot_write(peer).is_some();
+        let counts_nowhere = |peer| {
+            evidence.group.peer(peer).is_some_and(is_out) || evidence.snapshots.cannot_write(peer).is_some()
+        };
         for (_, own) in staying.iter_mut().filter(|(peer, _)| counts_nowhere(*peer)) {
             own.state = ReplicaState::Offline;
         }
@@ -216,18 +217,18 @@ impl<'a> RemainingReplicas<'a> {
         self.asset.sequence.saturating_sub(most) > NEW_BACKLOG_MAX
     }
 
-    fn describe(&self, case: AssetEvidence<'_>) -> AssetQuorum {
+    fn describe(&self, evidence: AssetEvidence<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
         let flawed =
             self.staying.iter().filter(|(_, own)| own.state != ReplicaState::InSync || is_suspected(own));
-        let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(case, *peer, own)).collect();
+        let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = membership_in_words(members, size - members, asset.voters - members);
         let because = because.into_iter().chain(membership).collect();
         let online = asset.members(|state| state != ReplicaState::Offline).count();
         AssetQuorum {
-            asset: AffectedAsset::new(asset.key, &case.lists.earlier.accounts, size, online),
-            quorum: RemainingQuorum { group: case.group.key.clone(), in_sync, needed, because },
+            asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
+            quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
             loses_messages,
             may_have_holes: self.staying.iter().any(|(_, own)| is_suspected(own)),
             broken: replication::AssetCondition::of(asset).is_broken()
@@ -235,14 +236,17 @@ impl<'a> RemainingReplicas<'a> {
         }
     }
 
-    fn why(&self, case: AssetEvidence<'_>, peer: PeerId, own: &JudgedReplica) -> String {
-        let (name, key) = (case.group.label_of(peer), self.asset.key);
+    fn why(&self, evidence: AssetEvidence<'_>, peer: PeerId, own: &JudgedReplica) -> String {
+        let (name, key) = (evidence.group.label_of(peer), self.asset.key);
         let words = replica_in_words(&name, own.state);
-        let accounts = case.lists.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
-        match (own.state, case.lists.later.health.get(&(key.clone(), peer))) {
-            (ReplicaState::Offline, _) => {
-                case.lists.cannot_write(peer).or_else(|| case.group.peer(peer).map(absence)).unwrap_or(words)
-            }
+        let accounts =
+            evidence.snapshots.later.servers.get(&peer).and_then(|server| server.accounts.as_ref());
+        match (own.state, evidence.snapshots.later.health.get(&(key.clone(), peer))) {
+            (ReplicaState::Offline, _) => evidence
+                .snapshots
+                .cannot_write(peer)
+                .or_else(|| evidence.group.peer(peer).map(absence))
+                .unwrap_or(words),
             (ReplicaState::InSync, _) => match own.doubt {
                 Some(HoleDoubt::Unproved(fewer)) => format!(
                     "{name} has {} fewer than another replica, and the counts cannot show whether that matters",

@@ -10,9 +10,9 @@ use super::StopRequest;
 use super::assets::AssetDecision;
 use super::decision::LAST_POLL_AGE_MAX;
 use super::evidence::{GateEvidence, WatcherAnswer};
-use super::lists::{GroupSnapshots, SnapshotRound};
 use super::members::{has_announced_its_stop, may_miss_a_distant_member, members};
 use super::routes::{RouteEvidence, RouteState, heartbeat_request, pairs};
+use super::snapshots::{GroupSnapshots, SnapshotRound};
 use crate::base::name::{Name, PeerId};
 use crate::base::rules::Rules;
 use crate::base::stamp::Stamp;
@@ -142,7 +142,7 @@ pub(crate) struct EvidenceCollector {
     steps: VecDeque<QueuedRequest>,
     polls: Polls,
     first: Option<ClusterView>,
-    lists: BTreeMap<Name, GroupSnapshots>,
+    snapshots: BTreeMap<Name, GroupSnapshots>,
     assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     watcher: WatcherAnswer,
     heartbeats: usize,
@@ -152,7 +152,7 @@ pub(crate) struct EvidenceCollector {
 
 impl EvidenceCollector {
     pub(crate) fn new(stops: Vec<StopRequest>) -> Self {
-        let (steps, polls, first, lists, assets, watcher) = Default::default();
+        let (steps, polls, first, snapshots, assets, watcher) = Default::default();
         let (phase, heartbeats, has_polled_through, repeats) = (Some(CollectorPhase::FirstPoll), 0, false, 0);
         Self {
             stops,
@@ -160,7 +160,7 @@ impl EvidenceCollector {
             steps,
             polls,
             first,
-            lists,
+            snapshots,
             assets,
             watcher,
             heartbeats,
@@ -199,26 +199,26 @@ impl EvidenceCollector {
                 GateRequest::Epoch(&mut self.polls)
             }
             QueuedRequest::Lists(group, round, detail) => {
-                let (snapshot, targets) = self.lists.get_mut(&group)?.begin(round, now);
+                let (snapshot, targets) = self.snapshots.get_mut(&group)?.begin(round, now);
                 GateRequest::Lists(snapshot, targets, detail)
             }
             QueuedRequest::Voters(group) => {
-                let lists = self.lists.get_mut(&group)?;
-                GateRequest::Voters(&mut lists.earlier, &lists.targets)
+                let snapshots = self.snapshots.get_mut(&group)?;
+                GateRequest::Voters(&mut snapshots.earlier, &snapshots.targets)
             }
             QueuedRequest::Health(group) => {
-                let lists = self.lists.get_mut(&group)?;
-                GateRequest::Health(&mut lists.earlier, &lists.targets)
+                let snapshots = self.snapshots.get_mut(&group)?;
+                GateRequest::Health(&mut snapshots.earlier, &snapshots.targets)
             }
             QueuedRequest::SystemGroups(group, target) => {
-                GateRequest::SystemGroups(&mut self.lists.get_mut(&group)?.earlier, target)
+                GateRequest::SystemGroups(&mut self.snapshots.get_mut(&group)?.earlier, target)
             }
             QueuedRequest::Sample(group, scope) => {
-                let lists = self.lists.get_mut(&group)?;
-                GateRequest::Sample(&mut lists.later, &lists.targets, scope)
+                let snapshots = self.snapshots.get_mut(&group)?;
+                GateRequest::Sample(&mut snapshots.later, &snapshots.targets, scope)
             }
             QueuedRequest::Explain(group, streams) => {
-                GateRequest::Explain(&mut self.lists.get_mut(&group)?.later, streams)
+                GateRequest::Explain(&mut self.snapshots.get_mut(&group)?.later, streams)
             }
             QueuedRequest::Watcher => GateRequest::Watcher(&mut self.watcher),
             QueuedRequest::Heartbeats(payloads) => GateRequest::Heartbeats(payloads),
@@ -230,8 +230,15 @@ impl EvidenceCollector {
 
     /// Returns the evidence; `None` if no epoch was carried out.
     pub(crate) fn finish(self) -> Option<GateEvidence> {
-        let Self { first, polls, lists, assets, watcher, .. } = self;
-        Some(GateEvidence { first: first?, last: polls.view?, lists, assets, routes: polls.routes, watcher })
+        let Self { first, polls, snapshots, assets, watcher, .. } = self;
+        Some(GateEvidence {
+            first: first?,
+            last: polls.view?,
+            snapshots,
+            assets,
+            routes: polls.routes,
+            watcher,
+        })
     }
 
     /// A member that is silent in the first epoch may be far away, or unknown to that epoch's leader. One that has
@@ -255,7 +262,7 @@ impl EvidenceCollector {
         let first = self.polls.view.clone()?;
         for group in self.groups_of(&first) {
             let key = || group.key.clone();
-            self.lists.insert(key(), GroupSnapshots::new(TargetServer::all_of(group), now));
+            self.snapshots.insert(key(), GroupSnapshots::new(TargetServer::all_of(group), now));
             self.steps.extend([
                 QueuedRequest::Lists(key(), SnapshotRound::Earlier, ListDetail::Configurations),
                 QueuedRequest::Voters(key()),
@@ -264,24 +271,24 @@ impl EvidenceCollector {
         }
         self.first = Some(first);
         // A server that cannot be placed may be in a group that only a watcher knows.
-        self.steps.extend(self.lists.is_empty().then_some(QueuedRequest::Watcher));
-        (!self.lists.is_empty()).then_some(CollectorPhase::Health)
+        self.steps.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
+        (!self.snapshots.is_empty()).then_some(CollectorPhase::Health)
     }
 
     fn check_health(&mut self) -> Option<CollectorPhase> {
         // After a failure, the answer about that group is "cannot tell" already.
-        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
             self.steps.push_back(QueuedRequest::Health(key.clone()));
-            let hiding = lists.may_hide_a_write_error();
+            let hiding = snapshots.may_hide_a_write_error();
             self.steps.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
         }
         Some(CollectorPhase::LaterLists)
     }
 
     fn list_again(&mut self, now: Stamp) -> Option<CollectorPhase> {
-        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
-            let detail = replication::doubts(&lists.earlier).unwrap_or(ListDetail::Streams);
-            let again = lists.earlier.began.plus(APART).max(now.plus(GAP_MIN));
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+            let detail = replication::doubts(&snapshots.earlier).unwrap_or(ListDetail::Streams);
+            let again = snapshots.earlier.began.plus(APART).max(now.plus(GAP_MIN));
             self.steps.extend([
                 QueuedRequest::WaitUntil(again),
                 QueuedRequest::Lists(key.clone(), SnapshotRound::Later, detail),
@@ -291,18 +298,18 @@ impl EvidenceCollector {
     }
 
     fn sample(&mut self) -> Option<CollectorPhase> {
-        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
-            let scope = replication::sample_wanted(&lists.earlier, &lists.later);
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+            let scope = replication::sample_wanted(&snapshots.earlier, &snapshots.later);
             self.steps.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
         }
         Some(if self.steps.is_empty() { CollectorPhase::Explanations } else { CollectorPhase::Samples })
     }
 
     fn explain(&mut self) -> Option<CollectorPhase> {
-        for (key, lists) in self.lists.iter().filter(|(_, lists)| lists.is_whole()) {
-            let streams = lists.unexplained();
+        for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
+            let streams = snapshots.unexplained();
             self.steps.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
-            if lists.may_show_a_deletion() {
+            if snapshots.may_show_a_deletion() {
                 self.steps.extend([
                     QueuedRequest::Pause(DELETION),
                     QueuedRequest::Lists(key.clone(), SnapshotRound::Last, ListDetail::Streams),
@@ -316,8 +323,8 @@ impl EvidenceCollector {
         let first = self.first.as_ref()?;
         for stop in &self.stops {
             for group in stop.groups(first).unwrap_or_default() {
-                let lists = self.lists.get(&group.key)?;
-                let judge = |stopping| AssetDecision::judge(stop, stopping, group, lists);
+                let snapshots = self.snapshots.get(&group.key)?;
+                let judge = |stopping| AssetDecision::judge(stop, stopping, group, snapshots);
                 let alternatives = alternatives(stop, group).into_iter().map(judge).collect();
                 self.assets.insert((stop.clone(), group.key.clone()), alternatives);
             }
@@ -330,7 +337,7 @@ impl EvidenceCollector {
     /// Every step that is added here ends with an epoch, so the last evidence is always a poll of all servers.
     fn close(&mut self, now: Stamp) -> Option<CollectorPhase> {
         let (last, routes) = (self.polls.view.as_ref()?, &self.polls.routes);
-        let groups = || self.lists.keys().filter_map(|key| last.group(key));
+        let groups = || self.snapshots.keys().filter_map(|key| last.group(key));
         let (mut heartbeats, mut unseen) = (BTreeSet::new(), BTreeSet::new());
         for ((_, key), alternatives) in &self.assets {
             let Some(group) = last.group(key) else { continue };
@@ -347,7 +354,7 @@ impl EvidenceCollector {
             }
         }
         let is_missing = |target: &TargetServer| last.servers.iter().all(|server| server.id != target.run);
-        let lacks_one = self.lists.values().flat_map(|lists| &lists.targets).any(is_missing)
+        let lacks_one = self.snapshots.values().flat_map(|snapshots| &snapshots.targets).any(is_missing)
             || groups().any(|group| group.silent_leader.is_some());
         let is_old = now.since(last.epoch.opened) > LAST_POLL_AGE_MAX / 2;
         let mut least = Duration::ZERO;

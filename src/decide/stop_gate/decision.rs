@@ -50,7 +50,8 @@ pub(crate) struct GateDecision {
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
     /// The streams on these servers whose replicas differ for a harmless reason.
-    pub(crate) differing: Vec<DivergedStream>,
+    #[serde(rename = "differing")]
+    pub(crate) diverged: Vec<DivergedStream>,
     /// Remarks that do not change the answer.
     pub(crate) notes: Vec<String>,
 }
@@ -169,8 +170,8 @@ impl GateDecision {
         objects || !self.meta.iter().all(RemainingQuorum::holds)
     }
 
-    pub(crate) fn has_checked(&self, topic: EvidenceKind) -> bool {
-        self.checked.iter().any(|checked| checked.what == topic)
+    pub(crate) fn has_checked(&self, kind: EvidenceKind) -> bool {
+        self.checked.iter().any(|checked| checked.what == kind)
     }
 
     /// Adds a piece of evidence. A topic is as old as its oldest piece, and not checked if any piece is missing.
@@ -186,8 +187,8 @@ impl GateDecision {
         self.checked.retain(|checked| self.not_checked.iter().all(|missing| missing.what != checked.what));
     }
 
-    /// Adds the decision about another meta group, or about another server that may be the one to stop. What both
-    /// list is kept once.
+    /// Adds the decision about another meta group, or about another server that may be the one to stop. An entry
+    /// that both decisions list is kept once, so that the report does not repeat it.
     pub(super) fn merge(&mut self, other: Self) {
         fn extend<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> K) {
             let mut known: BTreeSet<K> = list.iter().map(&key).collect();
@@ -203,7 +204,7 @@ impl GateDecision {
         extend(&mut self.alerts, other.alerts, |it| (it.check.clone(), it.group.clone(), it.peer.clone()));
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);
-        extend(&mut self.differing, other.differing, |it| identity(&it.group, &it.asset));
+        extend(&mut self.diverged, other.diverged, |it| identity(&it.group, &it.asset));
         for (list, more) in [
             (&mut self.blocking, other.blocking),
             (&mut self.interrupted, other.interrupted),

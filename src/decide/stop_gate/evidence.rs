@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::assets::AssetDecision;
 use super::decision::{BrokenRoute, EvidenceKind, GateDecision, RemainingQuorum, Safety};
-use super::lists::GroupSnapshots;
 use super::members::{has_stopped_following, is_out, members, meta_quorum};
 use super::routes::{RouteEvidence, RouteState, pairs};
+use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest, any};
 use crate::base::name::{Name, PeerId, join_some, printable};
 use crate::base::stamp::Stamp;
@@ -38,7 +38,7 @@ pub(crate) struct GateEvidence {
     /// The poll in which the names are looked up, and the one that followed all else.
     pub(super) first: ClusterView,
     pub(super) last: ClusterView,
-    pub(super) lists: BTreeMap<Name, GroupSnapshots>,
+    pub(super) snapshots: BTreeMap<Name, GroupSnapshots>,
     /// What each stop means for the assets, by meta group. With `any`, there is an entry for each member.
     pub(super) assets: BTreeMap<(StopRequest, Name), Vec<AssetDecision>>,
     pub(super) routes: RouteEvidence,
@@ -75,9 +75,10 @@ impl GateEvidence {
         decision
             .unknown
             .extend(late.map(|group| format!("the meta group {} began to answer meanwhile", group.key)));
-        let lists: Vec<&GroupSnapshots> =
-            groups.iter().filter_map(|group| self.lists.get(&group.key)).collect();
-        let is_unmatched = |text: &&String| lists.iter().all(|lists| lists.is_whole() && !lists.has(text));
+        let snapshots: Vec<&GroupSnapshots> =
+            groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
+        let is_unmatched =
+            |text: &&String| snapshots.iter().all(|snapshots| snapshots.is_whole() && !snapshots.has(text));
         let unmatched = stop.ignore.iter().filter(is_unmatched);
         decision
             .notes
@@ -93,14 +94,14 @@ impl GateEvidence {
 
     fn of_group(&self, stop: &StopRequest, first: &GroupView) -> GateDecision {
         let key = &first.key;
-        let (Some(last), Some(lists), Some(alternatives)) =
-            (self.last.group(key), self.lists.get(key), self.assets.get(&(stop.clone(), key.clone())))
+        let (Some(last), Some(snapshots), Some(alternatives)) =
+            (self.last.group(key), self.snapshots.get(key), self.assets.get(&(stop.clone(), key.clone())))
         else {
             return GateDecision::cannot_tell(format!("the meta group {key} no longer answers"));
         };
         let mut decision = GateDecision::default();
         for assets in alternatives {
-            let own = GroupStop { evidence: self, first, last, lists, stopping: &assets.stopping }
+            let own = GroupStop { evidence: self, first, last, snapshots, stopping: &assets.stopping }
                 .judge(stop, assets);
             if stop.any && own.safety() == Safety::Unsafe {
                 decision.may_not_stop.extend(assets.stopping.iter().map(|peer| last.label_of(*peer)));
@@ -116,7 +117,7 @@ struct GroupStop<'a> {
     evidence: &'a GateEvidence,
     first: &'a GroupView,
     last: &'a GroupView,
-    lists: &'a GroupSnapshots,
+    snapshots: &'a GroupSnapshots,
     stopping: &'a BTreeSet<PeerId>,
 }
 
@@ -139,7 +140,7 @@ impl GroupStop<'_> {
     fn meta(&self) -> RemainingQuorum {
         let staying = members(self.last).map(|peer| peer.id).filter(|peer| !self.stopping.contains(peer));
         let broken: BTreeMap<PeerId, String> =
-            staying.filter_map(|peer| Some((peer, self.lists.cannot_write(peer)?))).collect();
+            staying.filter_map(|peer| Some((peer, self.snapshots.cannot_write(peer)?))).collect();
         let mut left = meta_quorum(self.last, &self.stopping.iter().chain(broken.keys()).copied().collect());
         for (peer, why) in broken {
             // Before 2.14, such a leader goes on leading, so the others elect no new one.
@@ -154,7 +155,7 @@ impl GroupStop<'_> {
     fn stops_only_broken_servers(&self) -> bool {
         let is_broken = |peer: &PeerView| {
             peer.answer == Answer::Member
-                && (has_stopped_following(peer) || self.lists.cannot_write(peer.id).is_some())
+                && (has_stopped_following(peer) || self.snapshots.cannot_write(peer.id).is_some())
         };
         self.stopping.iter().all(|peer| self.last.peer(*peer).is_some_and(is_broken))
     }
@@ -162,7 +163,7 @@ impl GroupStop<'_> {
     /// A startup probe, such as that of the Helm chart, may keep a server with such a fault from becoming ready.
     fn quote_failed_health_checks(&self, decision: &mut GateDecision) {
         for peer in self.stopping {
-            let Some(words) = self.lists.earlier.faults.quote(*peer) else { continue };
+            let Some(words) = self.snapshots.earlier.faults.quote(*peer) else { continue };
             decision.notes.push(format!(
                 "the health check of {} fails, and a startup probe fails too unless the restart mends that: {words}",
                 self.last.label_of(*peer)
@@ -221,8 +222,8 @@ impl GroupStop<'_> {
 
     /// Returns what keeps us from seeing the group as it is. A server that nobody hears is not that: it is down.
     fn blind_spots(&self, strict: bool) -> BTreeSet<String> {
-        let Self { evidence, first, last, lists, stopping } = *self;
-        let mut spots: BTreeSet<String> = lists.failures().cloned().collect();
+        let Self { evidence, first, last, snapshots, stopping } = *self;
+        let mut spots: BTreeSet<String> = snapshots.failures().cloned().collect();
         let answering = TargetServer::all_of(last);
         let has_listed = |snapshot: &AssetSnapshot| {
             let listed = snapshot.servers.iter().map(|(peer, server)| (peer, &server.run));
@@ -234,7 +235,7 @@ impl GroupStop<'_> {
             !stopping.contains(&target.peer) && is_out_in(last) && !is_out_in(first)
         };
         let is_steady =
-            has_listed(&lists.earlier) && has_listed(&lists.later) && !answering.iter().any(has_left);
+            has_listed(&snapshots.earlier) && has_listed(&snapshots.later) && !answering.iter().any(has_left);
         if spots.is_empty() && !is_steady {
             spots.insert("a server stopped or began to answer meanwhile".to_owned());
         }
@@ -243,7 +244,7 @@ impl GroupStop<'_> {
         }
         let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
         let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();
-        let watched = evidence.last.epoch.opened.since(lists.earlier.began);
+        let watched = evidence.last.epoch.opened.since(snapshots.earlier.began);
         for peer in &silent {
             let contact = peer.row.as_ref().filter(|row| !row.offline).and_then(|row| row.last_contact());
             if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {

@@ -16,8 +16,8 @@ fn stop(servers: &[u8]) -> StopRequest {
     }
 }
 
-fn look(world: &mut FakeCluster, history: &mut History) -> ClusterView {
-    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+fn look(cluster: &mut FakeCluster, history: &mut History) -> ClusterView {
+    let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
     view::merge(&gathered, history, &Rules::default())
 }
 
@@ -42,9 +42,9 @@ fn a_replica_counts_only_if_it_and_its_leader_show_it_in_sync() {
         (1, "/config/num_replicas", json!(5), "only 3 of its replicas exist"),
     ];
     for (server, pointer, value, why) in cases {
-        let mut world = orders();
-        world.change(server, "ORDERS", pointer, value);
-        let decision = ask(&world, &stop(&[2]));
+        let mut cluster = orders();
+        cluster.change(server, "ORDERS", pointer, value);
+        let decision = ask(&cluster, &stop(&[2]));
         assert_eq!((decision.safety(), &*decision.blocking[0].quorum.because[0]), (Unsafe, why), "{pointer}");
     }
 }
@@ -54,15 +54,15 @@ fn any_one_server_may_stop_exactly_if_each_may() {
     type Fault = fn(&mut FakeCluster);
     let faults: [(Fault, &[&str]); 4] = [
         (|_| {}, &[]),
-        (|world| world.change(3, "ORDERS", "/state/last_seq", 240), &["s1", "s2"]),
-        (|world| world.dead.extend([2]), &["s1", "s3"]),
-        (|world| world.dead.extend([4, 5]), &["s1", "s2", "s3"]),
+        (|cluster| cluster.change(3, "ORDERS", "/state/last_seq", 240), &["s1", "s2"]),
+        (|cluster| cluster.dead.extend([2]), &["s1", "s3"]),
+        (|cluster| cluster.dead.extend([4, 5]), &["s1", "s2", "s3"]),
     ];
     for (fault, refused) in faults {
-        let mut world = orders();
-        fault(&mut world);
-        let decision = ask(&world, &StopRequest { any: true, ..StopRequest::default() });
-        let each = (1..=5).filter(|server| ask(&world, &stop(&[*server])).safety() != Safe);
+        let mut cluster = orders();
+        fault(&mut cluster);
+        let decision = ask(&cluster, &StopRequest { any: true, ..StopRequest::default() });
+        let each = (1..=5).filter(|server| ask(&cluster, &stop(&[*server])).safety() != Safe);
         assert_eq!(each.map(|server| format!("s{server}")).collect::<Vec<_>>(), refused);
         assert_eq!(decision.may_not_stop, refused);
         assert_eq!(decision.safety(), if refused.is_empty() { Safe } else { Unsafe });
@@ -76,15 +76,15 @@ fn any_one_server_may_stop_exactly_if_each_may() {
 
 #[test]
 fn small_assets_are_listed_and_block_only_a_strict_stop() {
-    let mut world = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
-    let decision = ask(&world, &stop(&[2]));
+    let mut cluster = FakeCluster::new(3, &[("ONE", &[2]), ("TWO", &[1, 2]), ("OTHER", &[3])]);
+    let decision = ask(&cluster, &stop(&[2]));
     let listed: Vec<_> =
         decision.interrupted.iter().map(|it| (&*it.asset.stream, it.loses_messages)).collect();
     assert_eq!((decision.safety(), listed), (Safe, vec![("ONE", true), ("TWO", false)]));
-    assert_eq!(ask(&world, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unsafe);
+    assert_eq!(ask(&cluster, &StopRequest { strict: true, ..stop(&[2]) }).safety(), Unsafe);
     // The last replica of three, without a Raft node, looks the same except for its configuration.
-    world.change(2, "ONE", "/config/num_replicas", 3);
-    assert_eq!(ask(&world, &stop(&[2])).safety(), Unsafe);
+    cluster.change(2, "ONE", "/config/num_replicas", 3);
+    assert_eq!(ask(&cluster, &stop(&[2])).safety(), Unsafe);
 }
 
 #[test]
@@ -92,12 +92,13 @@ fn a_consumer_in_memory_keeps_its_position_or_the_answer_says_that_it_is_lost() 
     for (storage, mem_storage, is_lost) in
         [("file", true, true), ("memory", false, true), ("file", false, false)]
     {
-        let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1])]);
-        world.change_all("S", "/config/storage", storage);
-        world.change(1, "S", "/consumer_detail/0/config/mem_storage", mem_storage);
-        let keeping = ask(&world, &StopRequest { keep_messages: true, ..stop(&[1]) });
+        let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1])]);
+        cluster.change_all("S", "/config/storage", storage);
+        cluster.change(1, "S", "/consumer_detail/0/config/mem_storage", mem_storage);
+        let keeping = ask(&cluster, &StopRequest { keep_messages: true, ..stop(&[1]) });
         assert_eq!(keeping.safety(), if is_lost { Unsafe } else { Safe }, "{storage}");
-        let text = crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&world, &stop(&[1]))).text();
+        let text =
+            crate::tools::stop_report::StopReport::new(&stop(&[1]), &ask(&cluster, &stop(&[1]))).text();
         let says_so = text.starts_with("OK to stop s1, but 1 consumer in memory will lose its position\n");
         assert_eq!(says_so, is_lost, "{text}");
     }
@@ -106,18 +107,19 @@ fn a_consumer_in_memory_keeps_its_position_or_the_answer_says_that_it_is_lost() 
 #[test]
 fn a_memory_stream_keeps_a_whole_copy() {
     let keeping = |servers| StopRequest { keep_messages: true, ..stop(servers) };
-    let answers =
-        |world: &FakeCluster, servers| [stop(servers), keeping(servers)].map(|it| ask(world, &it).safety());
+    let answers = |cluster: &FakeCluster, servers| {
+        [stop(servers), keeping(servers)].map(|it| ask(cluster, &it).safety())
+    };
     let two = FakeCluster::new(5, &[("S", &[1, 2])]);
     assert_eq!((answers(&two, &[1]), answers(&two, &[1, 2])), ([Safe; 2], [Safe, Unsafe]));
     assert_eq!(answers(&FakeCluster { dead: [2].into(), ..two.clone() }, &[1]), [Unsafe; 2]);
     for store in [[0, 0, 0], [1, 999, 999], [1, 1000, 700]] {
-        let mut world = two.clone();
-        world.store(2, "S", store);
-        assert_eq!((answers(&world, &[1]), answers(&world, &[2])), ([Unsafe; 2], [Safe; 2]), "{store:?}");
-        world.change_all("S", "/config/storage", "file");
+        let mut cluster = two.clone();
+        cluster.store(2, "S", store);
+        assert_eq!((answers(&cluster, &[1]), answers(&cluster, &[2])), ([Unsafe; 2], [Safe; 2]), "{store:?}");
+        cluster.change_all("S", "/config/storage", "file");
         let has_holes = store[1] > store[2];
-        assert_eq!(answers(&world, &[1]), [if has_holes { Unsafe } else { Safe }; 2], "{store:?}");
+        assert_eq!(answers(&cluster, &[1]), [if has_holes { Unsafe } else { Safe }; 2], "{store:?}");
     }
     let mut drained = two.clone();
     (1..=2).for_each(|server| drained.store(server, "S", [113, 112, 0]));
@@ -134,7 +136,7 @@ fn a_memory_stream_keeps_a_whole_copy() {
     assert_eq!(answers(&origin, &[1]), [Safe, Unsafe]);
     origin.store(1, "S", [0, 0, 0]);
     assert_eq!(answers(&origin, &[1]), [Safe; 2]);
-    let in_use = ask_while(one, &keeping(&[1]), |world, _| world.store(1, "S", [1002, 1001, 0]));
+    let in_use = ask_while(one, &keeping(&[1]), |cluster, _| cluster.store(1, "S", [1002, 1001, 0]));
     assert_eq!(in_use.safety(), Unsafe);
 }
 
@@ -166,38 +168,39 @@ fn the_quorum_is_that_of_the_real_voters_or_the_answer_says_so() {
 
 #[test]
 fn consumers_that_come_and_go_do_not_block() {
-    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
+    let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/watch", &[2])]);
     let strict = StopRequest { strict: true, ..stop(&[2]) };
-    assert_eq!(ask(&world, &strict).safety(), Safe);
-    world.assets.insert("S/job".into(), vec![1, 2, 3]);
-    let half_deleted: fn(&mut FakeCluster) = |world| world.change(3, "S", "/consumer_detail", json!([]));
-    assert_eq!(ask_while(world.clone(), &strict, |world, _| half_deleted(world)).safety(), Safe);
-    half_deleted(&mut world);
-    assert_eq!(ask_while(world.clone(), &strict, |world, _| world.changes.clear()).safety(), Safe);
-    assert_eq!(ask(&world, &strict).safety(), Unsafe);
-    world.changes.clear();
-    world.assets.insert("S/job".into(), vec![2]);
-    assert_eq!(ask(&world, &strict).safety(), Unsafe);
+    assert_eq!(ask(&cluster, &strict).safety(), Safe);
+    cluster.assets.insert("S/job".into(), vec![1, 2, 3]);
+    let half_deleted: fn(&mut FakeCluster) = |cluster| cluster.change(3, "S", "/consumer_detail", json!([]));
+    assert_eq!(ask_while(cluster.clone(), &strict, |cluster, _| half_deleted(cluster)).safety(), Safe);
+    half_deleted(&mut cluster);
+    assert_eq!(ask_while(cluster.clone(), &strict, |cluster, _| cluster.changes.clear()).safety(), Safe);
+    assert_eq!(ask(&cluster, &strict).safety(), Unsafe);
+    cluster.changes.clear();
+    cluster.assets.insert("S/job".into(), vec![2]);
+    assert_eq!(ask(&cluster, &strict).safety(), Unsafe);
 }
 
 #[test]
 fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
-    let mut world = FakeCluster::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
-    world.change(3, "LAB", "", Value::Null);
-    let ignoring = |world: &FakeCluster, text: &str| {
-        ask(world, &StopRequest { ignore: vec![text.into()], ..stop(&[2]) })
+    let mut cluster =
+        FakeCluster::new(3, &[("LAB", &[1, 2, 3]), ("LAB/c", &[1, 2, 3]), ("LAB2", &[1, 2, 3])]);
+    cluster.change(3, "LAB", "", Value::Null);
+    let ignoring = |cluster: &FakeCluster, text: &str| {
+        ask(cluster, &StopRequest { ignore: vec![text.into()], ..stop(&[2]) })
     };
     for text in ["APP", "AKEY", "APP/LAB", "AKEY/LAB"] {
-        let decision = ignoring(&world, text);
+        let decision = ignoring(&cluster, text);
         assert_eq!((decision.safety(), decision.ignored.len()), (Safe, 2), "{text}");
     }
     for text in ["AP", "APP/", "APP/LA", "APP/LAB2", "LAB", "APP/LAB/c"] {
-        assert_eq!(ignoring(&world, text).safety(), Unsafe, "{text}");
+        assert_eq!(ignoring(&cluster, text).safety(), Unsafe, "{text}");
     }
-    let notes = ["APP/LAB2", "APP/LAB3"].map(|text| ignoring(&world, text).notes.concat());
+    let notes = ["APP/LAB2", "APP/LAB3"].map(|text| ignoring(&cluster, text).notes.concat());
     assert_eq!(notes, ["", "--ignore APP/LAB3 matches no stream"]);
     // There HEALTHZ could reset a Raft node.
-    let decision = ask(&FakeCluster { version: "2.11.4", ..world }, &stop(&[2]));
+    let decision = ask(&FakeCluster { version: "2.11.4", ..cluster }, &stop(&[2]));
     assert_eq!(decision.blocking[0].quorum.because, ["s3 has not created its replica"]);
 }
 
@@ -205,34 +208,39 @@ fn a_replica_that_never_comes_can_be_ignored_by_account_or_stream() {
 fn what_changes_between_the_snapshots_is_judged_right_or_not_at_all() {
     type Change = fn(&mut FakeCluster);
     let cases: [(&str, Change, Safety); 9] = [
-        ("published to", |world| world.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
-        ("deleted", |world| world.assets.clear(), Safe),
-        ("half deleted", |world| world.change(3, "ORDERS", "", Value::Null), Unknown),
-        ("a new consumer", |world| drop(world.assets.insert("ORDERS/c".into(), vec![1, 2, 3])), Safe),
-        ("a new stream", |world| drop(world.assets.insert("NEW".into(), vec![1, 2, 3])), Safe),
+        ("published to", |cluster| cluster.change(1, "ORDERS", "/state/last_seq", 2_000), Safe),
+        ("deleted", |cluster| cluster.assets.clear(), Safe),
+        ("half deleted", |cluster| cluster.change(3, "ORDERS", "", Value::Null), Unknown),
+        ("a new consumer", |cluster| drop(cluster.assets.insert("ORDERS/c".into(), vec![1, 2, 3])), Safe),
+        ("a new stream", |cluster| drop(cluster.assets.insert("NEW".into(), vec![1, 2, 3])), Safe),
         (
             "restored on the server that would stop",
-            |world| {
-                world.assets.insert("NEW".into(), vec![1, 2, 3]);
-                world.store(2, "NEW", [1, 50_000, 50_000]);
+            |cluster| {
+                cluster.assets.insert("NEW".into(), vec![1, 2, 3]);
+                cluster.store(2, "NEW", [1, 50_000, 50_000]);
             },
             Unknown,
         ),
-        ("moved by 2.15", |world| world.change(1, "ORDERS", "/cluster/desired", json!({})), Unknown),
+        ("moved by 2.15", |cluster| cluster.change(1, "ORDERS", "/cluster/desired", json!({})), Unknown),
         (
             "moved by 2.10",
-            |world| {
-                world.assets.insert("ORDERS".into(), vec![1, 2, 3, 4, 5]);
-                (1..=5).for_each(|server| world.change(server, "ORDERS", "/config/num_replicas", 3));
+            |cluster| {
+                cluster.assets.insert("ORDERS".into(), vec![1, 2, 3, 4, 5]);
+                (1..=5).for_each(|server| cluster.change(server, "ORDERS", "/config/num_replicas", 3));
             },
             Unknown,
         ),
-        ("a crash", |world| world.dead.extend([3]), Unknown),
+        ("a crash", |cluster| cluster.dead.extend([3]), Unknown),
     ];
     for (what, change, expected) in cases {
-        assert_eq!(ask_while(orders(), &stop(&[2]), |world, _| change(world)).safety(), expected, "{what}");
+        assert_eq!(
+            ask_while(orders(), &stop(&[2]), |cluster, _| change(cluster)).safety(),
+            expected,
+            "{what}"
+        );
     }
-    let after_its_reply = |world: &mut FakeCluster, snapshot| world.dead.extend((snapshot == 1).then_some(3));
+    let after_its_reply =
+        |cluster: &mut FakeCluster, snapshot| cluster.dead.extend((snapshot == 1).then_some(3));
     assert_eq!(ask_while(orders(), &stop(&[2]), after_its_reply).safety(), Unknown);
 }
 
@@ -240,8 +248,8 @@ fn what_changes_between_the_snapshots_is_judged_right_or_not_at_all() {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
 fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
     let ask = |server| {
-        let mut world = FakeCluster { version: "2.12.8", ..orders() };
-        let evidence = fixture::gather(&mut world, &stop(&[server]), |world, request| match request {
+        let mut cluster = FakeCluster { version: "2.12.8", ..orders() };
+        let evidence = fixture::gather(&mut cluster, &stop(&[server]), |cluster, request| match request {
             GateRequest::SystemGroups(snapshot, target) => {
                 let error = (target.name.as_str() == "s1").then(|| json!({"Err": 30}));
                 let groups = json!({"SYS": {"_meta_": {"size": 5, "wal_error": error}}});
@@ -252,7 +260,7 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
                     ApiReply::read(reply.as_bytes()).map(|it| vec![it]),
                 );
             }
-            other => fixture::answer(world, other),
+            other => fixture::answer(cluster, other),
         });
         evidence.decision(&stop(&[server]))
     };
@@ -265,14 +273,14 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
 
 #[test]
 fn streams_that_come_and_go_do_not_block() {
-    let deleted_in_steps = |world: &mut FakeCluster, snapshot| match snapshot {
-        0 => world.change(3, "ORDERS", "", Value::Null),
-        _ => world.assets.clear(),
+    let deleted_in_steps = |cluster: &mut FakeCluster, snapshot| match snapshot {
+        0 => cluster.change(3, "ORDERS", "", Value::Null),
+        _ => cluster.assets.clear(),
     };
     assert_eq!(ask_while(orders(), &stop(&[2]), deleted_in_steps).safety(), Safe);
-    let created = |world: &mut FakeCluster, _| {
-        world.assets.insert("NEW".into(), vec![1, 2, 3]);
-        world.change(3, "NEW", "", Value::Null);
+    let created = |cluster: &mut FakeCluster, _| {
+        cluster.assets.insert("NEW".into(), vec![1, 2, 3]);
+        cluster.change(3, "NEW", "", Value::Null);
     };
     let decision = ask_while(orders(), &stop(&[2]), created);
     assert!(
@@ -302,8 +310,8 @@ fn what_cannot_be_seen_is_not_safe() {
 
 #[test]
 fn a_reply_with_a_gap_is_no_reply() {
-    let mut world = orders();
-    let target = TargetServer::all_of(&look(&mut world, &mut History::default()).groups[0]).remove(0);
+    let mut cluster = orders();
+    let target = TargetServer::all_of(&look(&mut cluster, &mut History::default()).groups[0]).remove(0);
     let damages = [
         ("/data", Value::Null),
         ("/data/total", json!(1_025)),
@@ -313,7 +321,7 @@ fn a_reply_with_a_gap_is_no_reply() {
         ("/data/account_details/0/stream_detail/0/cluster/replicas/0/peer", json!("")),
     ];
     for (pointer, value) in damages {
-        let (mut reply, mut snapshot) = (world.reply(1), AssetSnapshot::new(world.now));
+        let (mut reply, mut snapshot) = (cluster.reply(1), AssetSnapshot::new(cluster.now));
         *reply.pointer_mut(pointer).unwrap() = value;
         snapshot.add(&target, AssetListReply::read(reply.to_string().as_bytes()));
         assert_eq!((snapshot.failures.len(), snapshot.servers.len()), (1, 0), "{pointer}");
@@ -330,16 +338,16 @@ proptest! {
     fn a_stop_is_safe_exactly_if_every_majority_and_a_copy_of_each_pair_stay(
         members in servers(1..=5), dead in servers(0..=2), behind in servers(0..=1), stopped in servers(1..=2),
     ) {
-        let mut world = FakeCluster { dead: dead.iter().copied().collect(), ..FakeCluster::new(5, &[("S", &members)]) };
+        let mut cluster = FakeCluster { dead: dead.iter().copied().collect(), ..FakeCluster::new(5, &[("S", &members)]) };
         let leader = members.iter().find(|member| !dead.contains(member));
         let behind = behind.first().filter(|server| Some(*server) != leader);
-        behind.into_iter().for_each(|server| world.change(*server, "S", "/state/last_seq", 999));
+        behind.into_iter().for_each(|server| cluster.change(*server, "S", "/state/last_seq", 999));
         let stays = |server: &u8| !dead.contains(server) && !stopped.contains(server);
         let whole = members.iter().filter(|server| stays(server) && Some(*server) != behind).count();
         let goes = |server: &u8| stopped.contains(server) && !dead.contains(server);
         let is_kept = members.len() == 1 || whole > 0 || members.iter().all(|server| stopped.contains(server));
         let is_kept = is_kept || !members.iter().any(goes);
         let safe = (1..=5).filter(stays).count() >= 3 && if members.len() < 3 { is_kept } else { whole * 2 > members.len() };
-        prop_assert_eq!(ask(&world, &stop(&stopped)).safety(), if safe { Safe } else { Unsafe });
+        prop_assert_eq!(ask(&cluster, &stop(&stopped)).safety(), if safe { Safe } else { Unsafe });
     }
 }

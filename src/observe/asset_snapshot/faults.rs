@@ -35,7 +35,7 @@ pub(crate) enum ReplicaHealthError {
 /// The result of a health check that has looked at every replica of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthCheck {
-    pub(crate) complaints: BTreeMap<AssetKey, ReplicaHealthError>,
+    pub(crate) health_errors: BTreeMap<AssetKey, ReplicaHealthError>,
     /// What `HEALTHZ` says about the first of them.
     quotes: BTreeMap<AssetKey, Arc<str>>,
     /// Set if the server cannot write its meta log. It then looks at no replica.
@@ -122,11 +122,11 @@ impl HealthCheck {
             match (account, stream) {
                 (Some(account), Some(stream)) => {
                     let key = AssetKey { account, stream, consumer };
-                    let Some(complaint) = ReplicaHealthError::of(&error) else { continue };
+                    let Some(health_error) = ReplicaHealthError::of(&error) else { continue };
                     if check.quotes.len() < QUOTES_MAX {
                         check.quotes.insert(key.clone(), without_paths(&error));
                     }
-                    check.complaints.insert(key, complaint);
+                    check.health_errors.insert(key, health_error);
                 }
                 // It does not know this account, and goes on with the others.
                 (Some(_), None) => {}
@@ -153,7 +153,7 @@ impl HealthCheck {
 
     /// Adds the same server's reply about other replicas.
     pub(crate) fn merge(&mut self, other: Self) {
-        self.complaints.extend(other.complaints);
+        self.health_errors.extend(other.health_errors);
         self.quotes.extend(other.quotes.into_iter().take(QUOTES_MAX.saturating_sub(self.quotes.len())));
         self.meta_write_error = self.meta_write_error.take().or(other.meta_write_error);
     }
@@ -165,18 +165,21 @@ impl HealthCheck {
 
     /// Whether it has a complaint that may pass by itself.
     pub(crate) fn needs_repeating(&self) -> bool {
-        self.complaints.values().any(|complaint| !complaint.lasts())
+        self.health_errors.values().any(|health_error| !health_error.lasts())
     }
 
     /// Drops the complaints that may pass by themselves, unless an earlier check had them too.
     pub(crate) fn confirmed_by(mut self, earlier: &Self) -> Self {
-        self.complaints.retain(|key, complaint| complaint.lasts() || earlier.complaints.contains_key(key));
+        self.health_errors
+            .retain(|key, health_error| health_error.lasts() || earlier.health_errors.contains_key(key));
         self
     }
 
     /// Whether it has a complaint that an earlier check did not have.
     pub(crate) fn is_worse_than(&self, earlier: &Self) -> bool {
-        self.complaints.iter().any(|(key, complaint)| earlier.complaints.get(key) != Some(complaint))
+        self.health_errors
+            .iter()
+            .any(|(key, health_error)| earlier.health_errors.get(key) != Some(health_error))
     }
 }
 
@@ -256,7 +259,7 @@ impl FaultReports {
     /// Returns the words with which a server's `HEALTHZ` fails for one of its replicas.
     pub(crate) fn quote(&self, server: PeerId) -> Option<&str> {
         let check = self.check_of(server)?;
-        check.quotes.iter().find(|(key, _)| check.complaints.contains_key(key)).map(|(_, words)| &**words)
+        check.quotes.iter().find(|(key, _)| check.health_errors.contains_key(key)).map(|(_, words)| &**words)
     }
 
     /// Returns the fault of a server's replica, if a reply shows one.
@@ -266,9 +269,9 @@ impl FaultReports {
         key: &AssetKey,
         raft_group: Option<&str>,
     ) -> Option<ReplicaFault> {
-        let complaint = self.check_of(server).and_then(|check| check.complaints.get(key));
+        let health_error = self.check_of(server).and_then(|check| check.health_errors.get(key));
         let node = self.nodes_of(server, key).zip(raft_group).map(|(nodes, name)| nodes.get(name));
-        match (complaint, node) {
+        match (health_error, node) {
             (Some(ReplicaHealthError::WriteError(error)), _) | (_, Some(Some(Some(error)))) => {
                 Some(ReplicaFault::WriteError(error.clone()))
             }
@@ -284,7 +287,7 @@ impl FaultReports {
     fn has_passed(&self, server: PeerId, key: &AssetKey) -> bool {
         // A server does not look at the consumers of a stream that it complains about.
         let complains =
-            |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.complaints.contains_key(it));
+            |check: &HealthCheck| [key, &key.stream()].iter().any(|it| check.health_errors.contains_key(it));
         self.check_of(server).is_some_and(|check| !complains(check))
     }
 
@@ -352,7 +355,7 @@ mod tests {
             ("stream assignment error: node write error", Some(ReplicaHealthError::Unhealthy)),
             ("stream catching up", None),
         ] {
-            assert_eq!(check(&[about("S", reason)]).complaints.remove(&key("S")), wanted, "{reason}");
+            assert_eq!(check(&[about("S", reason)]).health_errors.remove(&key("S")), wanted, "{reason}");
         }
     }
 
@@ -365,7 +368,7 @@ mod tests {
             about("NEW", "stream not found"),
         ]);
         let confirmed = second.confirmed_by(&first);
-        assert!(confirmed.complaints.keys().eq(&[key("DEAD"), key("FULL")]), "{confirmed:?}");
+        assert!(confirmed.health_errors.keys().eq(&[key("DEAD"), key("FULL")]), "{confirmed:?}");
         assert!(confirmed.is_worse_than(&first) && !confirmed.is_worse_than(&confirmed));
     }
 
@@ -413,8 +416,8 @@ mod tests {
     #[test]
     fn hostile_text_is_cut_and_made_printable() {
         let reason = format!("node write error: \u{1b}[2J\r\n\u{202e}{}", "é".repeat(100_000));
-        let complaint = check(&[about("S", &reason)]).complaints.remove(&key("S"));
-        let Some(ReplicaHealthError::WriteError(error)) = complaint else { panic!("{complaint:?}") };
+        let health_error = check(&[about("S", &reason)]).health_errors.remove(&key("S"));
+        let Some(ReplicaHealthError::WriteError(error)) = health_error else { panic!("{health_error:?}") };
         assert!(error.len() <= ERROR_MAX && !error.contains(['\u{1b}', '\n', '\u{202e}']), "{error}");
     }
 

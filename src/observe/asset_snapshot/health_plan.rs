@@ -97,8 +97,8 @@ impl HealthPlan {
                 };
                 let write_error = node.wal_error.as_ref().map(wal_error_in_words);
                 let leaderless = node.leader.is_none().then_some(ReplicaHealthError::Unhealthy);
-                let complaint = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
-                check.complaints.extend(complaint.map(|complaint| (key.clone(), complaint)));
+                let health_error = write_error.map(ReplicaHealthError::WriteError).or(leaderless);
+                check.health_errors.extend(health_error.map(|health_error| (key.clone(), health_error)));
             }
             let consumers =
                 nodes.into_iter().filter(|(name, _)| name.starts_with("C-")).map(|(name, node)| {
@@ -123,13 +123,13 @@ mod tests {
     fn plan(version: &'static str) -> Result<HealthPlan, String> {
         let all: &[u8] = &[1, 2, 3];
         let assets = [("FULL", all), ("LOST", all), ("ONE", &[1]), ("VOTING", all), ("WELL", all)];
-        let (mut world, mut history) =
+        let (mut cluster, mut history) =
             (FakeCluster { version, ..FakeCluster::new(3, &assets) }, History::default());
-        world.change(1, "LOST", "", ());
-        let epoch = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        cluster.change(1, "LOST", "", ());
+        let epoch = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
         let targets = TargetServer::all_of(&view::merge(&epoch, &mut history, &Rules::default()).groups[0]);
         let s1 = targets.iter().find(|target| target.name.as_str() == "s1").unwrap();
-        HealthPlan::new(s1, &world.snapshot(AssetSnapshot::new(world.now), &targets))
+        HealthPlan::new(s1, &cluster.snapshot(AssetSnapshot::new(cluster.now), &targets))
     }
 
     #[test]
@@ -188,9 +188,9 @@ mod tests {
         let asked =
             plan("2.12.8").unwrap().read_raftz(vec![RaftReply::read(reply.as_bytes()).unwrap()], &mut check);
         assert_eq!(asked.unwrap(), [r#"{"account":"AKEY","details":true,"stream":"LOST"}"#]);
-        let complaints: Vec<_> =
-            check.complaints.iter().map(|(key, it)| (&*key.stream, it.clone())).collect();
+        let health_errors: Vec<_> =
+            check.health_errors.iter().map(|(key, it)| (&*key.stream, it.clone())).collect();
         let full = ReplicaHealthError::WriteError("node write error: no space left on device".into());
-        assert_eq!(complaints, [("FULL", full), ("VOTING", ReplicaHealthError::Unhealthy)]);
+        assert_eq!(health_errors, [("FULL", full), ("VOTING", ReplicaHealthError::Unhealthy)]);
     }
 }

@@ -90,25 +90,25 @@ impl InventoryRefresh {
 
     /// Returns the new inventory. `later` is a second snapshot if the first left doubts, and else the first again.
     pub(crate) fn finish(self, snapshot: &AssetSnapshot, later: &AssetSnapshot) -> RefreshResult {
-        let mut draft = InventoryBuilder::new(&self, snapshot);
-        replication::judge(snapshot, later).for_each(|asset| draft.add_listed(&asset, later));
+        let mut builder = InventoryBuilder::new(&self, snapshot);
+        replication::judge(snapshot, later).for_each(|asset| builder.add_listed(&asset, later));
         let mut kept = BTreeSet::new();
         let (streams, consumers): (Vec<_>, Vec<_>) =
             self.unlisted(snapshot).partition(|(key, _)| key.consumer.is_none());
         for (key, placement) in streams.into_iter().filter(|(key, _)| !later.assets.contains_key(key)) {
-            kept.extend(draft.add_unlisted_stream(&key, placement).then_some(key));
+            kept.extend(builder.add_unlisted_stream(&key, placement).then_some(key));
         }
-        draft.lose_what_is_gone();
+        builder.lose_what_is_gone();
         // A consumer goes with its stream. Otherwise a server that knows the assignments shows that it is deleted.
         for (key, placement) in consumers {
             let would_list = |peer| snapshot.servers.get(peer).is_some_and(|server| server.led);
             let is_hidden =
                 snapshot.assets.contains_key(&key.stream()) && !placement.members.iter().any(would_list);
             if is_hidden || kept.contains(&key.stream()) {
-                draft.add_unlisted(key, placement);
+                builder.add_unlisted(key, placement);
             }
         }
-        let inventory = draft.finish(later);
+        let inventory = builder.finish(later);
         let failures = snapshot.failures.iter().chain(&later.failures).cloned().collect();
         RefreshResult { group: self.group, inventory, failures }
     }

@@ -16,14 +16,14 @@ fn judged(
     setup: impl Fn(&mut FakeCluster),
     meanwhile: Edit,
 ) -> (Vec<ReplicaState>, Option<Availability>) {
-    let mut world = FakeCluster::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
-    setup(&mut world);
+    let mut cluster = FakeCluster::new(5, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut cluster);
     let mut history = History::default();
-    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
     let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
-    let earlier = world.snapshot(AssetSnapshot::new(world.now), &targets);
-    meanwhile(&mut world);
-    let later = world.snapshot(AssetSnapshot::new(world.now), &targets);
+    let earlier = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
+    meanwhile(&mut cluster);
+    let later = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
     let is_meant = |it: &JudgedAsset<'_>| it.key.consumer.as_deref().unwrap_or("S") == name;
     let asset = judge(&earlier, &later).find(is_meant).unwrap();
     let states = ["s1", "s2", "s3"].iter().filter_map(|name| asset.replicas.get(&PeerId::of_server(name)));
@@ -38,12 +38,12 @@ const DAY_NS: u64 = 86_400_000_000_000;
 
 #[test]
 fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
-    let queue: Edit = |world| world.change_all("S", "/config/retention", "workqueue");
-    let for_a_day: Edit = |world| world.change_all("S", "/config/max_age", DAY_NS);
-    let expiring: Edit = |world| world.change_all("S", "/config/max_age", 600_000_000_000_u64);
+    let queue: Edit = |cluster| cluster.change_all("S", "/config/retention", "workqueue");
+    let for_a_day: Edit = |cluster| cluster.change_all("S", "/config/max_age", DAY_NS);
+    let expiring: Edit = |cluster| cluster.change_all("S", "/config/max_age", 600_000_000_000_u64);
     let (plain, whole): (Edit, _) = (|_| {}, [1, 1000, 1000]);
-    let stores = |world: &mut FakeCluster, all: [[u64; 3]; 3]| {
-        (1..).zip(all).for_each(|(at, it)| world.store(at, "S", it))
+    let stores = |cluster: &mut FakeCluster, all: [[u64; 3]; 3]| {
+        (1..).zip(all).for_each(|(at, it)| cluster.store(at, "S", it))
     };
     let cases: [(&str, Edit, _, Edit, _); 11] = [
         ("a block is lost", plain, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
@@ -55,9 +55,9 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
         ("a block of a queue", queue, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         (
             "a queue keeps acked messages",
-            |world| {
-                world.change_all("S", "/config/retention", "workqueue");
-                world.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", 1000);
+            |cluster| {
+                cluster.change_all("S", "/config/retention", "workqueue");
+                cluster.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", 1000);
             },
             [[1001, 1000, 0], [1001, 1000, 0], [7, 1000, 1]],
             plain,
@@ -67,25 +67,25 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
             "acks are on their way",
             queue,
             [[301, 1000, 700], whole, whole],
-            |world| (2..=3).for_each(|server| world.store(server, "S", [301, 1000, 700])),
+            |cluster| (2..=3).for_each(|server| cluster.store(server, "S", [301, 1000, 700])),
             [InSync; 3],
         ),
         (
             "while messages arrive",
             plain,
             [whole, [1, 1010, 1010], [1, 1020, 720]],
-            |world| {
-                (1..=2).for_each(|server| world.store(server, "S", [1, 3000, 3000]));
-                world.store(3, "S", [1, 3020, 2720]);
+            |cluster| {
+                (1..=2).for_each(|server| cluster.store(server, "S", [1, 3000, 3000]));
+                cluster.store(3, "S", [1, 3020, 2720]);
             },
             [InSync, InSync, Holes],
         ),
         ("it is behind", plain, [whole, whole, [1, 700, 700]], plain, [InSync, InSync, Behind]),
     ];
     for (what, config, all, meanwhile, states) in cases {
-        let setup = |world: &mut FakeCluster| {
-            config(world);
-            stores(world, all);
+        let setup = |cluster: &mut FakeCluster| {
+            config(cluster);
+            stores(cluster, all);
         };
         let availability = (states != [InSync; 3]).then_some(Availability::Degraded);
         assert_eq!(judged("S", setup, meanwhile), (states.to_vec(), availability), "{what}");
@@ -97,10 +97,10 @@ fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
     for (mirror, messages, state) in
         [(json!({}), 0, InSync), (json!({}), 1, Behind), (Value::Null, 0, Behind)]
     {
-        let setup = |world: &mut FakeCluster| {
-            world.change_all("S", "/config/mirror", mirror.clone());
-            world.store(1, "S", [101 - messages, 100, messages]);
-            (2..=3).for_each(|server| world.store(server, "S", [0, 0, 0]));
+        let setup = |cluster: &mut FakeCluster| {
+            cluster.change_all("S", "/config/mirror", mirror.clone());
+            cluster.store(1, "S", [101 - messages, 100, messages]);
+            (2..=3).for_each(|server| cluster.store(server, "S", [0, 0, 0]));
         };
         assert_eq!(judged("S", setup, |_| {}).0, [InSync, state, state], "{mirror} {messages}");
     }
@@ -108,13 +108,13 @@ fn only_an_empty_mirror_may_have_its_sequence_on_the_leader_alone() {
 
 #[test]
 fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written() {
-    let setup = |world: &mut FakeCluster| {
-        world.change(1, "S", "/cluster/replicas/1/lag", 236);
-        world.change(1, "S", "/consumer_detail/0/cluster/replicas/1/lag", 236);
+    let setup = |cluster: &mut FakeCluster| {
+        cluster.change(1, "S", "/cluster/replicas/1/lag", 236);
+        cluster.change(1, "S", "/consumer_detail/0/cluster/replicas/1/lag", 236);
     };
-    let busy: Edit = |world| {
-        world.store(1, "S", [1, 4000, 4000]);
-        world.change(1, "S", "/consumer_detail/0/delivered/consumer_seq", 4000);
+    let busy: Edit = |cluster| {
+        cluster.store(1, "S", [1, 4000, 4000]);
+        cluster.change(1, "S", "/consumer_detail/0/delivered/consumer_seq", 4000);
     };
     for name in ["S", "c"] {
         assert_eq!(judged(name, setup, busy), (vec![InSync; 3], None), "{name}");
@@ -125,52 +125,52 @@ fn a_distant_follower_keeps_up_while_its_lag_is_what_the_leader_has_just_written
 #[test]
 fn what_is_broken_on_running_servers_is_unavailable_or_degraded() {
     use Availability::{Degraded, Unavailable};
-    fn stale_voter(world: &mut FakeCluster) {
-        world.voters = Some([("S".to_owned(), 4)].into());
+    fn stale_voter(cluster: &mut FakeCluster) {
+        cluster.voters = Some([("S".to_owned(), 4)].into());
     }
     let cases: [(&str, Edit, &[ReplicaState], Availability); 8] = [
         (
             "one is not loaded",
-            |world| world.change(3, "S", "", Value::Null),
+            |cluster| cluster.change(3, "S", "", Value::Null),
             &[InSync, InSync, Missing],
             Degraded,
         ),
         (
             "two are not loaded",
-            |world| (2..=3).for_each(|server| world.change(server, "S", "", Value::Null)),
+            |cluster| (2..=3).for_each(|server| cluster.change(server, "S", "", Value::Null)),
             &[InSync, Missing, Missing],
             Unavailable,
         ),
         (
             "no leader",
-            |world| world.change_all("S", "/cluster/leader", Value::Null),
+            |cluster| cluster.change_all("S", "/cluster/leader", Value::Null),
             &[Leaderless; 3],
             Unavailable,
         ),
         (
             "no leader after two crashes",
-            |world| {
-                world.dead.insert(3);
-                world.change_all("S", "/cluster/leader", Value::Null);
-                world.store(2, "S", [0, 0, 0]);
+            |cluster| {
+                cluster.dead.insert(3);
+                cluster.change_all("S", "/cluster/leader", Value::Null);
+                cluster.store(2, "S", [0, 0, 0]);
             },
             &[Leaderless, Behind, Offline],
             Unavailable,
         ),
         (
             "the leader has just died",
-            |world| {
-                world.dead.insert(1);
-                world.change_all("S", "/cluster/leader", "s1");
+            |cluster| {
+                cluster.dead.insert(1);
+                cluster.change_all("S", "/cluster/leader", "s1");
             },
             &[Offline, Leaderless, Leaderless],
             Degraded,
         ),
         (
             "a peer was removed",
-            |world| {
-                world.assets = [("S".to_owned(), vec![1, 2])].into();
-                world.change_all("S", "/config/num_replicas", 3);
+            |cluster| {
+                cluster.assets = [("S".to_owned(), vec![1, 2])].into();
+                cluster.change_all("S", "/config/num_replicas", 3);
             },
             &[InSync; 2],
             Degraded,
@@ -178,9 +178,9 @@ fn what_is_broken_on_running_servers_is_unavailable_or_degraded() {
         ("a stale voter", stale_voter, &[InSync; 3], Degraded),
         (
             "a stale voter and a crash",
-            |world| {
-                stale_voter(world);
-                world.dead.insert(3);
+            |cluster| {
+                stale_voter(cluster);
+                cluster.dead.insert(3);
             },
             &[InSync, InSync, Offline],
             Unavailable,

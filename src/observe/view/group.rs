@@ -301,7 +301,7 @@ impl MergeContext<'_> {
             rescue: group.rescue,
             answering: members.keys().filter(|peer| group.members.contains(peer)).count() as u64,
             last_online: last.map(|(online, _)| online.clone()),
-            led_for: group.tenure.and_then(|tenure| tenure.led_for(self.gathered.closed)),
+            led_for: group.leader_term.and_then(|term| term.led_for(self.gathered.closed)),
             silent_leader: silent_leader(members),
             followed: group.follows_hidden_leader(members) && !group.leader_unseen,
             unreadable_leader: self.unreadable_leader(group, members),

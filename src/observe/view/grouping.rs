@@ -84,13 +84,16 @@ pub(super) fn link<'a>(
         };
         join(&mut groups, key, component);
     }
-    let mut homes =
-        single.iter().any(|component| component.remembered().is_none()).then(|| homes(history, &groups));
+    let mut keys_by_domain = single
+        .iter()
+        .any(|component| component.remembered().is_none())
+        .then(|| keys_by_domain(history, &groups));
     for component in single {
-        let home = || homes.as_ref().map(|homes| home(&component, homes)).unwrap_or_default();
-        let key = component.remembered().map_or_else(home, |(key, _)| key.clone());
-        if let Some(homes) = homes.as_mut().filter(|_| !groups.contains_key(&key)) {
-            homes.entry(component.domain()).or_default().insert(key.clone());
+        let group_key =
+            || keys_by_domain.as_ref().map(|keys| group_key(&component, keys)).unwrap_or_default();
+        let key = component.remembered().map_or_else(group_key, |(key, _)| key.clone());
+        if let Some(keys_by_domain) = keys_by_domain.as_mut().filter(|_| !groups.contains_key(&key)) {
+            keys_by_domain.entry(component.domain()).or_default().insert(key.clone());
         }
         join(&mut groups, key, component);
     }
@@ -115,20 +118,20 @@ fn join<'a>(groups: &mut BTreeMap<Name, GroupReplies<'a>>, key: Name, component:
 /// The keys of the groups of each domain, both those that answer and those that are remembered.
 type GroupKeysByDomain = BTreeMap<Name, BTreeSet<Name>>;
 
-fn homes(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> GroupKeysByDomain {
-    let mut homes = GroupKeysByDomain::new();
+fn keys_by_domain(history: &History, groups: &BTreeMap<Name, GroupReplies<'_>>) -> GroupKeysByDomain {
+    let mut keys_by_domain = GroupKeysByDomain::new();
     let answering = groups.iter().map(|(key, replies)| (key, &replies.domain));
     for (key, domain) in answering.chain(history.groups().map(|(key, group)| (key, &group.domain))) {
-        homes.entry(domain.clone()).or_default().insert(key.clone());
+        keys_by_domain.entry(domain.clone()).or_default().insert(key.clone());
     }
-    homes
+    keys_by_domain
 }
 
 /// Returns the group for a reply that names no other peer and was never seen in a group. This is the only
 /// group of its domain. If there are several, it is one for all such replies from its cluster.
-fn home(component: &Component<'_>, homes: &GroupKeysByDomain) -> Name {
+fn group_key(component: &Component<'_>, keys_by_domain: &GroupKeysByDomain) -> Name {
     let domain = component.domain();
-    let known = homes.get(&domain);
+    let known = keys_by_domain.get(&domain);
     match known.map_or(0, BTreeSet::len) {
         0 => base_key(&domain),
         1 => known.and_then(BTreeSet::first).cloned().unwrap_or_default(),

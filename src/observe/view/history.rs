@@ -77,7 +77,7 @@ pub struct History {
     moves: domains::DomainMoves,
     pub(crate) stores: Stores,
     pub(crate) total_outages: TotalOutages,
-    recalled: BTreeMap<Name, runs::RestoredRuns>,
+    restored_runs: BTreeMap<Name, runs::RestoredRuns>,
     pub(super) recalled_names: names::RecalledNames,
 }
 
@@ -131,7 +131,7 @@ pub(super) struct GroupHistory {
     pub(super) follows_a_leader: bool,
     /// The members that have claimed to lead without a list since the group lost its leader.
     pub(super) without_list: BTreeSet<Name>,
-    pub(super) tenure: Option<LeaderTerm>,
+    pub(super) leader_term: Option<LeaderTerm>,
     pub(super) short: Option<Streak>,
     pub(super) disagreement: Option<Streak>,
     /// Since when members have reported different sizes.

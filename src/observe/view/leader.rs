@@ -164,24 +164,24 @@ impl GroupHistory {
             let stepped_down =
                 |leader| members.get(&leader).is_some_and(|(reply, meta)| !claims(reply, meta));
             let kept = self
-                .tenure
-                .and_then(|tenure| tenure.leader)
+                .leader_term
+                .and_then(|term| term.leader)
                 .is_some_and(|leader| named(leader) && !stepped_down(leader));
             if !members.is_empty() && !kept {
-                self.tenure = Some(LeaderTerm { leader: None, began: None });
+                self.leader_term = Some(LeaderTerm { leader: None, began: None });
             }
             return;
         };
         let leader = Some(authority.peer);
-        match self.tenure {
-            Some(tenure) if tenure.leader == leader => {}
+        match self.leader_term {
+            Some(leader_term) if leader_term.leader == leader => {}
             // The leader took over after the last epoch that showed another one or none.
             Some(_) => {
                 let after = self.last_heard.unwrap_or(gathered.opened);
                 let began = Some(TermStart { after, seen: gathered.closed });
-                self.tenure = Some(LeaderTerm { leader, began });
+                self.leader_term = Some(LeaderTerm { leader, began });
             }
-            None => self.tenure = Some(LeaderTerm { leader, began: None }),
+            None => self.leader_term = Some(LeaderTerm { leader, began: None }),
         }
     }
 

@@ -245,7 +245,7 @@ impl MembershipEvidence<'_> {
 /// Returns the name of a removed peer, and its state at the time.
 fn as_removed(id: PeerId, peer: Option<&PeerHistory>) -> (String, Removed) {
     let state = match peer.map(|peer| &peer.trackers) {
-        Some(trackers) if trackers.listing.said_removed() => Removed::Reported,
+        Some(trackers) if trackers.peer_list.said_removed() => Removed::Reported,
         Some(trackers) if !trackers.flag.is_set() && trackers.silence.streak().is_none() => Removed::Running,
         Some(_) | None => Removed::Down,
     };

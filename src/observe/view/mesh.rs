@@ -21,7 +21,7 @@ const MISSING_MIN: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RouteMesh {
     /// By their ends, the smaller id first.
-    gaps: BTreeMap<[PeerId; 2], MissingRoute>,
+    missing: BTreeMap<[PeerId; 2], MissingRoute>,
     stalls: RouteStalls,
     /// Whether we saw a missing route come back.
     mended: bool,
@@ -42,7 +42,7 @@ enum MissingRoute {
 impl RouteMesh {
     /// Returns the ends of each missing route, and since when it has been missing.
     pub(crate) fn missing(&self) -> impl Iterator<Item = ([PeerId; 2], Stamp)> {
-        self.gaps.iter().filter_map(|(ends, gap)| match gap {
+        self.missing.iter().filter_map(|(ends, route)| match route {
             MissingRoute::New(_) => None,
             MissingRoute::Lasting(since) => Some((*ends, *since)),
         })
@@ -50,12 +50,12 @@ impl RouteMesh {
 
     /// Returns the ends of the routes that were not there lately, and may turn out to be missing.
     pub(crate) fn doubtful(&self, now: Stamp) -> impl Iterator<Item = &[PeerId; 2]> {
-        let is_new = move |gap: &MissingRoute| matches!(gap, MissingRoute::New(streak) if now.since(streak.until) < MISSING_MIN);
-        self.gaps.iter().filter(move |(_, gap)| is_new(gap)).map(|(ends, _)| ends)
+        let is_new = move |route: &MissingRoute| matches!(route, MissingRoute::New(streak) if now.since(streak.until) < MISSING_MIN);
+        self.missing.iter().filter(move |(_, route)| is_new(route)).map(|(ends, _)| ends)
     }
 
     pub(crate) fn lacks(&self, one: PeerId, other: PeerId) -> bool {
-        self.gaps.contains_key(&[one.min(other), one.max(other)])
+        self.missing.contains_key(&[one.min(other), one.max(other)])
     }
 
     pub(crate) fn is_whole(&self, now: Stamp) -> bool {
@@ -63,7 +63,7 @@ impl RouteMesh {
     }
 
     pub(super) fn has_gaps(&self) -> bool {
-        !self.gaps.is_empty() || self.stalls.is_in_doubt()
+        !self.missing.is_empty() || self.stalls.is_in_doubt()
     }
 
     pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
@@ -71,7 +71,7 @@ impl RouteMesh {
     }
 
     pub(super) fn after_gap(&mut self) {
-        self.gaps.retain(|_, gap| matches!(gap, MissingRoute::Lasting(_)));
+        self.missing.retain(|_, route| matches!(route, MissingRoute::Lasting(_)));
     }
 
     /// `reports`: the routes of each member that gave a readable list of them in this epoch.
@@ -106,7 +106,7 @@ impl RouteMesh {
         // The one report that shows a link may come late.
         let is_partial =
             members.iter().any(|peer| peer.answer != Answer::None && !reports.contains_key(&peer.id));
-        let before = std::mem::take(&mut self.gaps);
+        let before = std::mem::take(&mut self.missing);
         for (place, one) in members.iter().enumerate() {
             for other in members[place + 1..].iter().filter(|other| other.cluster == one.cluster) {
                 let ends = [one.id, other.id];
@@ -116,12 +116,12 @@ impl RouteMesh {
                         self.mended = true;
                         continue;
                     }
-                    (Some(gap @ MissingRoute::Lasting(_)), _) | (Some(gap), None) => {
-                        self.gaps.insert(ends, *gap);
+                    (Some(route @ MissingRoute::Lasting(_)), _) | (Some(route), None) => {
+                        self.missing.insert(ends, *route);
                         continue;
                     }
-                    (Some(gap), Some(false)) if is_partial && !(is_linked(one) && is_linked(other)) => {
-                        self.gaps.insert(ends, *gap);
+                    (Some(route), Some(false)) if is_partial && !(is_linked(one) && is_linked(other)) => {
+                        self.missing.insert(ends, *route);
                         continue;
                     }
                     _ if held != Some(false) || !is_linked(one) || !is_linked(other) => continue,
@@ -129,13 +129,13 @@ impl RouteMesh {
                     (None, _) => Streak::again(None, gathered),
                 };
                 let lasts = gathered.opened.since(streak.since) >= MISSING_MIN && runs(one) && runs(other);
-                self.gaps.insert(
+                self.missing.insert(
                     ends,
                     if lasts { MissingRoute::Lasting(streak.since) } else { MissingRoute::New(streak) },
                 );
             }
         }
-        if self.gaps.is_empty() && (reports.len() == members.len() || (self.mended && reports.len() > 1)) {
+        if self.missing.is_empty() && (reports.len() == members.len() || (self.mended && reports.len() > 1)) {
             self.whole_at = Some(gathered.closed);
         }
     }

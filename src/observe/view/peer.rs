@@ -119,14 +119,14 @@ impl PeerEvidence<'_> {
         let route = group.authority.as_ref().and_then(|leader| shown.routes.get(&leader.name));
         let in_contact = contact == Contact::Fresh && route != Some(&Route::Lost);
         shown.leader_still_hears = in_contact && trackers.silence.on_contact(seen);
-        trackers.listing.update(seen);
+        trackers.peer_list.update(seen);
 
         trackers.flag.show(&mut shown);
         trackers.silence.show(&mut shown);
         trackers.off.show(&mut shown);
         trackers.contact.show(seen, &mut shown);
         trackers.routes.show(seen, &mut shown);
-        trackers.listing.show(&mut shown);
+        trackers.peer_list.show(&mut shown);
         peer.trackers = trackers.into();
         (contact, shown.into())
     }
@@ -153,7 +153,7 @@ impl PeerEvidence<'_> {
                 AdvisoryKind::OutOfStorage { stream } => {
                     trackers.off.on_full_storage(*at, &report.id, stream)
                 }
-                AdvisoryKind::Removed => trackers.listing.on_removal(),
+                AdvisoryKind::Removed => trackers.peer_list.on_removal(),
                 AdvisoryKind::MetaRescue | AdvisoryKind::Elected => {}
             }
         }

@@ -141,8 +141,8 @@ impl TotalOutages {
     }
 
     /// Continues with what an earlier run of this watcher, or the active watcher, knew.
-    pub(super) fn recall(&mut self, key: &Name, recollection: SavedGroupState<'_>) {
-        let SavedGroupState { saved, runs, times, was_stopped } = recollection;
+    pub(super) fn recall(&mut self, key: &Name, saved_state: SavedGroupState<'_>) {
+        let SavedGroupState { saved, runs, times, was_stopped } = saved_state;
         let heard = saved.unheard_ms.map_or(times.confirmed, |age| times.ago(age));
         let last = saved.total_outage.clone().map(|(since, until, facts)| TotalOutage {
             since: times.ago(since),

@@ -5,7 +5,7 @@ mod announcement;
 mod flag;
 mod jetstream_off;
 mod leader_contact;
-mod listing;
+mod peer_list;
 mod routes;
 mod silence;
 
@@ -26,7 +26,7 @@ pub(super) struct Trackers {
     pub(super) contact: leader_contact::LeaderContact,
     pub(super) flag: flag::OfflineFlagTracker,
     pub(super) routes: routes::RouteTracker,
-    pub(super) listing: listing::PeerListTracker,
+    pub(super) peer_list: peer_list::PeerListTracker,
 }
 
 impl StaticDefault for Trackers {
@@ -47,7 +47,7 @@ impl Trackers {
         self.silence.after_gap();
         self.contact.after_gap();
         self.routes.after_gap();
-        self.listing.after_gap();
+        self.peer_list.after_gap();
     }
 
     pub(super) fn save(&self, now: Stamp) -> TrackerFields {
@@ -55,7 +55,7 @@ impl Trackers {
         self.announcement.save(&mut saved, now);
         self.silence.save(&mut saved, now);
         self.off.save(&mut saved, now);
-        self.listing.save(&mut saved);
+        self.peer_list.save(&mut saved);
         self.contact.save(&mut saved, now);
         self.flag.save(&mut saved);
         self.routes.save(&mut saved);
@@ -66,7 +66,7 @@ impl Trackers {
         self.announcement.restore(saved, at);
         self.silence.restore(saved, at);
         self.off.restore(saved, at);
-        self.listing.restore(saved);
+        self.peer_list.restore(saved);
         self.contact.restore(saved, at);
         self.flag.restore(saved);
         self.routes.restore(saved);

@@ -63,27 +63,29 @@ pub struct PeerReport {
 
 impl FindingReport {
     pub(in crate::present) fn new(
-        judged: AssessedFinding<'_>,
+        assessed: AssessedFinding<'_>,
         group: &GroupAssessment<'_>,
         impact: Impact,
         assessment: &Assessment<'_>,
     ) -> Self {
-        let AssessedFinding { finding, held, severity, .. } = judged;
+        let AssessedFinding { finding, held, severity, .. } = assessed;
         let GroupAssessment { view: group, found, .. } = *group;
-        let diagnosis = judged.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
+        let diagnosis = assessed.alert.map(|alert| alert.diagnosis.clone()).unwrap_or_default();
         let peer = finding.peer.and_then(|id| group.peer(id));
         let assets = assessment.assets.of_group(group.key.as_str()).filter(|_| finding.verdict.is_bad());
         let losses = assets.zip(peer).map(|(assets, peer)| assets.losses(peer.id));
         let (view, losses) = (&assessment.step.view, losses.as_deref());
-        let around = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
+        let context = AdviceContext { view, group, findings: found, impact, diagnosis: &diagnosis, losses };
         // Most findings are well, and need no check result.
         let check_result = finding.verdict.is_bad().then(|| assessment.check_results.of(finding));
         let explained =
-            check_result.and_then(|check_result| event::explain_check_result(&check_result, around));
+            check_result.and_then(|check_result| event::explain_check_result(&check_result, context));
         let subject = peer.map_or_else(|| format!("meta group {}", group.key), PeerView::label);
         let (summary, advice) = match explained {
-            Some(own) => match assessment.paged.of(finding) {
-                Some(paged) => (paged.summary.clone().unwrap_or(own.headline), paged.advice.clone()),
+            Some(own) => match assessment.explanations.of(finding) {
+                Some(explanations) => {
+                    (explanations.summary.clone().unwrap_or(own.headline), explanations.advice.clone())
+                }
                 None => (own.headline, own.advice),
             },
             None => (settled(finding, group, peer, &subject, assessment), Vec::new()),
@@ -112,9 +114,9 @@ impl FindingReport {
             peer: peer.map(|peer| PeerReport {
                 id: peer.id.as_str().to_owned(),
                 name: peer.name.as_ref().map(|name| name.as_str().to_owned()),
-                numbers: PeerNumbers::new(group, peer, judged.verdict),
+                numbers: PeerNumbers::new(group, peer, assessed.verdict),
             }),
-            verdict: judged.verdict,
+            verdict: assessed.verdict,
             severity,
             measure: finding.measure,
             held,

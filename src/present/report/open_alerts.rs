@@ -11,12 +11,13 @@ use crate::publish::event::heartbeat::ActiveIncident;
 
 /// Returns what the assessed epoch shows of an alert.
 pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplanation {
-    let Some((group, judged)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
+    let Some((group, assessed)) = assessment.of_alert(alert) else { return AlertExplanation::default() };
     let FindingReport { summary, cause, advice, .. } =
-        FindingReport::new(judged, group, group.impact(), assessment);
-    let peers = assessment.check_results.of(judged.finding).due_to.iter().map(ToString::to_string).collect();
-    let is_shown = judged.is_about_the_group() && judged.finding.verdict.is_bad();
-    let headline = is_shown.then(|| assessment.group_headline(group, judged));
+        FindingReport::new(assessed, group, group.impact(), assessment);
+    let peers =
+        assessment.check_results.of(assessed.finding).due_to.iter().map(ToString::to_string).collect();
+    let is_shown = assessed.is_about_the_group() && assessed.finding.verdict.is_bad();
+    let headline = is_shown.then(|| assessment.group_headline(group, assessed));
     AlertExplanation {
         summary: Some(summary),
         headline,
@@ -84,7 +85,7 @@ pub(in crate::present) fn finding(
     let check = check::by_code(&alert.check)
         .filter(|check| alert.state == State::Firing && (rules.checks.is_none() || check.is_chosen(rules)))?;
     let group = assessment.group(&alert.group.as_str().into());
-    let is_same = |judged: &AssessedFinding<'_>| alert.is_about(judged.finding);
+    let is_same = |assessed: &AssessedFinding<'_>| alert.is_about(assessed.finding);
     let own = group.and_then(|group| {
         Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
     });
@@ -155,10 +156,10 @@ mod tests {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: rules.clone(), life: Default::default(), monitor, prefix: "m".into() };
-        let (mut world, mut pipeline) = (FakeCluster::new(3, &[]), Pipeline::new(settings));
-        let gathered = world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
-        let outcome = pipeline.run_epoch(&gathered);
-        let assessment = Assessment::new(&outcome, pipeline.alert_table());
+        let (mut cluster, mut pipeline) = (FakeCluster::new(3, &[]), Pipeline::new(settings));
+        let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let result = pipeline.run_epoch(&gathered);
+        let assessment = Assessment::new(&result, pipeline.alert_table());
         // As a watcher of 0.2.0 lists it.
         let alerts = serde_json::from_value::<Vec<OpenAlert>>(json!([{
             "check": check, "group": group, "peer": peer.map(PeerId::of_server), "name": peer.unwrap_or("_"),

@@ -72,12 +72,12 @@ impl ChosenGroups {
     }
 
     /// Returns the part of an outcome that is about the selected groups.
-    pub(crate) fn selected<'a>(&self, outcome: &'a EpochResult) -> Cow<'a, EpochResult> {
-        let mut outcome = Cow::Borrowed(outcome);
+    pub(crate) fn selected<'a>(&self, result: &'a EpochResult) -> Cow<'a, EpochResult> {
+        let mut result = Cow::Borrowed(result);
         if !self.names.is_empty() {
-            self.select(outcome.to_mut());
+            self.select(result.to_mut());
         }
-        outcome
+        result
     }
 
     /// Removes all groups that are not selected, and the findings and remarks about them.
@@ -90,11 +90,11 @@ impl ChosenGroups {
 
 /// Keeps only what is about the groups with these names or domains; without any name, everything. Fails if a
 /// name matches nothing.
-pub(crate) fn select_groups(outcome: &mut EpochResult, names: &[String]) -> Result<(), UnknownGroup> {
+pub(crate) fn select_groups(result: &mut EpochResult, names: &[String]) -> Result<(), UnknownGroup> {
     if !names.is_empty() {
         let mut chosen = ChosenGroups::new(names);
-        chosen.learn(&outcome.step)?;
-        chosen.select(outcome);
+        chosen.learn(&result.step)?;
+        chosen.select(result);
     }
     Ok(())
 }

@@ -58,11 +58,12 @@ fn problem(assessment: &Assessment<'_>, findings: &[FindingReport]) -> Option<St
 /// Returns the headline of a problem of a whole group, whose own summary goes on with its reasons.
 fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<String> {
     let group = assessment.groups.iter().find(|group| group.view.key.as_str() == report.group)?;
-    let is_reported =
-        |judged: &AssessedFinding<'_>| judged.is_about_the_group() && judged.finding.check == report.check;
-    let judged =
+    let is_reported = |assessed: &AssessedFinding<'_>| {
+        assessed.is_about_the_group() && assessed.finding.check == report.check
+    };
+    let assessed =
         group.judged().find(is_reported).filter(|_| report.peer.is_none() && report.held.is_none())?;
-    Some(assessment.group_headline(group, judged))
+    Some(assessment.group_headline(group, assessed))
 }
 
 /// Returns the numbers of each group, or their sums. Those of a group that fails are among its reasons.
@@ -72,7 +73,9 @@ fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
         return vec![event::sums(groups.len(), &step.view.epoch)];
     }
     let fails = |group: &GroupAssessment<'_>| {
-        group.judged().any(|judged| judged.finding.verdict == Verdict::Fault && judged.is_about_the_group())
+        group
+            .judged()
+            .any(|assessed| assessed.finding.verdict == Verdict::Fault && assessed.is_about_the_group())
     };
     let numbers = |group: &GroupAssessment<'_>| {
         let online = if is_brief { event::peers_online_briefly } else { event::peers_online };

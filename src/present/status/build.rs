@@ -143,8 +143,9 @@ impl SystemStatus {
 /// Returns the summary that the worst incident is paged with. If that is not firing, returns the incident, what is
 /// affected, and the numbers.
 fn summary(assessment: &Assessment<'_>, status: &SystemStatus) -> String {
-    if let Some(paged) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst)) {
-        return with_more_incidents(paged, status);
+    if let Some(explanations) = assessment.incidents.first().and_then(|worst| assessment.page_summary(worst))
+    {
+        return with_more_incidents(explanations, status);
     }
     let view = &assessment.step.view;
     let counts = status.counts;
@@ -205,7 +206,10 @@ pub(in crate::present) fn group_status(
 ) -> GroupStatus {
     let GroupAssessment { view: group, status, .. } = *assessed;
     let (impact, peers) = (assessed.impact(), assessed.peers());
-    let shown = peers.iter().take(room).map(|(peer, judged)| peer_status(assessed, peer, *judged, reporters));
+    let shown = peers
+        .iter()
+        .take(room)
+        .map(|(peer, assessed_finding)| peer_status(assessed, peer, *assessed_finding, reporters));
     GroupStatus {
         group: text(&group.key),
         domain: text(&group.domain),
@@ -229,10 +233,10 @@ pub(in crate::present) fn group_status(
 fn peer_status(
     group: &GroupAssessment<'_>,
     peer: &PeerView,
-    judged: Option<AssessedFinding<'_>>,
+    assessed: Option<AssessedFinding<'_>>,
     reporters: usize,
 ) -> PeerStatus {
-    let evidence = event::evidence(peer, judged.map(|judged| judged.finding));
+    let evidence = event::evidence(peer, assessed.map(|assessed| assessed.finding));
     let is_leaderless =
         group.view.authority.is_none() && group.view.claimants.is_empty() && !group.view.followed;
     let opinions = peer.opinions.iter().take(reporters);
@@ -242,8 +246,8 @@ fn peer_status(
         name: peer.name.as_ref().map(text),
         cluster: (!peer.cluster.is_empty()).then(|| text(&peer.cluster)),
         leader: peer.leader,
-        verdict: judged.map_or(Verdict::Unknown, |judged| judged.verdict),
-        cause: judged.and_then(|judged| judged.finding.cause()),
+        verdict: assessed.map_or(Verdict::Unknown, |assessed| assessed.verdict),
+        cause: assessed.and_then(|assessed| assessed.finding.cause()),
         state: words::state_of(peer, !reasons::was_not_asked(group.epoch, peer), is_leaderless),
         contact: words::contact(peer),
         active_ns: peer.row.as_ref().map(|row| row.active_ns),
@@ -260,8 +264,9 @@ fn peer_status(
 fn incident(alert: &Alert, assessment: &Assessment<'_>, login: &str) -> IncidentStatus {
     let Identity { check, group, peer } = &alert.identity;
     let shown = assessment.of_alert(alert);
-    let finding = shown.map(|(_, judged)| judged.finding);
-    let reported = shown.map(|(group, judged)| FindingReport::new(judged, group, group.impact(), assessment));
+    let finding = shown.map(|(_, assessed)| assessed.finding);
+    let reported =
+        shown.map(|(group, assessed)| FindingReport::new(assessed, group, group.impact(), assessment));
     let view = peer.and_then(|id| assessment.group(group)?.view.peer(id));
     let advice = reported.iter().flat_map(|reported| &reported.advice);
     let advice = advice.map(|advice| advice.clone().with_login(login)).collect();

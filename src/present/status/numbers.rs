@@ -105,7 +105,7 @@ impl Seen {
             let peers = group
                 .peers()
                 .into_iter()
-                .filter_map(|(peer, judged)| Some(PeerNumbers::new(group.view, peer, judged?.verdict)));
+                .filter_map(|(peer, assessed)| Some(PeerNumbers::new(group.view, peer, assessed?.verdict)));
             peers.filter(|peer| peer.verdict != Verdict::Gone)
         });
         let mut peers: Vec<PeerNumbers> = peers.take(PEERS_MAX).collect();

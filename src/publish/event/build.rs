@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::brief::SummaryParts;
 use super::summary::EventText;
+use super::summary_parts::SummaryParts;
 use super::truncate::fit;
 use super::{
     AlertEvent, Details, EVENT_TYPE, EventEpoch, EventGroup, EventPeer, Evidence, LIST_MAX, Monitor,
@@ -42,7 +42,7 @@ pub struct EventContext<'a> {
 /// belong to this epoch. `system_name` is the name that the user gave to the system.
 pub(crate) fn build(
     transition: &Transition,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     assets: &AssetReports,
     system_name: Option<&str>,
     context: &EventContext<'_>,
@@ -64,7 +64,7 @@ pub(crate) fn build(
     let impact = context.impacts.get(&group.key).copied().unwrap_or_else(|| check::impact(group, &[]));
     let condition = check.about == check::Subject::Condition;
     let over = !alert.is_open();
-    let reported = finding.filter(|finding| finding.verdict.is_bad() && !over);
+    let reported = result.filter(|result| result.verdict.is_bad() && !over);
     let advise = |check_result: &CheckResult| {
         let losses = assets.get(&group.key).zip(check_result.peer).map(|(report, peer)| report.losses(peer));
         let (view, findings, diagnosis) = (context.view, context.findings, &alert.diagnosis[..]);
@@ -78,10 +78,10 @@ pub(crate) fn build(
     details.local_impact = details.impact.clone().filter(|_| may_work_elsewhere(group));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
-    details.rule = finding.and_then(|finding| finding.rule).map(str::to_owned);
-    let cause = reported.and_then(|finding| finding.probable_cause).map(ProbableCause::topic);
+    details.rule = result.and_then(|result| result.rule).map(str::to_owned);
+    let cause = reported.and_then(|result| result.probable_cause).map(ProbableCause::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
-    let words = words_of(transition, finding, check, group, impact, now);
+    let words = words_of(transition, result, check, group, impact, now);
     let summary = summarize(transition, words, &system_label(system_name, group, peer), peer, &mut details);
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
@@ -102,11 +102,9 @@ pub(crate) fn build(
         peer: alert.identity.peer.map(|id| event_peer(id, &alert.subject_name, peer)),
         group: group_of_event(group, impact),
         basis: if over { None } else { alert.grounds.filter(|_| alert.fired) },
-        evidence: peer
-            .filter(|_| !condition)
-            .map(|peer| evidence(peer, finding.map(|judged| &judged.finding))),
-        measure: finding.and_then(|finding| finding.measure),
-        cause: reported.and_then(|finding| finding.problem.cause.clone()),
+        evidence: peer.filter(|_| !condition).map(|peer| evidence(peer, result.map(|it| &it.finding))),
+        measure: result.and_then(|result| result.measure),
+        cause: reported.and_then(|result| result.problem.cause.clone()),
         diagnosis: alert.diagnosis.clone(),
         advice: reported.map(advise).unwrap_or_default(),
         notes: context.view.remarks().take(NOTES_MAX).cloned().collect(),
@@ -123,7 +121,7 @@ pub(crate) fn build(
 /// Returns the summary that a firing alert would be paged with now.
 pub(crate) fn page_summary(
     alert: &Alert,
-    finding: &CheckResult,
+    result: &CheckResult,
     group: &GroupView,
     impact: Impact,
     assets: Option<&AssetImpact>,
@@ -133,7 +131,7 @@ pub(crate) fn page_summary(
     let check = check::by_code(alert.identity.check)?;
     let peer = alert.identity.peer.and_then(|id| group.peer(id));
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
-    let words = words_of(&transition, Some(finding), check, group, impact, now);
+    let words = words_of(&transition, Some(result), check, group, impact, now);
     let assets = assets.filter(|_| carries_impact(check.code)).cloned();
     let local_impact = assets.clone().filter(|_| may_work_elsewhere(group));
     let mut details = Details { impact: assets, local_impact, ..Details::default() };
@@ -142,7 +140,7 @@ pub(crate) fn page_summary(
 
 fn words_of(
     transition: &Transition,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
@@ -157,10 +155,10 @@ fn words_of(
     };
     summary::of_unconfirmed_end(*reason, &subject).unwrap_or_else(|| match alert.identity.peer {
         _ if check.about == check::Subject::Condition => {
-            summary::of_condition(alert, *reason, finding, check, &subject, now)
+            summary::of_condition(alert, *reason, result, check, &subject, now)
         }
-        Some(_) => summary::of_peer(alert, *reason, finding, &subject, group, impact, now),
-        None => summary::of_group(alert, *reason, finding, check, group, impact, now),
+        Some(_) => summary::of_peer(alert, *reason, result, &subject, group, impact, now),
+        None => summary::of_group(alert, *reason, result, check, group, impact, now),
     })
 }
 

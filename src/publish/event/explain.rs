@@ -14,21 +14,21 @@ pub struct Explained {
 }
 
 /// Explains a fault or a suspicion. Returns `None` for any other verdict.
-pub(crate) fn explain_check_result(finding: &CheckResult, around: AdviceContext<'_>) -> Option<Explained> {
-    let AdviceContext { group, diagnosis, .. } = around;
-    let name = finding.peer.map(|id| group.label_of(id));
-    let check = check::by_code(finding.check)?;
-    let headline = match (finding.verdict, name) {
+pub(crate) fn explain_check_result(result: &CheckResult, context: AdviceContext<'_>) -> Option<Explained> {
+    let AdviceContext { group, diagnosis, .. } = context;
+    let name = result.peer.map(|id| group.label_of(id));
+    let check = check::by_code(result.check)?;
+    let headline = match (result.verdict, name) {
         (Verdict::Fault | Verdict::Suspect, name) if check.about == check::Subject::Condition => {
             let subject = name.unwrap_or_else(|| format!("meta group {}", group.key));
-            summary::condition(check, &subject, Some(finding))
+            summary::condition(check, &subject, Some(result))
         }
-        (Verdict::Fault, Some(name)) => check::offline(&name, Some(finding)),
-        (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(finding)),
+        (Verdict::Fault, Some(name)) => check::offline(&name, Some(result)),
+        (Verdict::Suspect, Some(name)) => summary::suspected(&name, Some(result)),
         (Verdict::Fault | Verdict::Suspect, None) => {
-            summary::group_fault(finding.check, group, Some(finding), diagnosis)
+            summary::group_fault(result.check, group, Some(result), diagnosis)
         }
         (Verdict::Clear | Verdict::Gone | Verdict::Unknown, _) => return None,
     };
-    Some(Explained { headline, advice: advice::for_check_result(finding, around) })
+    Some(Explained { headline, advice: advice::for_check_result(result, context) })
 }

@@ -64,7 +64,7 @@ fn has_restarted(alert: &Alert, group: &GroupView) -> bool {
 pub(super) fn of_peer(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     name: &str,
     group: &GroupView,
     impact: Impact,
@@ -73,13 +73,13 @@ pub(super) fn of_peer(
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
     let headline = match alert.state {
         State::Firing => {
-            let usual = finding.filter(|finding| finding.problem.words.is_none());
-            let has_crashed = usual.is_some_and(|finding| finding.cause() == Some(CauseKind::Crashed));
+            let usual = result.filter(|result| result.problem.words.is_none());
+            let has_crashed = usual.is_some_and(|result| result.cause() == Some(CauseKind::Crashed));
             let is_confirmed = reason == Reason::Updated
                 && alert.grounds == Some(Grounds::Reported)
-                && !is_gone_for_good(finding)
+                && !is_gone_for_good(result)
                 && usual.is_some();
-            let what = offline(name, finding);
+            let what = offline(name, result);
             let (headline, in_full) = match (reason == Reason::Reminder, has_crashed) {
                 (true, true) => {
                     (format!("{name} crashed {duration} ago"), format!("{what}, for {duration} now"))
@@ -93,12 +93,12 @@ pub(super) fn of_peer(
             let confirmed = if is_confirmed { ", now reported by the servers too" } else { "" };
             // A leader that cannot write may stop listing its peers. It still answers, so that number would mislead.
             let cannot_write =
-                finding.is_some_and(|finding| finding.probable_cause == Some(ProbableCause::CannotWrite));
+                result.is_some_and(|result| result.probable_cause == Some(ProbableCause::CannotWrite));
             let online = impact.online.or(impact.last_online.filter(|_| cannot_write));
             let impact = Impact { online, failures_left: Impact::failures_left(group, online), ..impact };
             return EventText::with_peers(headline, &(in_full + confirmed), group, impact);
         }
-        State::Suspected => suspected(name, finding),
+        State::Suspected => suspected(name, result),
         State::Resolved if reason == Reason::Removed => format!("{name} was removed from the meta group"),
         State::Resolved if reason == Reason::Withdrawn && !has_restarted(alert, group) => {
             format!("{name} is healthy, the suspicion is withdrawn")
@@ -115,7 +115,7 @@ pub(super) fn of_peer(
 pub(super) fn of_group(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     check: &Check,
     group: &GroupView,
     impact: Impact,
@@ -123,13 +123,13 @@ pub(super) fn of_group(
 ) -> EventText {
     if alert.is_open() {
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
-        let headline = group_words(check, group, finding, diagnosis).0;
-        let is_short = finding.and_then(|finding| finding.cause()) == Some(CauseKind::TooFewMembers);
+        let headline = group_words(check, group, result, diagnosis).0;
+        let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
         let absentees = absentees(group).filter(|_| is_short);
         return EventText {
             peers: peers_answering(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
-            description: group_fault(check, group, finding, diagnosis),
+            description: group_fault(check, group, result, diagnosis),
         };
     }
     let duration = human_duration(alert.settled_since().unwrap_or(now).since(alert.since));
@@ -154,7 +154,7 @@ pub(super) fn of_group(
 pub(super) fn of_condition(
     alert: &Alert,
     reason: Reason,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     check: &Check,
     subject: &str,
     now: Stamp,
@@ -162,24 +162,24 @@ pub(super) fn of_condition(
     let duration = human_duration(now.since(alert.since));
     EventText::plain(match (alert.state, reason) {
         (State::Resolved, Reason::Removed) => format!("{subject} was removed from the meta group"),
-        (State::Resolved, _) if finding.is_some_and(|it| it.rules_out_critical && !it.verdict.is_well()) => {
-            let left = finding.and_then(|finding| finding.problem.words.clone());
+        (State::Resolved, _) if result.is_some_and(|it| it.rules_out_critical && !it.verdict.is_well()) => {
+            let left = result.and_then(|result| result.problem.words.clone());
             format!("no longer critical: {}", left.unwrap_or_else(|| format!("{} in {subject}", check.title)))
         }
         (State::Resolved, _) => {
-            let words = finding.and_then(|finding| finding.problem.words.clone());
+            let words = result.and_then(|result| result.problem.words.clone());
             words.unwrap_or_else(|| format!("{} again, after {duration}", well(check, subject)))
         }
         (State::Firing | State::Suspected, Reason::Reminder) => {
-            format!("{}, for {duration} now", condition(check, subject, finding))
+            format!("{}, for {duration} now", condition(check, subject, result))
         }
-        (State::Firing | State::Suspected, _) => condition(check, subject, finding),
+        (State::Firing | State::Suspected, _) => condition(check, subject, result),
     })
 }
 
 /// Returns what is wrong, in the words of the check.
-pub(super) fn condition(check: &Check, subject: &str, finding: Option<&CheckResult>) -> String {
-    let words = finding.and_then(|finding| finding.problem.words.clone());
+pub(super) fn condition(check: &Check, subject: &str, result: Option<&CheckResult>) -> String {
+    let words = result.and_then(|result| result.problem.words.clone());
     words.unwrap_or_else(|| format!("{subject}: {}, unchanged", check.title))
 }
 
@@ -204,16 +204,16 @@ pub(super) fn diagnosis(diagnosis: &[Diagnosis]) -> String {
 }
 
 /// Whether the peer will probably never come back. That shows with time, long after the servers reported it.
-fn is_gone_for_good(finding: Option<&CheckResult>) -> bool {
-    matches!(finding.and_then(|finding| finding.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
+fn is_gone_for_good(result: Option<&CheckResult>) -> bool {
+    matches!(result.and_then(|result| result.cause()), Some(CauseKind::Ghost | CauseKind::Replaced))
 }
 
 /// Returns a headline such as `s3 may be offline (it does not answer)`.
-pub(super) fn suspected(name: &str, finding: Option<&CheckResult>) -> String {
-    if let Some(words) = finding.and_then(|finding| finding.problem.words.clone()) {
+pub(super) fn suspected(name: &str, result: Option<&CheckResult>) -> String {
+    if let Some(words) = result.and_then(|result| result.problem.words.clone()) {
         return words;
     }
-    match finding.and_then(|finding| finding.cause()) {
+    match result.and_then(|result| result.cause()) {
         Some(CauseKind::HiddenFromUs) => {
             format!("{name} does not answer metawatch, but the leader hears from it")
         }
@@ -226,7 +226,7 @@ pub(super) fn suspected(name: &str, finding: Option<&CheckResult>) -> String {
                  list it"
             )
         }
-        _ => format!("{name} may be offline ({})", finding.map_or("no details known", why_suspected)),
+        _ => format!("{name} may be offline ({})", result.map_or("no details known", why_suspected)),
     }
 }
 
@@ -242,35 +242,35 @@ fn is_new(diagnosis: &[Diagnosis]) -> bool {
 pub(super) fn group_fault(
     check: &str,
     group: &GroupView,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
-    let cause = finding.and_then(|finding| finding.problem.cause.as_ref());
+    let cause = result.and_then(|result| result.problem.cause.as_ref());
     let because = cause.map(|cause| join_some(cause.because.clone()));
     let because = because.unwrap_or_else(|| "unchanged".to_owned());
-    format!("{}: {because}", group_headline(check, group, finding, diagnosis))
+    format!("{}: {because}", group_headline(check, group, result, diagnosis))
 }
 
 /// Does the same as [`group_fault`], without the reasons.
 pub(crate) fn group_headline(
     check: &str,
     group: &GroupView,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
     let separator = if check == code::META_002 { ":" } else { "" };
-    format!("meta group {}{separator} {}", group.key, group_words(check, group, finding, diagnosis).1)
+    format!("meta group {}{separator} {}", group.key, group_words(check, group, result, diagnosis).1)
 }
 
 /// Returns what is wrong with a group: briefly, and as it follows the name of the group.
 fn group_words(
     check: &str,
     group: &GroupView,
-    finding: Option<&CheckResult>,
+    result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> (&'static str, &'static str) {
     use ProbableCause::Plain;
-    match finding.and_then(|finding| finding.probable_cause) {
+    match result.and_then(|result| result.probable_cause) {
         _ if check == code::META_002 => {
             ("the peers do not agree on the meta leader", "its members do not agree on the leader")
         }
@@ -456,8 +456,8 @@ pub(crate) fn failures_survived(failures_left: i64) -> String {
     }
 }
 
-fn why_suspected(finding: &CheckResult) -> &'static str {
-    let says = |witness| finding.problem.witnesses.contains(&witness);
+fn why_suspected(result: &CheckResult) -> &'static str {
+    let says = |witness| result.problem.witnesses.contains(&witness);
     match () {
         () if says(Witness::Disabled) => "it answers that its JetStream is off",
         () if says(Witness::Announced) => "it announced its stop",

@@ -99,9 +99,9 @@ fn check_report(
     };
     let (mut observation, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
-    selection::select_groups(&mut observation.outcome, groups)?;
-    let alerts = adopt_causes(&mut observation.outcome, asked, groups, &rules(&flags.rules));
-    let is_ok = Assessment::new(&observation.outcome, &observation.alerts).status == Status::Ok
+    selection::select_groups(&mut observation.result, groups)?;
+    let alerts = adopt_causes(&mut observation.result, asked, groups, &rules(&flags.rules));
+    let is_ok = Assessment::new(&observation.result, &observation.alerts).status == Status::Ok
         && !alerts.iter().any(OpenAlert::is_critical);
     let may_be_broken = health.have_complaints() || alerts.iter().any(|it| it.check == ASSETS_BROKEN.code);
     // Listing the assets is dear for the servers, and a monitoring system checks all day.
@@ -112,12 +112,12 @@ fn check_report(
             Default::default()
         };
     if is_ok {
-        health.note_unchecked(&mut observation.outcome);
-        health.warn_of_unlisted(&mut observation.outcome, |target| {
+        health.note_unchecked(&mut observation.result);
+        health.warn_of_unlisted(&mut observation.result, |target| {
             inventories.values().any(|it| it.has_listed(target.peer, &target.run))
         });
     }
-    let assessment = Assessment::new(&observation.outcome, &observation.alerts);
+    let assessment = Assessment::new(&observation.result, &observation.alerts);
     let build = if only_problems { CheckReport::brief } else { CheckReport::whole };
     let assessment = assessment.with_assets(&assets);
     let report =

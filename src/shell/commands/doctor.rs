@@ -12,7 +12,7 @@ use crate::shell::nats::config::ConnectConfig;
 use crate::shell::nats::connect;
 use crate::shell::nats::publish::Mode;
 use crate::shell::terminal::report::Out;
-use crate::tools::doctor::remedy::PermissionFix;
+use crate::tools::doctor::permission_fix::PermissionFix;
 use crate::tools::doctor::text::{self, Users};
 use crate::tools::doctor::{Connection, DoctorReport, Item, Outcome, rights};
 

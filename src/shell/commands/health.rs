@@ -45,33 +45,35 @@ impl HealthChecks {
     }
 
     pub(super) fn have_complaints(&self) -> bool {
-        self.0.iter().any(|(_, check)| check.as_ref().is_ok_and(|check| !check.complaints.is_empty()))
+        self.0.iter().any(|(_, check)| check.as_ref().is_ok_and(|check| !check.health_errors.is_empty()))
     }
 
     /// Adds a note about the servers that hold streams and did not check them.
-    pub(super) fn note_unchecked(&self, outcome: &mut EpochResult) {
+    pub(super) fn note_unchecked(&self, result: &mut EpochResult) {
         let with_streams =
             self.0.iter().filter(|(target, _)| target.totals.is_some_and(|totals| totals.0 > 0));
         let unchecked = with_streams.filter_map(|(it, check)| {
             Some((it.name.to_string(), check.as_ref().map_or_else(|why| Some(why.as_str()), |it| it.gap())?))
         });
         for text in unchecked_in_words(unchecked) {
-            outcome.remark(RemarkKind::Note, text);
+            result.remark(RemarkKind::Note, text);
         }
     }
 
     /// Adds a warning for each server with a complaint that no list of its streams could settle.
     pub(super) fn warn_of_unlisted(
         &self,
-        outcome: &mut EpochResult,
+        result: &mut EpochResult,
         is_listed: impl Fn(&TargetServer) -> bool,
     ) {
         for (target, check) in self.0.iter().filter(|(target, _)| !is_listed(target)) {
-            let Some(key) = check.iter().flat_map(|check| check.complaints.keys()).next() else { continue };
+            let Some(key) = check.iter().flat_map(|check| check.health_errors.keys()).next() else {
+                continue;
+            };
             let (name, asset) = (&target.name, key.label(&AccountNames::new()));
             let text =
                 format!("{name} says that {asset} is not healthy, and its streams could not be listed");
-            outcome.remark(RemarkKind::Warning, text);
+            result.remark(RemarkKind::Warning, text);
         }
     }
 }

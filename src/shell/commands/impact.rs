@@ -60,10 +60,10 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let ObservationResult { seen: FullObservation { mut outcome, alerts, .. }, connection, link, .. } =
+        let ObservationResult { seen: FullObservation { mut result, alerts, .. }, connection, link, .. } =
             one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
-        selection::select_groups(&mut outcome, &flags.group)?;
-        let step = outcome.step;
+        selection::select_groups(&mut result, &flags.group)?;
+        let step = result.step;
         if is_too_large(&step.view) {
             let message = format!("an inventory covers at most {PEERS_MAX} peers");
             return Err(Failure::new(FailureKind::Input, message, "choose meta groups with --group"));

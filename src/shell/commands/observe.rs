@@ -68,7 +68,7 @@ pub(super) fn assets(
     else {
         return Ok(Default::default());
     };
-    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } = &mut seen.outcome;
+    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } = &mut seen.result;
     let is_chosen = checks.iter().any(|check| check.code == ASSETS_BROKEN.code);
     let broken = |group: &GroupView, inventories: &Inventories| {
         let inventory = inventories.get(&group.key).filter(|_| is_chosen)?;
@@ -104,23 +104,23 @@ pub(super) enum PollDepth {
 
 /// Lets a look tell what a running watcher has paged. Returns the watcher's alerts about the chosen `groups`.
 pub(super) fn adopt_causes(
-    outcome: &mut EpochResult,
+    result: &mut EpochResult,
     asked: Result<WatcherReport, NoAnswer>,
     groups: &[String],
     rules: &Rules,
 ) -> Vec<OpenAlert> {
     if matches!(asked, Err(NoAnswer::TimedOut)) {
         let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
-        outcome.remark(RemarkKind::Note, text.to_owned());
+        result.remark(RemarkKind::Note, text.to_owned());
     }
     let report = asked.unwrap_or_default();
-    if let Some(unheard) = report.unheard_in(&outcome.step.view).filter(|_| groups.is_empty()) {
+    if let Some(unheard) = report.unheard_in(&result.step.view).filter(|_| groups.is_empty()) {
         let kind = if unheard.forbids_ok { RemarkKind::Warning } else { RemarkKind::Caveat };
-        outcome.remark(kind, unheard.words());
+        result.remark(kind, unheard.words());
     }
-    let (mut alerts, view) = (report.alerts, &outcome.step.view);
+    let (mut alerts, view) = (report.alerts, &result.step.view);
     alerts.retain(|alert| groups.is_empty() || view.group(&alert.group.as_str().into()).is_some());
-    outcome.adopt_causes(&alerts, rules);
+    result.adopt_causes(&alerts, rules);
     alerts
 }
 
@@ -164,12 +164,12 @@ pub(super) fn observe_and_then(
     let ObservationResult { mut seen, pipeline, connection, .. } = block_on(async {
         let looked = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
         if let Some(link) = &looked.link {
-            then(link, &looked.seen.outcome.step).await;
+            then(link, &looked.seen.result.step).await;
         }
         Ok(looked)
     })?;
     if deadline.is_some() {
-        pipeline.conclude(&mut seen.outcome, SETTLED);
+        pipeline.conclude(&mut seen.result, SETTLED);
     }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);

@@ -44,10 +44,10 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
     let (mut seen, connection) =
         observe_and_then(flags.from.as_deref(), &flags.rules, invocation, depth, args.assets.prefix(), ask)?;
     let (groups, rules) = (&flags.selection.groups, rules(&flags.rules));
-    selection::select_groups(&mut seen.outcome, groups)?;
-    let alerts = adopt_causes(&mut seen.outcome, asked, groups, &rules);
+    selection::select_groups(&mut seen.result, groups)?;
+    let alerts = adopt_causes(&mut seen.result, asked, groups, &rules);
     let (assets, _) = assets(&mut seen, &args.assets, connection.as_ref().filter(|_| !flags.once), || None)?;
-    let assessment = Assessment::new(&seen.outcome, &seen.alerts).with_assets(&assets);
+    let assessment = Assessment::new(&seen.result, &seen.alerts).with_assets(&assets);
     let report = table::problems(&assessment).with_alerts(&alerts, &assessment, &rules);
     let report = with_connection(report, connection.as_ref(), &args.assets);
     let shown = if flags.selection.problems { Shown::Problems } else { Shown::All };

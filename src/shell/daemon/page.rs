@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use crate::base::stamp::Stamp;
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
-use crate::present::served::{ExtraStatusFields, RelayedStatus, StatusDocument, critical_peers};
 use crate::present::status::Limits;
+use crate::present::status_document::{ExtraStatusFields, RelayedStatus, StatusDocument, critical_peers};
 use crate::publish::history::HistoryQuery;
 use crate::shell::failure::Failure;
 use crate::shell::http::{HttpOptions, HttpServer};
@@ -95,21 +95,21 @@ impl StatusPage {
             return;
         };
         let connects = client.map_or(0, |client| client.statistics().connects.load(Ordering::Relaxed));
-        let (served, numbers) = (own(), daemon.numbers(connects.saturating_sub(1), now));
+        let (document, numbers) = (own(), daemon.numbers(connects.saturating_sub(1), now));
         let rest = REST_PER_WATCHER * u32::try_from(numbers.publishing.watchers).unwrap_or(u32::MAX);
-        if served.status.is_none() && self.asking.is_empty() {
+        if document.status.is_none() && self.asking.is_empty() {
             let roster = roster.clone();
             self.asking.spawn(async move {
                 tokio::time::sleep(rest).await;
                 roster.ask().await
             });
         }
-        self.relayed.take_if(|(came, _)| served.status.is_some() || now.since(*came) > RELAYED_FOR + rest);
+        self.relayed.take_if(|(came, _)| document.status.is_some() || now.since(*came) > RELAYED_FOR + rest);
         server.serve(StatusDocument {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
             critical: critical_peers(daemon.pipeline().alert_table()),
-            ..served
+            ..document
         });
     }
 }
@@ -121,9 +121,9 @@ fn own(
     link: Option<&(ConnectConfig, FailoverHandle)>,
     now: Stamp,
 ) -> StatusDocument {
-    let Some(outcome) = daemon.current_outcome(now) else { return StatusDocument::default() };
-    let assets = AssetOverview::new(&outcome.assets, &outcome.step.view);
-    let assessment = Assessment::new(outcome, daemon.pipeline().alert_table()).with_assets(&assets);
+    let Some(result) = daemon.current_result(now) else { return StatusDocument::default() };
+    let assets = AssetOverview::new(&result.assets, &result.step.view);
+    let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
     let login = link.map(|(config, failover_handle)| {
         config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
     });

@@ -154,11 +154,16 @@ impl Probe {
     }
 
     /// Sends a request and waits for the replies.
-    pub(super) async fn ask(&mut self, subject: &str, payload: &str, wanted: ExpectedReplies) -> Answers {
+    pub(super) async fn ask(
+        &mut self,
+        subject: &str,
+        payload: &str,
+        expected_replies: ExpectedReplies,
+    ) -> Answers {
         let number = self.send(subject, payload, &[]).await;
         let until = self.until(self.timeout());
         let mut quiet_at = until;
-        let expected = match wanted {
+        let expected = match expected_replies {
             ExpectedReplies::One => 1,
             ExpectedReplies::All => self.servers.unwrap_or(ANSWERS_MAX),
         };

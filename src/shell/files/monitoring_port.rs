@@ -136,8 +136,8 @@ impl LatestAnswers {
 
     /// Takes back what the pipeline concludes from the silence of the followers, because nobody has asked them.
     /// The leader's fresh contact stands in for an answer.
-    pub(super) fn correct(&self, outcome: &mut EpochResult) {
-        let Step { view, findings, heartbeat, .. } = &mut outcome.step;
+    pub(super) fn correct(&self, result: &mut EpochResult) {
+        let Step { view, findings, heartbeat, .. } = &mut result.step;
         let is_heard = |row: &Row| row.last_contact().is_some_and(|ago| ago <= HEARD_LATELY);
         findings.retain_mut(|finding| {
             let peer = finding.peer.and_then(|id| view.group(&finding.group)?.peer(id));
@@ -153,11 +153,11 @@ impl LatestAnswers {
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
         let limits = "/jsz shows only the leader's view at one moment: not whether the other servers answer, their \
                       load or their routes";
-        outcome.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
+        result.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
         for (domain, dissenters) in &self.dissenters {
             let warning = format!("the file also holds the /jsz of {dissenters}");
-            outcome.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
+            result.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
         }
-        outcome.remarks.list_in(&mut outcome.step.view);
+        result.remarks.list_in(&mut result.step.view);
     }
 }

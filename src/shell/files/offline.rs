@@ -16,10 +16,10 @@ pub(crate) fn read(
     settings: Settings,
     complain: &mut dyn FnMut(&str),
 ) -> Result<FullObservation, Failure> {
-    let PlaybackResult { outcome, player, counts } =
+    let PlaybackResult { result, player, counts } =
         InputReader::new(path, Purpose::Verdict, settings, None, &mut UnreadableLineSink(complain)).read()?;
     let epochs = u32::try_from(counts.epochs).unwrap_or(u32::MAX);
-    Ok(FullObservation { outcome, alerts: player.pipeline().alert_table().clone(), epochs })
+    Ok(FullObservation { result, alerts: player.pipeline().alert_table().clone(), epochs })
 }
 
 /// Passes on the unreadable lines, and drops the events.

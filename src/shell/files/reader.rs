@@ -68,7 +68,7 @@ pub(super) enum Purpose {
 
 /// The state after the last epoch of a file.
 pub(super) struct PlaybackResult {
-    pub(super) outcome: EpochResult,
+    pub(super) result: EpochResult,
     pub(super) player: Player,
     pub(super) counts: Replayed,
 }
@@ -135,46 +135,46 @@ impl<'a> InputReader<'a> {
         }
         let answers = self.play_port_answers()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
-        let Some((mut outcome, player)) = self.last.take().zip(self.player.take()) else {
+        let Some((mut result, player)) = self.last.take().zip(self.player.take()) else {
             return Err(self.refused("contains no epoch and no reply that can be read"));
         };
-        let is_open = outcome
+        let is_open = result
             .step
             .findings
             .iter()
             .any(|finding| matches!(finding.verdict, Verdict::Unknown | Verdict::Suspect));
         match answers {
-            Some(answers) => answers.correct(&mut outcome),
+            Some(answers) => answers.correct(&mut result),
             None if player.epochs() == 1 && is_open => {
-                outcome.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
+                result.remark(RemarkKind::Caveat, ONE_MOMENT.to_owned())
             }
             None => {}
         }
         if let Some(line) = self.broken_end {
             let text = format!(
                 "the newest part of the file, from line {line} on, is cut off or damaged: this is the state at {}",
-                outcome.step.view.epoch.closed
+                result.step.view.epoch.closed
             );
-            outcome.remark(RemarkKind::Caveat, text);
+            result.remark(RemarkKind::Caveat, text);
         }
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
-        Ok(PlaybackResult { outcome, player, counts })
+        Ok(PlaybackResult { result, player, counts })
     }
 
     fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
-        let mut window = ReadBuffer::new(text);
+        let mut buffer = ReadBuffer::new(text);
         let (mut useful_line, mut useless_values) = (1_u64, 0_u64);
-        while !window.is_last && !self.is_closed {
-            if !window.grow().map_err(|error| unreadable(&self.name, &error))? {
-                let (limit, line) = (VALUE_BYTES_MAX >> 20, window.line);
+        while !buffer.is_last && !self.is_closed {
+            if !buffer.grow().map_err(|error| unreadable(&self.name, &error))? {
+                let (limit, line) = (VALUE_BYTES_MAX >> 20, buffer.line);
                 return Err(self.refused(format_args!(
                     "has a line or value over the limit of {limit} MiB, at line {line}"
                 )));
             }
-            let mut items = window.items();
+            let mut items = buffer.items();
             while useless_values <= USELESS_MAX
-                && let Some(found) = items.next_value(window.is_last)
+                && let Some(found) = items.next_value(buffer.is_last)
             {
                 useless_values += 1;
                 if self.take(found)? {
@@ -188,15 +188,15 @@ impl<'a> InputReader<'a> {
                      which is the limit"
                 )));
             }
-            window.advance(at, line);
+            buffer.advance(at, line);
             self.sink.pause()?;
         }
         self.play_held()
     }
 
     /// Plays, holds or reports a value. Returns whether it was of use.
-    fn take(&mut self, found: JsonObject<'_>) -> Result<bool, Failure> {
-        let bad = match found {
+    fn take(&mut self, object: JsonObject<'_>) -> Result<bool, Failure> {
+        let bad = match object {
             Ok((line, value)) => self.take_value(line, value)?.map(|detail| BadLine { line, detail }),
             Err(bad) => {
                 self.broken_end = self.broken_end.or((bad.detail != NO_VALUE).then_some(bad.line));
@@ -303,8 +303,8 @@ impl<'a> InputReader<'a> {
 
     fn play(&mut self, epoch: &RecordedEpoch<'_>) -> Result<(), Failure> {
         let player = self.player.take().unwrap_or_else(|| self.new_player());
-        let outcome = self.last.insert(self.player.insert(player).run_epoch(epoch));
-        for event in &outcome.step.events {
+        let result = self.last.insert(self.player.insert(player).run_epoch(epoch));
+        for event in &result.step.events {
             if !self.is_closed {
                 self.events += 1;
                 self.is_closed = !self.sink.event(event)?;

@@ -195,8 +195,8 @@ impl HttpReceiver {
     }
 
     /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
-    pub(super) async fn explanation(&self, outcome: PostResult) -> String {
-        let Some(mut response) = outcome.response else { return String::new() };
+    pub(super) async fn explanation(&self, result: PostResult) -> String {
+        let Some(mut response) = result.response else { return String::new() };
         let mut body = Vec::new();
         while body.len() < REFUSAL_READ_MAX
             && let Ok(Some(chunk)) = response.chunk().await

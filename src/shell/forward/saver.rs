@@ -48,8 +48,8 @@ impl Saver {
         let Some((file, held)) = StateFile::open(location)? else { return Ok((Self::default(), None)) };
         let path = file.path().to_owned();
         tracing::debug!(file = %path.display(), "undelivered alerts are saved");
-        let outcome = Arc::new(SaveResult::default());
-        let (shared, of_thread) = (outcome.clone(), path.display().to_string());
+        let save_result = Arc::new(SaveResult::default());
+        let (shared, of_thread) = (save_result.clone(), path.display().to_string());
         let saved = move |result: Result<(), String>| {
             let failing = shared.failing.swap(result.is_err(), Ordering::SeqCst);
             shared.done.fetch_add(1, Ordering::SeqCst);
@@ -68,13 +68,13 @@ impl Saver {
             let hint = "check how many threads this process may start (ulimit -u)";
             Failure::new(FailureKind::Io, message, hint)
         })?;
-        Ok((Self { file: Some((writer, outcome)), path: Some(path), ..Self::default() }, held))
+        Ok((Self { file: Some((writer, save_result)), path: Some(path), ..Self::default() }, held))
     }
 
     /// Returns when to save, if there is something to save.
     pub(super) fn next_at(&self, forward: &Forward, now: Stamp) -> Option<Stamp> {
-        let (_, outcome) = self.file.as_ref()?;
-        let due = forward.revision() != self.revision || outcome.failing.load(Ordering::SeqCst);
+        let (_, result) = self.file.as_ref()?;
+        let due = forward.revision() != self.revision || result.failing.load(Ordering::SeqCst);
         due.then(|| self.again_at.filter(|at| !now.has_reached(*at)).unwrap_or(now))
     }
 
@@ -88,14 +88,14 @@ impl Saver {
 
     /// Saves the state now. Returns whether the writer accepted it.
     fn save_now(&mut self, forward: &Forward, clock: &Clock) -> bool {
-        let Some((writer, outcome)) = &self.file else { return true };
+        let Some((writer, result)) = &self.file else { return true };
         let began = clock.now();
         let given = writer.save(forward.save());
         if given {
             (self.given, self.revision) = (self.given + 1, forward.revision());
         }
         let took = clock.now().since(began).saturating_mul(TAKES);
-        let failing = outcome.failing.load(Ordering::SeqCst);
+        let failing = result.failing.load(Ordering::SeqCst);
         let pause = if failing { PAUSE_FAILED } else { PAUSE_MIN }.max(took);
         self.again_at = Some(clock.now().plus(pause));
         given
@@ -106,8 +106,8 @@ impl Saver {
         while !self.save_now(forward, clock) {
             sleep(POLL_INTERVAL).await;
         }
-        let Some((_, outcome)) = &self.file else { return };
-        while outcome.done.load(Ordering::SeqCst) < self.given {
+        let Some((_, result)) = &self.file else { return };
+        while result.done.load(Ordering::SeqCst) < self.given {
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::present::report::exposition::Format;
-use crate::present::served::StatusDocument;
 use crate::present::status::metrics;
+use crate::present::status_document::StatusDocument;
 
 /// After this time without news, a comment shows that the connection still works.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
@@ -25,15 +25,15 @@ const RETRY: &str = "retry: 2000\n\n";
 /// The data to show after an epoch. Each format is written once, and only on request.
 #[derive(Debug, Default)]
 pub(super) struct StatusSnapshot {
-    served: StatusDocument,
-    document: OnceLock<Bytes>,
+    document: StatusDocument,
+    json: OnceLock<Bytes>,
     event: OnceLock<Bytes>,
     metrics: [OnceLock<String>; 2],
 }
 
 impl StatusSnapshot {
-    pub(super) fn new(served: StatusDocument) -> Self {
-        Self { served, ..Self::default() }
+    pub(super) fn new(document: StatusDocument) -> Self {
+        Self { document, ..Self::default() }
     }
 
     /// Returns the metrics as text, including whether the watcher is ready now.
@@ -43,17 +43,17 @@ impl StatusSnapshot {
             Format::Prometheus => plain,
             Format::OpenMetrics => open,
         };
-        let text = text.get_or_init(|| self.served.metrics(format));
+        let text = text.get_or_init(|| self.document.metrics(format));
         metrics::whole(text, ready, format)
     }
 
     pub(super) fn page(&self, now_ns: i64) -> String {
-        self.served.page(now_ns)
+        self.document.page(now_ns)
     }
 
     /// Returns the status as JSON.
     pub(super) fn document(&self) -> Bytes {
-        self.document.get_or_init(|| self.served.document().into()).clone()
+        self.json.get_or_init(|| self.document.document().into()).clone()
     }
 
     /// Returns the status as a server-sent event. The JSON contains no line breaks, so it fits on one `data`

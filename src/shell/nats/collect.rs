@@ -5,11 +5,11 @@
 //! absolute deadline. Without a connection or without permissions it returns at once and says why. What
 //! arrives between two epochs is kept, within limits, and passed to the next one.
 
-mod backlog;
 mod capture;
 mod diagnose_access;
 #[cfg(test)]
 pub(crate) mod fake;
+mod message_buffer;
 mod permissions;
 mod reply;
 #[cfg(test)]
@@ -31,7 +31,7 @@ use crate::observe::epoch::{Epoch, EpochData, EpochInput, LastReplies, Plan};
 use crate::shell::clock::Clock;
 use crate::shell::nats::connect::{Link, LinkEvent};
 use crate::watcher::daemon::LossKind;
-use backlog::MessageBuffer;
+use message_buffer::MessageBuffer;
 use permissions::{Permission, Permissions, SUBSCRIPTIONS};
 use reply::InboxToken;
 
@@ -88,7 +88,7 @@ pub struct Collector<P = NatsTransport> {
     clock: Clock,
     options: CollectorOptions,
     permissions: Permissions,
-    backlog: MessageBuffer,
+    buffer: MessageBuffer,
     news: VecDeque<LinkEvent>,
     /// How many connection events were dropped because `news` was full.
     news_dropped: u64,
@@ -141,7 +141,7 @@ impl<P: Transport> Collector<P> {
             clock,
             options,
             permissions: Permissions::default(),
-            backlog: MessageBuffer::default(),
+            buffer: MessageBuffer::default(),
             news: VecDeque::new(),
             news_dropped: 0,
             unsent: 0,
@@ -292,18 +292,18 @@ impl<P: Transport> Collector<P> {
     fn keep(&mut self, incoming: Incoming) {
         let now = self.clock.now();
         match incoming {
-            Incoming::Reply(message) => self.backlog.reply(now, &message),
+            Incoming::Reply(message) => self.buffer.reply(now, &message),
             Incoming::ServerEvent(message) => {
                 self.urgent = true;
-                self.backlog.event(now, &message);
+                self.buffer.event(now, &message);
             }
             Incoming::Elected(message) => {
                 self.urgent = true;
-                self.backlog.election(now, &message);
+                self.buffer.election(now, &message);
             }
             Incoming::Link(event) => {
                 if event == LinkEvent::SlowConsumer {
-                    self.backlog.lost();
+                    self.buffer.lost();
                 }
                 self.note(event, now);
             }
@@ -456,7 +456,7 @@ impl<P: Transport> Collector<P> {
 
     fn tell_backlog(&mut self, open: &mut Open) {
         let (now, raw, wanted) = (self.clock.now(), &mut self.capture, self.options.raw);
-        self.backlog.tell(&mut open.epoch, now, self.transport.inbox(), |at, subject, payload| {
+        self.buffer.tell(&mut open.epoch, now, self.transport.inbox(), |at, subject, payload| {
             if wanted {
                 raw.event(at, subject, payload);
             }

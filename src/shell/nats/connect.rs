@@ -17,16 +17,16 @@ mod dial;
 mod discovery;
 mod event;
 mod failover_handle;
+mod first_server;
 mod greeting;
-mod home;
-mod identity;
 mod inbox;
+mod login_source;
 mod lookup;
 mod port;
 mod servers;
 mod servers_file;
 mod tls;
-mod trust;
+mod tls_policy;
 
 pub use event::{LinkEvent, Operation};
 
@@ -36,8 +36,8 @@ use crate::shell::nats::config::ConnectConfig;
 use dial::Dialer;
 use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
-use identity::LoginSource;
-pub use identity::jwt_user;
+use login_source::LoginSource;
+pub use login_source::jwt_user;
 use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
@@ -166,7 +166,7 @@ pub(crate) async fn connect_reporting(
     let prefix = config.role.prefix();
     let mut dialer = Dialer::new(config).await.map_err(word)?;
     if retry == Retry::Forever {
-        dialer.remember(ServersFile::open(config, &dialer.identity).await);
+        dialer.remember(ServersFile::open(config, &dialer.login_source).await);
     }
     let mut logged: Option<FailureKind> = None;
     for attempt in 2.. {
@@ -333,13 +333,13 @@ async fn log_in(
     };
     for other in &dialer.config.other_logins {
         let mut dialer = dialer.clone();
-        dialer.identity = LoginSource { auth: other.auth.clone(), token: other.token.clone() };
+        dialer.login_source = LoginSource { auth: other.auth.clone(), token: other.token.clone() };
         if let Ok(link) = attempt(&dialer, server, connect_timeout).await {
             tracing::warn!(hint = other.hint, "{}logged in only {}", dialer.config.role.prefix(), other.how);
             return Ok(link);
         }
     }
-    Err(dialer.identity.explain(refusal).await)
+    Err(dialer.login_source.explain(refusal).await)
 }
 
 /// Tries one server, at each of its addresses.
@@ -359,7 +359,7 @@ async fn attempt(
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
     // A search for a better server waits for all its probes, also for that of a frozen server.
     let probing = dialer.within(connect_timeout.head_start.max(ANSWER_MAX).min(limit));
-    let watcher = ConnectionMonitor::new(sender.clone(), probing);
+    let monitor = ConnectionMonitor::new(sender.clone(), probing);
     // The client looks the host up by itself, without a time limit, and then limits the time for each address
     // (async-nats 0.51, `try_connect_to_server`). Our look-up runs beside it, so a slow one is waited for once.
     let looked_up = OnceCell::new();
@@ -371,13 +371,13 @@ async fn attempt(
         }
     };
     let outcome = tokio::select! {
-        outcome = options(&dialer, &watcher).connect(server.clone()) => outcome,
+        outcome = options(&dialer, &monitor).connect(server.clone()) => outcome,
         failure = giving_up => return Err(failure),
     };
     let failure = match outcome {
         Ok(client) => {
-            watcher.begin(server);
-            return Ok(Link { client, events, state: watcher.state(), sender });
+            monitor.begin(server);
+            return Ok(Link { client, events, state: monitor.state(), sender });
         }
         Err(error) => diagnose::failure(server, config, limit, &error),
     };
@@ -425,9 +425,9 @@ async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[Socke
     None
 }
 
-fn options(dialer: &Dialer, watcher: &ConnectionMonitor) -> ConnectOptions {
+fn options(dialer: &Dialer, monitor: &ConnectionMonitor) -> ConnectOptions {
     let config = &dialer.config;
-    let (on_event, on_loss) = (watcher.clone(), watcher.clone());
+    let (on_event, on_loss) = (monitor.clone(), monitor.clone());
     dialer
         .options()
         .name(&config.name)

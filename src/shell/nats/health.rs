@@ -102,7 +102,7 @@ pub(crate) async fn list_and_check(
             let second = check_group(requester, group, ListDetail::Consumers, clock).await;
             for (first, second) in first.iter_mut().zip(second) {
                 // The larger list may fail, which must not hide a complaint about a stream.
-                if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.complaints.is_empty()) {
+                if second.check.is_ok() || first.check.as_ref().is_ok_and(|it| it.health_errors.is_empty()) {
                     *first = second;
                 }
             }

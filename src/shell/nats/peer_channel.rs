@@ -77,7 +77,7 @@ impl PeerChannel {
         let (returned, returns) = watch::channel(0);
         let refused = Arc::new(AtomicU64::new(0));
         let roster = Roster::new(client.clone(), clock, prefix);
-        let hearer = PeerReceiver {
+        let peer_receiver = PeerReceiver {
             roster: roster.clone(),
             client: client.clone(),
             subjects: subjects.clone(),
@@ -91,8 +91,8 @@ impl PeerChannel {
         let mut tasks = JoinSet::new();
         // Our first message must come back to us, so the server must know of the subscription before it is
         // sent.
-        let subscribed = hearer.subscribe(false).await;
-        tasks.spawn(hearer.receive(subscribed, wanted));
+        let subscribed = peer_receiver.subscribe(false).await;
+        tasks.spawn(peer_receiver.receive(subscribed, wanted));
         tasks.spawn(sender.clone().say(latest_message));
         tasks.spawn(sender.tell(ordered, report));
         let heartbeats = format!("{prefix}.heartbeat");
@@ -311,8 +311,8 @@ fn other_version(payload: &[u8]) -> Option<String> {
         #[serde(rename = "instance")]
         _instance: String,
     }
-    let other = serde_json::from_slice::<MessageHeader>(payload).ok()?;
-    (other.v != MESSAGE_VERSION).then(|| printable(&other.name).into_owned())
+    let header = serde_json::from_slice::<MessageHeader>(payload).ok()?;
+    (header.v != MESSAGE_VERSION).then(|| printable(&header.name).into_owned())
 }
 
 /// Sends messages to the other watchers.

@@ -104,7 +104,7 @@ const TOPICS: [(&str, EndpointKind); 6] = [
 /// A request that waits for its reply.
 #[derive(Debug)]
 pub struct Request {
-    topic: EndpointKind,
+    kind: EndpointKind,
     body: Bytes,
     pending: PendingRequest,
     /// The largest reply, in bytes.
@@ -208,10 +208,10 @@ impl Requests {
         epochs: u64,
         alerts: &AlertTable,
     ) -> bool {
-        let answer = match (asked.topic, last) {
+        let answer = match (asked.kind, last) {
             _ if self.stands_by => refusal(503, STANDS_BY),
-            (topic @ (EndpointKind::View | EndpointKind::Alerts), Some(last)) => {
-                self.answer(topic, last, epochs, alerts)
+            (kind @ (EndpointKind::View | EndpointKind::Alerts), Some(last)) => {
+                self.answer(kind, last, epochs, alerts)
             }
             _ if self.waiting.len() < WAITING_MAX => {
                 self.waiting.push(asked);
@@ -225,15 +225,15 @@ impl Requests {
 
     /// Answers the requests that waited for this epoch. Returns true if some need another one: a verdict must not
     /// rest on replies from before its request.
-    pub(crate) fn answer_waiting(&mut self, outcome: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
+    pub(crate) fn answer_waiting(&mut self, result: &EpochResult, epochs: u64, alerts: &AlertTable) -> bool {
         self.answered.clear();
         for asked in std::mem::take(&mut self.waiting) {
-            if asked.topic == EndpointKind::Check
-                && !outcome.step.view.epoch.opened.has_reached(asked.pending.came)
+            if asked.kind == EndpointKind::Check
+                && !result.step.view.epoch.opened.has_reached(asked.pending.came)
             {
                 self.waiting.push(asked);
             } else {
-                let answer = self.answer(asked.topic, outcome, epochs, alerts);
+                let answer = self.answer(asked.kind, result, epochs, alerts);
                 asked.respond(answer);
             }
         }
@@ -243,30 +243,29 @@ impl Requests {
     /// Returns the answer from the result of this epoch.
     fn answer(
         &mut self,
-        topic: EndpointKind,
-        outcome: &EpochResult,
+        kind: EndpointKind,
+        result: &EpochResult,
         epochs: u64,
         alerts: &AlertTable,
     ) -> Result<Bytes, ServiceError> {
-        let assets = || AssetOverview::new(&outcome.assets, &outcome.step.view);
-        let written = || match topic {
+        let assets = || AssetOverview::new(&result.assets, &result.step.view);
+        let written = || match kind {
             EndpointKind::View => {
-                let assessment = Assessment::new(outcome, alerts);
+                let assessment = Assessment::new(result, alerts);
                 let base = table::document(&assessment, table::problems(&assessment), Shown::All);
                 written(&Extended { base, more: assets() })
             }
-            EndpointKind::Alerts => written(&overview(outcome, alerts)),
+            EndpointKind::Alerts => written(&overview(result, alerts)),
             EndpointKind::Check => {
                 let assets = &assets();
-                let check =
-                    &CheckReport::whole(&Assessment::new(outcome, alerts).with_assets(assets), epochs);
+                let check = &CheckReport::whole(&Assessment::new(result, alerts).with_assets(assets), epochs);
                 written(&Report { check, assets })
             }
             EndpointKind::History | EndpointKind::Impact | EndpointKind::OkToStop => {
                 refusal(501, "this watcher does not offer that")
             }
         };
-        self.answered.entry(topic).or_insert_with(written).clone()
+        self.answered.entry(kind).or_insert_with(written).clone()
     }
 
     /// Sets whether this watcher stands by while others collect epochs. If it does, requests that wait for an
@@ -283,7 +282,7 @@ impl Requests {
     pub fn receive_link_news(&mut self, news: &LinkEvent, connection: &'static str, prefix: &str) {
         let LinkEvent::PermissionDenied { operation: Operation::Subscribe, subject } = news else { return };
         let own = subject.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('.'));
-        let is_basic = TOPICS.iter().any(|(name, topic)| own == Some(name) && topic.is_basic());
+        let is_basic = TOPICS.iter().any(|(name, kind)| own == Some(name) && kind.is_basic());
         let ours = subject.starts_with("$SRV.") || is_basic;
         if ours && self.denied.insert(connection) {
             let hint = format!(
@@ -318,8 +317,8 @@ impl Requests {
         let (answers, outgoing) = mpsc::channel(ANSWERS_MAX);
         // This task ends by itself, after the last reply.
         tokio::spawn(micro::deliver(policy.clone(), self.clock, outgoing));
-        let task_of = |(name, topic)| EndpointTask {
-            topic,
+        let task_of = |(name, kind)| EndpointTask {
+            kind,
             endpoint: Arc::new(Endpoint::new(name, prefix)),
             policy: policy.clone(),
             clock: self.clock,
@@ -327,8 +326,8 @@ impl Requests {
             rounds: self.rounds.clone(),
             answers: answers.clone(),
         };
-        let is_offered = |(_, topic): &(_, EndpointKind)| {
-            self.rounds.is_some() || !matches!(topic, EndpointKind::Impact | EndpointKind::OkToStop)
+        let is_offered = |(_, kind): &(_, EndpointKind)| {
+            self.rounds.is_some() || !matches!(kind, EndpointKind::Impact | EndpointKind::OkToStop)
         };
         let tasks: Vec<EndpointTask> = TOPICS.into_iter().filter(is_offered).map(task_of).collect();
         // The last token of an inbox is unique.
@@ -413,7 +412,7 @@ fn may_carry(body: &[u8]) -> bool {
 
 /// Receives the requests of one endpoint.
 struct EndpointTask {
-    topic: EndpointKind,
+    kind: EndpointKind,
     endpoint: Arc<Endpoint>,
     policy: ReplyPolicy,
     clock: Clock,
@@ -433,14 +432,14 @@ impl EndpointTask {
                 tracing::debug_span!("request", subject = self.endpoint.subject, reply = reply.as_str());
             let (endpoint, came) = (self.endpoint.clone(), self.clock.now());
             let asked = Request {
-                topic: self.topic,
+                kind: self.kind,
                 body: message.payload.slice(..message.payload.len().min(BODY_MAX)),
                 pending: PendingRequest { reply, endpoint, came, span },
                 limit: self.policy.client.server_info().max_payload,
                 answers: self.answers.clone(),
                 refused: self.policy.refused.clone(),
             };
-            match (self.topic, &self.rounds) {
+            match (self.kind, &self.rounds) {
                 (EndpointKind::Impact, Some(rounds)) => {
                     rounds.push(ServiceQuestion::impact(&message.payload), asked)
                 }
@@ -464,7 +463,7 @@ impl Request {
     fn respond(self, answer: Result<Bytes, ServiceError>) {
         let answer = answer.and_then(|body| match body.len() {
             size if size > self.limit => {
-                let (limit, smaller) = (self.limit, self.topic.smaller());
+                let (limit, smaller) = (self.limit, self.kind.smaller());
                 refusal(507, &format!("the answer has {size} bytes, and max_payload is {limit}: {smaller}"))
             }
             _ => Ok(body),
@@ -495,10 +494,9 @@ fn written(answer: &impl Serialize) -> Result<Bytes, ServiceError> {
         .map_err(|error| ServiceError { code: 500, why: error.to_string() })
 }
 
-fn overview<'a>(outcome: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a> {
-    let (heartbeat, assets) =
-        (&outcome.step.heartbeat, AssetOverview::new(&outcome.assets, &outcome.step.view));
-    let assessment = Assessment::new(outcome, alerts).with_assets(&assets);
+fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a> {
+    let (heartbeat, assets) = (&result.step.heartbeat, AssetOverview::new(&result.assets, &result.step.view));
+    let assessment = Assessment::new(result, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
         base: ActiveIncident::of(alert),
@@ -511,10 +509,10 @@ fn overview<'a>(outcome: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a
         summary: &heartbeat.summary,
         incidents: alerts.len(),
         alerts: alerts.into_iter().take(ALERTS_MAX).enumerate().map(listed).collect(),
-        groups: KnownGroup::all_of(&outcome.step.view),
+        groups: KnownGroup::all_of(&result.step.view),
         monitor: &heartbeat.monitor,
         system: heartbeat.system.as_deref(),
-        planned_grace_ms: outcome.planned_grace.map(millis),
+        planned_grace_ms: result.planned_grace.map(millis),
     }
 }
 

@@ -115,7 +115,7 @@ async fn a_connection_lost_later_leaves_what_was_seen() {
         let fake = fake.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(5_400)).await;
-            fake.world.lock().unwrap().disconnected = true;
+            fake.shared.lock().unwrap().disconnected = true;
             sender.send(()).unwrap();
         });
     })
@@ -129,12 +129,12 @@ async fn a_connection_lost_before_anything_was_seen_is_waited_for_within_the_tim
     let reply = |name| jsz(name, Some("s1"), &[]);
     for (returns_after, seen) in [(2_000, true), (60_000, false)] {
         let outcome = check(|fake| {
-            fake.world.lock().unwrap().disconnected = true;
+            fake.shared.lock().unwrap().disconnected = true;
             fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
             let fake = fake.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(returns_after)).await;
-                fake.world.lock().unwrap().disconnected = false;
+                fake.shared.lock().unwrap().disconnected = false;
                 fake.link(LinkEvent::Connected);
             });
         })

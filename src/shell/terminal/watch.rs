@@ -107,23 +107,23 @@ impl Observer {
             assets: AssetWatch::new(prefix),
             watcher,
         };
-        let (outcome, trouble) = observer.epoch().await;
+        let (result, trouble) = observer.epoch().await;
         if let Some(trouble) = trouble {
             return Err(trouble);
         }
-        observer.chosen.learn(&outcome.step)?;
-        let mut seen = observer.seen(&outcome, None);
+        observer.chosen.learn(&result.step)?;
+        let mut seen = observer.seen(&result, None);
         // Bad news is shown at once, but an OK needs a look at the streams.
         if seen.status.status == Status::Ok {
             observer.assets.update(
-                &outcome,
+                &result,
                 observer.pipeline.alert_table(),
                 &observer.chosen,
                 &observer.config,
             );
             if observer.assets.finds_broken(clock).await {
-                let (outcome, trouble) = observer.epoch().await;
-                seen = observer.seen(&outcome, trouble.as_ref());
+                let (result, trouble) = observer.epoch().await;
+                seen = observer.seen(&result, trouble.as_ref());
             }
         }
         Ok((observer, seen))
@@ -135,22 +135,22 @@ impl Observer {
             self.poller.next(|number, now, timeout| self.pipeline.plan(number, now, timeout)).await;
         self.config.preferred = self.poller.address();
         self.pipeline.confirmed_inventories = Some(self.assets.inventories(gathered.closed));
-        let mut outcome = self.pipeline.run_epoch(&gathered);
+        let mut result = self.pipeline.run_epoch(&gathered);
         if self.watcher.has_timed_out {
             let text = "no watcher answered in time, so its alerts may be missing here";
-            outcome.remark(RemarkKind::Note, text.to_owned());
+            result.remark(RemarkKind::Note, text.to_owned());
         }
         self.watcher.ask_if_due(gathered.closed);
-        self.totals.take(&outcome.step.view.epoch);
-        for outgoing in &outcome.step.events {
+        self.totals.take(&result.step.view.epoch);
+        for outgoing in &result.step.events {
             self.recent.take(&outgoing.event);
         }
         // Connection events are not shown; their effects are.
         drop(self.poller.collector.take_news());
-        (outcome, trouble.map(|trouble| self.poller.failure(trouble)))
+        (result, trouble.map(|trouble| self.poller.failure(trouble)))
     }
 
-    fn seen(&self, outcome: &EpochResult, trouble: Option<&Failure>) -> Seen {
+    fn seen(&self, result: &EpochResult, trouble: Option<&Failure>) -> Seen {
         let context = StatusContext {
             alerts: self.pipeline.alert_table(),
             recent: &self.recent,
@@ -162,7 +162,7 @@ impl Observer {
             login: &self.config.advice_flags(self.config.preferred.as_ref(), self.config.is_admin),
             limits: Limits::SCREEN,
         };
-        let (selected, assets) = (self.chosen.selected(outcome), self.assets.current());
+        let (selected, assets) = (self.chosen.selected(result), self.assets.current());
         let assessment = Assessment::new(&selected, context.alerts).with_assets(assets);
         let mut status = SystemStatus::of_chosen(&assessment, &self.chosen, &context);
         let mut alerts = self.pipeline.watcher_alerts.clone();
@@ -181,8 +181,8 @@ impl Observer {
                 break;
             }
             let opened = self.clock.now();
-            let (outcome, trouble) = self.epoch().await;
-            let step = &outcome.step;
+            let (result, trouble) = self.epoch().await;
+            let step = &result.step;
             // If a known group is missing now, the status shows that nobody answers for it.
             self.chosen.learn(step).ok();
             if self.follow_ups.is_free()
@@ -190,8 +190,8 @@ impl Observer {
             {
                 self.follow_ups.ask(follow_up);
             }
-            self.assets.update(&outcome, self.pipeline.alert_table(), &self.chosen, &self.config);
-            results.send_replace(self.seen(&outcome, trouble.as_ref()));
+            self.assets.update(&result, self.pipeline.alert_table(), &self.chosen, &self.config);
+            results.send_replace(self.seen(&result, trouble.as_ref()));
             due = opened.plus(step.next_in);
             // The answers of the servers to further questions are in the next status.
             self.rest_with_answers(step, opened, &mut due, &results).await;

@@ -39,7 +39,7 @@ pub struct Right {
     pub trial: Trial,
     /// The subject to test, which the permission covers.
     pub tried: String,
-    need: Importance,
+    importance: Importance,
     without: &'static str,
 }
 
@@ -132,8 +132,8 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (Importance::Useful, announcement, "other watchers do not hear this one, so each of them sends alerts"),
     ]
     .into_iter()
-    .map(|(need, (trial, subject, tried), without)| {
-        Right::new(Connection::Watching, need, trial, subject, tried, without)
+    .map(|(importance, (trial, subject, tried), without)| {
+        Right::new(Connection::Watching, importance, trial, subject, tried, without)
     })
     .collect()
 }
@@ -142,8 +142,8 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
 /// that alerts have arrived, as it does in core mode on a separate connection.
 pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks: bool) -> Vec<Right> {
     let own = connection == Connection::Alerts;
-    let right = |need, trial, subject: String, tried: String, without| {
-        Right::new(connection, need, trial, subject, tried, without)
+    let right = |importance, trial, subject: String, tried: String, without| {
+        Right::new(connection, importance, trial, subject, tried, without)
     };
     let heartbeat = format!("{prefix}.heartbeat");
     let mut rights = Vec::new();
@@ -232,7 +232,7 @@ pub fn sample_alert(prefix: &str) -> String {
 impl Right {
     fn new(
         connection: Connection,
-        need: Importance,
+        importance: Importance,
         trial: Trial,
         subject: String,
         tried: String,
@@ -242,12 +242,12 @@ impl Right {
             Trial::Subscribe => Operation::Subscribe,
             Trial::Request | Trial::Undelivered => Operation::Publish,
         };
-        Self { grant: Grant { connection, operation, subject }, trial, tried, need, without }
+        Self { grant: Grant { connection, operation, subject }, trial, tried, importance, without }
     }
 
     /// Whether this is the permission to receive replies.
     pub(crate) fn is_inbox(&self) -> bool {
-        self.trial == Trial::Subscribe && self.need == Importance::Vital
+        self.trial == Trial::Subscribe && self.importance == Importance::Vital
     }
 
     fn inbox_flag(&self) -> &'static str {
@@ -285,7 +285,7 @@ impl Right {
                 )
             }
             Tried::Refused => {
-                let outcome = match self.need {
+                let outcome = match self.importance {
                     Importance::Vital => Outcome::Failed,
                     Importance::Useful => Outcome::Warning,
                     Importance::Optional => Outcome::Note,

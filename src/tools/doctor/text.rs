@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::remedy::PermissionFix;
-pub use super::remedy::{JwtUser, Users};
+use super::permission_fix::PermissionFix;
+pub use super::permission_fix::{JwtUser, Users};
 use super::rights::Right;
 use super::{Connection, DoctorReport, Grant, Item, Operation, Outcome};
 use crate::present::report::style::{Style, Tone, wrapped};

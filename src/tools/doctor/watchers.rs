@@ -67,10 +67,10 @@ impl Watchers {
                 }
             }
             Ok(_) | Err(_) => {
-                let other = serde_json::from_slice::<MessageHeader>(payload).ok();
+                let header = serde_json::from_slice::<MessageHeader>(payload).ok();
                 let foreign =
-                    other.filter(|other| other.v != MESSAGE_VERSION && self.foreign.len() < HEARD_MAX);
-                self.foreign.extend(foreign.map(|other| other.name));
+                    header.filter(|header| header.v != MESSAGE_VERSION && self.foreign.len() < HEARD_MAX);
+                self.foreign.extend(foreign.map(|header| header.name));
             }
         }
     }

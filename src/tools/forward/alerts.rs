@@ -13,7 +13,7 @@ impl Forward {
     /// Returns the identity of a notice, with the names that must stay as they were when its incident began.
     pub(super) fn identity_for(&self, notice: &Notice) -> AlertIdentity {
         let mut identity = notice.identity.clone();
-        let Some(known) = self.followed.get(&notice.incident) else { return identity };
+        let Some(known) = self.open_incidents.get(&notice.incident) else { return identity };
         // The name of a peer may become known only later, and a system may get another id. With another
         // name, an Alertmanager would see another alert. A page that only now begins is another one anyway.
         let begins_page = !known.is_page() && identity.is_page();
@@ -34,10 +34,11 @@ impl Forward {
     /// Adds an alert, or updates it.
     pub(super) fn upsert_alert(&mut self, notice: Notice, now: Stamp) -> Vec<Line> {
         let identity = notice.identity;
-        if self.followed.get(&notice.incident).is_some_and(|known| known.identity != identity) {
+        if self.open_incidents.get(&notice.incident).is_some_and(|known| known.identity != identity) {
             self.leave(&notice.incident, now);
         }
-        let crowded = self.followed.len() >= ALERTS_MAX && !self.followed.contains_key(&notice.incident);
+        let crowded =
+            self.open_incidents.len() >= ALERTS_MAX && !self.open_incidents.contains_key(&notice.incident);
         let mut lines = Vec::new();
         if crowded && !self.logged_full {
             let text = format!(
@@ -45,7 +46,7 @@ impl Forward {
             );
             lines.push(Line::warn(text).hint("use --prefix to listen to fewer systems"));
         }
-        self.logged_full = crowded || (self.logged_full && self.followed.len() >= ALERTS_MAX);
+        self.logged_full = crowded || (self.logged_full && self.open_incidents.len() >= ALERTS_MAX);
         if crowded && !self.displace(&identity, now) {
             return lines;
         }
@@ -79,8 +80,8 @@ impl Forward {
         let quorum_body = identity.is_quorum().then_some(notice.body);
         let open = OpenIncident { quorum_body, ..OpenIncident::new(identity, notice.system, now) };
         // PagerDuty does not get every update, so an update must not put off the next repetition.
-        let posted_at = self.followed.get(&notice.incident).map_or(now, |known| known.posted_at);
-        self.followed.insert(notice.incident, OpenIncident { posted_at, ..open });
+        let posted_at = self.open_incidents.get(&notice.incident).map_or(now, |known| known.posted_at);
+        self.open_incidents.insert(notice.incident, OpenIncident { posted_at, ..open });
         lines
     }
 
@@ -109,8 +110,9 @@ impl Forward {
 
     /// Gives up an incident that is less urgent than one with these labels. Returns whether there was one.
     fn displace(&mut self, identity: &AlertIdentity, now: Stamp) -> bool {
-        let least = self.followed.iter().min_by_key(|(_, followed)| followed.identity.urgency());
-        let least = least.filter(|(_, followed)| followed.identity.urgency() < identity.urgency());
+        let least =
+            self.open_incidents.iter().min_by_key(|(_, open_incident)| open_incident.identity.urgency());
+        let least = least.filter(|(_, open_incident)| open_incident.identity.urgency() < identity.urgency());
         let Some(incident) = least.map(|(incident, _)| incident.clone()) else { return false };
         self.leave(&incident, now);
         true
@@ -118,9 +120,9 @@ impl Forward {
 
     /// Removes an incident from its alert, because it is over or has other labels now.
     pub(super) fn leave(&mut self, incident: &str, now: Stamp) {
-        let Some(followed) = self.followed.remove(incident) else { return };
+        let Some(open_incident) = self.open_incidents.remove(incident) else { return };
         self.revision += 1;
-        let Some(alert) = self.alerts.get_mut(&followed.identity) else { return };
+        let Some(alert) = self.alerts.get_mut(&open_incident.identity) else { return };
         alert.incidents.remove(incident);
         if alert.incidents.is_empty() && alert.ended.is_none() {
             self.changes += 1;

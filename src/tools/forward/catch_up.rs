@@ -37,17 +37,17 @@ impl Forward {
     /// Whether to ask the watchers now. Call this before [`Self::heartbeat`].
     pub(crate) fn is_behind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         let gaps = self.incidents.gaps(heartbeat);
-        let is_news = !gaps.is_subset(&self.catch_up.gaps);
+        let is_news = !gaps.is_subset(&self.history_cursor.gaps);
         if is_news {
-            self.catch_up.gaps = gaps;
+            self.history_cursor.gaps = gaps;
         }
         let is_back = self.systems.is_silent(&heartbeat.system) && !heartbeat.is_blind();
-        is_news || is_back || self.catch_up.ask_at.is_none_or(|at| now.has_reached(at))
+        is_news || is_back || self.history_cursor.ask_at.is_none_or(|at| now.has_reached(at))
     }
 
     /// Returns what to ask the watchers, and counts it as asked.
     pub(crate) fn query(&mut self, now: Stamp) -> HistoryQuery {
-        self.catch_up.ask_at = Some(now.plus(ASK_AGAIN));
+        self.history_cursor.ask_at = Some(now.plus(ASK_AGAIN));
         let since = self.systems.iter().filter_map(|(_, system)| system.history_known_until).min();
         HistoryQuery { since: since.map(|wall_ns| Stamp::at_wall(wall_ns, now).to_string()), events: true }
     }
@@ -58,7 +58,7 @@ impl Forward {
         let (Some(_), Some(told_ns)) = (&reply.system, parse_wall_ns(&reply.timestamp)) else {
             return Vec::new();
         };
-        self.catch_up.ask_at = Some(now.plus(ASK_EVERY));
+        self.history_cursor.ask_at = Some(now.plus(ASK_EVERY));
         let (known, told) =
             (self.systems.entry(&reply.system).history_known_until, Stamp::at_wall(told_ns, now));
         self.revision += u64::from(known.is_none());
@@ -69,7 +69,7 @@ impl Forward {
         self.systems.entry(&reply.system).history_known_until = Some(since.max(ago_ns(OVERLAP, told)));
         let mut lines = Vec::new();
         for record in reply.incidents.iter().filter(|record| !record.end_unknown) {
-            if record.lasted_until(since) || self.followed.contains_key(&record.incident) {
+            if record.lasted_until(since) || self.open_incidents.contains_key(&record.incident) {
                 lines.extend(self.replay(record, now));
             } else if known.is_none() {
                 self.note_earlier_page(record, now);

@@ -72,7 +72,7 @@ impl Forward {
         now: Stamp,
     ) -> Vec<Line> {
         let identity =
-            |forward: &Self| forward.followed.get(&last.incident).map(|open| open.identity.clone());
+            |forward: &Self| forward.open_incidents.get(&last.incident).map(|open| open.identity.clone());
         let seen = identity(self);
         let mut lines: Vec<Line> =
             earlier.into_iter().flat_map(|(notice, before)| self.fan_out(notice, before, now)).collect();
@@ -138,8 +138,10 @@ impl Forward {
     /// Whether a critical alert that the page stands for has none of its own yet.
     fn awaits_a_page(&self, deferred: &DeferredEnd, heartbeat: Option<&Heartbeat>) -> bool {
         let Some(heartbeat) = heartbeat else {
-            let open =
-                self.followed.values().filter(|open| open.identity.is_critical() && !self.is_covered(open));
+            let open = self
+                .open_incidents
+                .values()
+                .filter(|open| open.identity.is_critical() && !self.is_covered(open));
             let mut unpaged = open.map(|open| &open.identity).chain(self.held_identities());
             return unpaged.any(|identity| deferred.concerns(identity.group.as_deref()));
         };
@@ -147,7 +149,7 @@ impl Forward {
             listed.severity == Severity::Critical
                 && deferred.concerns(Some(&listed.group))
                 && self.incidents.state_of(&listed.incident) != Some(State::Resolved)
-                && !self.followed.get(&listed.incident).is_some_and(|open| self.is_covered(open))
+                && !self.open_incidents.get(&listed.incident).is_some_and(|open| self.is_covered(open))
         })
     }
 
@@ -176,7 +178,7 @@ impl Forward {
 
     /// Returns the open pages, without those whose end waits.
     pub(super) fn lasting_pages(&self) -> impl Iterator<Item = &OpenIncident> {
-        let lasting = self.followed.iter().filter(|(incident, _)| !self.ending.contains_key(*incident));
+        let lasting = self.open_incidents.iter().filter(|(incident, _)| !self.ending.contains_key(*incident));
         lasting.map(|(_, open)| open).filter(|open| open.is_page())
     }
 }

@@ -61,11 +61,13 @@ impl Forward {
             }
         }
         for system in given_up {
-            let of_it = |followed: &OpenIncident| followed.system == system && !followed.identity.is_quiet();
+            let of_it = |open_incident: &OpenIncident| {
+                open_incident.system == system && !open_incident.identity.is_quiet()
+            };
             let over: Vec<String> = self
-                .followed
+                .open_incidents
                 .iter()
-                .filter(|(_, followed)| of_it(followed))
+                .filter(|(_, open_incident)| of_it(open_incident))
                 .map(|(incident, _)| incident.clone())
                 .collect();
             if !over.is_empty() {
@@ -75,7 +77,7 @@ impl Forward {
             }
             for incident in over {
                 lines.extend(self.release_end(&incident, now));
-                let open = self.followed.get(&incident).zip(self.incidents.get(&incident));
+                let open = self.open_incidents.get(&incident).zip(self.incidents.get(&incident));
                 let name = self.heartbeat_gap(system.clone(), now).name;
                 match open.map(|(open, known)| Notice::of_given_up(known, open, &name, now)) {
                     Some(end) => lines.extend(self.fan_out(end, Some(State::Firing), now)),

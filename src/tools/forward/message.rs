@@ -10,8 +10,8 @@ use crate::base::name::{printable, shortened};
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::impact::AssetImpact;
-use crate::publish::event::brief::{HEADLINE_MAX, clipped};
 use crate::publish::event::explain_command;
+use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";

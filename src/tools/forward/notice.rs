@@ -16,8 +16,8 @@ use crate::base::name::{printable, shortened};
 use crate::base::stamp::{Stamp, human_duration, parse_wall_ns};
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::{self, CauseKind, Severity};
-use crate::publish::event::brief::{HEADLINE_MAX, SummaryParts, clipped};
 use crate::publish::event::heartbeat::{ActiveIncident, EntryDetails, ListDetails};
+use crate::publish::event::summary_parts::{HEADLINE_MAX, SummaryParts, clipped};
 use crate::publish::event::{AlertEvent, Details, Heartbeat};
 use crate::publish::system::looks_generated;
 

@@ -55,7 +55,7 @@ impl Forward {
             .collect();
         let is_over = |end: &mut Notice| match &end.identity.group {
             Some(name) if heartbeat.groups.iter().any(|group| group.name == *name) => well.contains(name),
-            Some(_) => heartbeat.calm && !self.followed.contains_key(&end.incident),
+            Some(_) => heartbeat.calm && !self.open_incidents.contains_key(&end.incident),
             None => !well.is_empty(),
         };
         let mut due: Vec<Notice> = orphans.ends.extract_if(.., is_over).collect();
@@ -83,7 +83,7 @@ impl Forward {
     fn is_well(&self, group: &EventGroup, heartbeat: &Heartbeat, ids: &[SystemId]) -> bool {
         // An event can overtake a heartbeat that was written before it.
         let is_listed = |incident: &String| heartbeat.active.iter().any(|it| it.incident == *incident);
-        let mut pages = self.followed.iter().filter(|(_, open)| {
+        let mut pages = self.open_incidents.iter().filter(|(_, open)| {
             open.is_page()
                 && ids.contains(&open.system)
                 && open.identity.group.as_ref().is_none_or(|name| *name == group.name)

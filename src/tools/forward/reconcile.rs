@@ -46,7 +46,7 @@ impl Forward {
     /// Whether an open alert was ended while nobody was watching.
     fn was_given_up(&self, listed: &ActiveIncident) -> bool {
         let id = &listed.incident;
-        let is_known = self.followed.contains_key(id) || self.held.contains_key(id);
+        let is_known = self.open_incidents.contains_key(id) || self.held.contains_key(id);
         let is_unwanted = self.rules.only_firing && listed.state == State::Suspected;
         !is_known && !is_unwanted && self.incidents.state_of(id) == Some(listed.state)
     }
@@ -54,14 +54,14 @@ impl Forward {
     /// Whether two heartbeats in a row show that an alert is no longer part of a lost quorum. The first is not enough,
     /// because it usually overtakes the event that says so.
     fn has_outlasted_quorum(&mut self, listed: &ActiveIncident, is_listed_as_part: bool) -> bool {
-        let Some(open) = self.followed.get_mut(&listed.incident) else { return false };
+        let Some(open) = self.open_incidents.get_mut(&listed.incident) else { return false };
         let differs = open.identity.is_folded() && listed.state == State::Firing && !is_listed_as_part;
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
     }
 
     /// Posts an open page to the receivers that lack it. PagerDuty may lack a lost quorum although it has accepted it.
     fn post_missing_page(&mut self, page: &Notice, now: Stamp) {
-        let Some(open) = self.followed.get_mut(&page.incident) else { return };
+        let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
         let page = Notice { identity: open.identity.clone(), ..page.clone() };
         if open.identity.is_quorum() && now.since(open.posted_at) >= TRIGGER_AGAIN {
             open.posted_at = now;

@@ -112,8 +112,9 @@ impl Forward {
             released.release_end(incident, Stamp::at_wall(deferred.end.written_ns, self.started));
             return released.save();
         }
-        let system =
-            |incident: &String| self.followed.get(incident).and_then(|followed| followed.system.clone());
+        let system = |incident: &String| {
+            self.open_incidents.get(incident).and_then(|open_incident| open_incident.system.clone())
+        };
         // By the time of a restart, another forwarder may have opened an alert again, and our old end would close it.
         let alerts = self.alerts.values().filter(|alert| !self.is_accepted_end(alert)).map(|alert| {
             SavedAlertmanagerAlert {
@@ -160,7 +161,7 @@ impl Forward {
             self.changes += 1;
             let identity = alert.identity.clone();
             for (incident, system) in &alert.incidents {
-                self.followed
+                self.open_incidents
                     .insert(incident.clone(), OpenIncident::new(identity.clone(), system.clone(), now));
             }
             let alert = AlertmanagerAlert {
@@ -178,7 +179,7 @@ impl Forward {
         for (system, last) in saved.quiet {
             self.systems.entry(&system).silence = Some(Silence::restored(Stamp::at_wall(last, now), now));
         }
-        for open in self.followed.values().filter(|open| !open.identity.is_quiet()) {
+        for open in self.open_incidents.values().filter(|open| !open.identity.is_quiet()) {
             let system = self.systems.entry(&open.system);
             system.is_unheard = system.silence.is_none();
             system.orphans.may_have_been_cut |= open.identity.is_critical();
@@ -233,7 +234,7 @@ impl Forward {
                 (ReceiverAudience::Pager, _) => AcceptedPosts::of_open(paged.iter()),
                 (_, Some(critical)) => AcceptedPosts::of_open(critical.iter()),
                 (ReceiverAudience::Chat, None) => AcceptedPosts::of_open(shown.iter()),
-                (ReceiverAudience::Program, None) => AcceptedPosts::of_open(self.followed.keys()),
+                (ReceiverAudience::Program, None) => AcceptedPosts::of_open(self.open_incidents.keys()),
             };
         }
     }

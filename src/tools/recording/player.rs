@@ -69,7 +69,7 @@ type ReplyTimes<'a> = BTreeMap<(bool, Cow<'a, str>), i64>;
 pub struct RecordedEpochs<'a> {
     epochs: Vec<RecordedEpoch<'a>>,
     /// The senders in the last epoch, if it consists of such replies.
-    answered: Option<ReplyTimes<'a>>,
+    reply_times: Option<ReplyTimes<'a>>,
 }
 
 impl<'a> RecordedEpochs<'a> {
@@ -78,25 +78,25 @@ impl<'a> RecordedEpochs<'a> {
     pub fn add(&mut self, item: Item<'a>) {
         let (reply, is_statsz) = match item {
             Item::Epoch(epoch) => {
-                self.answered = None;
+                self.reply_times = None;
                 return self.epochs.push(*epoch);
             }
             Item::Jsz(reply) => (reply, false),
             Item::Statsz(reply) => (reply, true),
         };
         let sent = sender(reply).map(|(name, at)| ((is_statsz, name), at));
-        let is_another = match (&self.answered, &sent) {
+        let is_another = match (&self.reply_times, &sent) {
             (None, _) => true,
-            (Some(answered), Some((key, at))) => {
-                answered.get(key).is_some_and(|first| first.abs_diff(*at) >= REQUESTS_APART_NS)
+            (Some(reply_times), Some((key, at))) => {
+                reply_times.get(key).is_some_and(|first| first.abs_diff(*at) >= REQUESTS_APART_NS)
             }
             (Some(_), None) => false,
         };
         if is_another {
             self.begin(sent.as_ref().map(|(_, at)| *at));
         }
-        if let (Some(answered), Some((key, at))) = (&mut self.answered, sent) {
-            answered.entry(key).or_insert(at);
+        if let (Some(reply_times), Some((key, at))) = (&mut self.reply_times, sent) {
+            reply_times.entry(key).or_insert(at);
         }
         if let Some(epoch) = self.epochs.last_mut() {
             let replies = if is_statsz { epoch.statsz.get_or_insert_default() } else { &mut epoch.replies };
@@ -107,19 +107,19 @@ impl<'a> RecordedEpochs<'a> {
     /// Begins the epoch of a request that was answered at this time. It takes over replies of the last epoch
     /// that have the same time: a server that missed the last request may be the first to answer this one.
     fn begin(&mut self, at: Option<i64>) {
-        let (mut epoch, mut answered) = (RecordedEpoch::of_replies(), ReplyTimes::new());
-        if let (Some(_), Some(last), Some(at)) = (&self.answered, self.epochs.last_mut(), at) {
+        let (mut epoch, mut reply_times) = (RecordedEpoch::of_replies(), ReplyTimes::new());
+        if let (Some(_), Some(last), Some(at)) = (&self.reply_times, self.epochs.last_mut(), at) {
             while let Some(reply) = last.replies.last().copied()
                 && let Some((name, sent)) = sender(reply)
                 && sent.abs_diff(at) < REQUESTS_APART_NS
             {
                 last.replies.pop();
                 epoch.replies.push(reply);
-                answered.insert((false, name), sent);
+                reply_times.insert((false, name), sent);
             }
         }
         self.epochs.push(epoch);
-        self.answered = Some(answered);
+        self.reply_times = Some(reply_times);
     }
 
     /// Returns the epochs.
@@ -177,7 +177,7 @@ pub struct Player {
     next_number: u64,
     /// When replies without a time are assumed to have arrived, in nanoseconds since 1970.
     seen_ns: i64,
-    asking: Option<PendingFollowUps>,
+    pending_follow_ups: Option<PendingFollowUps>,
 }
 
 /// Follow-up questions whose answers may come with a later epoch.
@@ -199,7 +199,7 @@ impl Player {
             epochs: 0,
             next_number: 0,
             seen_ns,
-            asking: None,
+            pending_follow_ups: None,
         }
     }
 
@@ -242,19 +242,20 @@ impl Player {
         let pipeline = &self.pipeline;
         let plan = |opened| pipeline.plan(number, opened, TIMEOUT);
         let gathered = epoch.play(&mut self.clock, Stamp::new(fallback, fallback), plan);
-        let mut outcome = self.pipeline.run_epoch(&gathered);
-        self.ask(&outcome.step);
-        outcome.step.events.splice(..0, diagnosed);
-        outcome
+        let mut result = self.pipeline.run_epoch(&gathered);
+        self.ask(&result.step);
+        result.step.events.splice(..0, diagnosed);
+        result
     }
 
     /// Keeps one follow-up open at a time, as a watcher does.
     fn ask(&mut self, step: &Step) {
         let now = step.view.epoch.closed;
-        let open = self.asking.take().filter(|asking| now.since(asking.since) < ANSWERED_WITHIN);
-        let open = open.map(|asking| (asking.follow_up, asking.since));
+        let open =
+            self.pending_follow_ups.take().filter(|pending| now.since(pending.since) < ANSWERED_WITHIN);
+        let open = open.map(|pending| (pending.follow_up, pending.since));
         let open = open.or_else(|| Some((self.pipeline.follow_ups(step)?, now)));
-        self.asking =
+        self.pending_follow_ups =
             open.map(|(follow_up, since)| PendingFollowUps { follow_up, since, last: step.clone() });
     }
 
@@ -268,8 +269,9 @@ impl Player {
         }
         // The watcher has also asked about the servers' health, at times of its own.
         self.pipeline.take_meta_health(&replies);
-        let PendingFollowUps { follow_up, last, .. } =
-            self.asking.take_if(|asking| !asking.follow_up.questions.is_disjoint(&questions))?;
+        let PendingFollowUps { follow_up, last, .. } = self
+            .pending_follow_ups
+            .take_if(|pending| !pending.follow_up.questions.is_disjoint(&questions))?;
         let closed = last.view.epoch.closed;
         let at = parse_wall_ns(&first.at).map_or(closed, |wall_ns| Stamp::at_wall(wall_ns, closed));
         Some(self.pipeline.answer(

@@ -426,7 +426,8 @@ mod tests {
         Outgoing { subject: "metawatch.alert.x".to_owned(), headers: Vec::new(), event }
     }
 
-    /// Returns the places of the events that go to a stream now.
+    /// Advances the dispatcher to `now`. For each event that it then sends to JetStream, returns the position of
+    /// that event in the outbox.
     fn stored(dispatcher: &mut Dispatcher, now: Stamp) -> Vec<u64> {
         let mut effects = Vec::new();
         dispatcher.advance(now, &mut effects);

@@ -91,7 +91,7 @@ impl Daemon {
     }
 
     fn assessment(&self, now: Stamp) -> Option<Assessment<'_>> {
-        Some(Assessment::new(self.current_outcome(now)?, self.pipeline.alert_table()))
+        Some(Assessment::new(self.current_result(now)?, self.pipeline.alert_table()))
     }
 
     /// Returns the status of the assessed system and of this watcher.
@@ -101,12 +101,12 @@ impl Daemon {
 
     /// Returns the result of the last epoch, unless that is outdated or this watcher collects none any more.
     pub fn current(&self, now: Stamp) -> Option<&Step> {
-        self.current_outcome(now).map(|outcome| &outcome.step)
+        self.current_result(now).map(|result| &result.step)
     }
 
-    pub(crate) fn current_outcome(&self, now: Stamp) -> Option<&EpochResult> {
+    pub(crate) fn current_result(&self, now: Stamp) -> Option<&EpochResult> {
         let limit = FRESH.max(self.pipeline.settings().rules.interval * 4);
-        let last = self.last_outcome().filter(|last| now.since(last.step.view.epoch.closed) <= limit);
+        let last = self.last_result().filter(|last| now.since(last.step.view.epoch.closed) <= limit);
         last.filter(|_| self.coordinator.collects(now))
     }
 

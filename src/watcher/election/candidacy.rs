@@ -24,7 +24,7 @@ impl Election {
                 return;
             }
             if self.role == Role::Joining && self.takeover_due.is_none() {
-                let soon = if isolated { Duration::ZERO } else { self.chance.part_of(self.timing.unit / 4) };
+                let soon = if isolated { Duration::ZERO } else { self.rng.part_of(self.timing.unit / 4) };
                 self.takeover_due = Some(now.plus(soon));
             }
             if self.takeover_due.is_some_and(|until| !now.has_reached(until)) {
@@ -63,7 +63,7 @@ impl Election {
 
     /// Gives the candidate that was `heard` then the time to take over.
     fn defer_to_candidate(&mut self, heard: Stamp) {
-        let after = self.timing.candidacy() + self.chance.part_of(self.timing.unit / 4);
+        let after = self.timing.candidacy() + self.rng.part_of(self.timing.unit / 4);
         self.takeover_due = Some(heard.plus(after));
     }
 
@@ -96,16 +96,16 @@ impl Election {
 
     /// Goes on as the active watcher, or gives way to a standby.
     pub(super) fn lead(&mut self, now: Stamp) {
-        if !(self.sees_servers && self.fit) && self.members.has_working_standby(!self.sees_servers) {
+        if !(self.sees_servers && self.fit) && self.others.has_working_standby(!self.sees_servers) {
             self.resign(now);
             return;
         }
-        let standbys = self.members.standbys(self.timing, &self.server, now);
+        let standbys = self.others.standbys(self.timing, &self.server, now);
         if standbys != self.standbys {
             self.standbys = standbys;
             self.next_message = Some(now);
         }
-        self.watchers = self.members.len() as u64 + 1;
+        self.watchers = self.others.len() as u64 + 1;
     }
 
     /// Lets a standby take over that can do more.
@@ -113,7 +113,7 @@ impl Election {
         self.notices.push(Notice::Resigned);
         self.resigned = true;
         self.role = Role::Joining;
-        self.members.clear_standbys();
+        self.others.clear_standbys();
         self.standbys.clear();
         // If we still see the servers, we compete again soon, in case the standby has just been lost, too.
         let units = if self.sees_servers { 1 } else { 3 };

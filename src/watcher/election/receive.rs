@@ -26,7 +26,7 @@ impl Election {
         }
         self.term = self.term.max(message.term);
         let chunk = message.chunk.take();
-        if self.subscribes_to_all() && !self.members.receive(&message, now) {
+        if self.subscribes_to_all() && !self.others.receive(&message, now) {
             self.refused += 1;
         }
         // The last state of a watcher may arrive after its resignation, and renew its claim.
@@ -88,7 +88,7 @@ impl Election {
         let (update, readable) = self.replication.receive_active(sender, chunk, inherits, now);
         self.refused += u64::from(!readable);
         if self.replication.unmerged().is_some() {
-            let soon = self.chance.part_of(self.timing.pace());
+            let soon = self.rng.part_of(self.timing.pace());
             self.send_by(now.plus(soon));
         }
         update
@@ -107,7 +107,7 @@ impl Election {
     pub(super) fn start_takeover_timer(&mut self, now: Stamp) {
         let wait = match self.standby_index() {
             Some(standby) => self.timing.turn_of(standby),
-            None => self.timing.unit + self.chance.part_of(self.timing.spread(self.watchers)),
+            None => self.timing.unit + self.rng.part_of(self.timing.spread(self.watchers)),
         };
         self.takeover_due = Some(now.plus(wait));
     }
@@ -130,7 +130,7 @@ impl Election {
             // The new state should arrive in a moment, so wait before reporting that it is missing.
             if message.version.is_some() && message.version.as_ref() != self.replication.version() {
                 let spread = self.timing.announcement_window(self.watchers).max(self.timing.unit);
-                let soon = self.timing.pace() + self.chance.part_of(spread);
+                let soon = self.timing.pace() + self.rng.part_of(spread);
                 self.send_by(now.plus(soon));
             }
         }
@@ -154,7 +154,7 @@ impl Election {
         if lacks && self.role != Role::Active {
             let among = if self.role == Role::Reserve { ANSWER_WINDOW } else { Duration::ZERO };
             let earliest = if self.role == Role::Joining { SUBSCRIBED_WITHIN } else { Duration::ZERO };
-            let soon = earliest + self.chance.part_of(among);
+            let soon = earliest + self.rng.part_of(among);
             self.send_by(now.plus(soon));
         }
     }

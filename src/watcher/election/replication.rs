@@ -55,7 +55,7 @@ pub(super) struct Replication {
     to_all: Option<(Stamp, usize)>,
     /// The version that another watcher has requested from this one.
     wanted: Option<StateVersion>,
-    asking: Option<PendingStateRequest>,
+    pending_request: Option<PendingStateRequest>,
     /// The versions that nobody delivered, and since when they are not requested.
     in_vain: VecDeque<(StateVersion, Stamp)>,
     from_active: Reassembly,
@@ -88,7 +88,7 @@ impl Replication {
     }
 
     pub(super) fn asking(&self) -> Option<&StateRequest> {
-        self.asking.as_ref().map(|asking| &asking.request)
+        self.pending_request.as_ref().map(|pending| &pending.request)
     }
 
     /// The state that a restart continues from: one that perhaps nobody else has, or else the current one.
@@ -177,7 +177,7 @@ impl Replication {
             }
         }
         self.renew();
-        (self.asking, self.asked, self.aux_states.has_lost_file) = (None, false, false);
+        (self.pending_request, self.asked, self.aux_states.has_lost_file) = (None, false, false);
         let unmerged = std::mem::take(&mut self.unmerged);
         let versions = unmerged.iter().flat_map(|state| state.merged_versions.iter().chain(&state.version));
         versions.cloned().collect::<Vec<_>>().into_iter().for_each(|version| self.learn(version));
@@ -247,7 +247,7 @@ impl Replication {
         let asked = self.asking().is_some_and(|asks| asks.holder == sender && asks.version == chunk.version);
         // Over a slow route, the answer comes after the request was given up.
         let is_late = active
-            && self.asking.is_none()
+            && self.pending_request.is_none()
             && !self.includes(&chunk.version)
             && self.in_vain.iter().any(|(version, _)| *version == chunk.version);
         if !asked && !is_late {
@@ -256,8 +256,8 @@ impl Replication {
         match self.from_holder.take(sender, chunk, now) {
             Reassembled::NotYet => {
                 // A large state may take longer than a unit. Only a candidate has no time for that.
-                if let Some(asking) = self.asking.as_mut().filter(|_| active) {
-                    asking.since = now;
+                if let Some(pending) = self.pending_request.as_mut().filter(|_| active) {
+                    pending.since = now;
                 }
                 (StateUpdate::Nothing, true)
             }
@@ -267,7 +267,7 @@ impl Replication {
             }
             Reassembled::Whole(mut state, offers) => {
                 self.aux_states.inherit(offers, active);
-                self.asking = None;
+                self.pending_request = None;
                 state.history = None;
                 (self.join(*state, active), true)
             }
@@ -299,7 +299,7 @@ impl Replication {
     /// Requests a state that the sender of this message holds and that is not part of ours, one at a time. Our
     /// own version is requested only for the auxiliary states that come with it.
     pub(super) fn request_missing_state(&mut self, message: &PeerMessage, now: Stamp) {
-        if self.asking.is_some() {
+        if self.pending_request.is_some() {
             return;
         }
         let held = message.unmerged.iter().chain(&message.version);
@@ -312,7 +312,7 @@ impl Replication {
         let has_room = self.unmerged.len() < UNMERGED_MAX;
         if let Some(version) = missing.max().filter(|_| has_room) {
             let request = StateRequest { holder: message.instance.clone(), version: version.clone() };
-            self.asking = Some(PendingStateRequest { request, since: now });
+            self.pending_request = Some(PendingStateRequest { request, since: now });
         }
     }
 
@@ -328,14 +328,14 @@ impl Replication {
         self.from_active.expire(now);
         self.from_holder.expire(now);
         self.in_vain.retain(|(_, since)| now.since(*since) <= timing.unit * IN_VAIN_UNITS);
-        if self.asking.as_ref().is_some_and(|asking| now.since(asking.since) > timing.unit) {
+        if self.pending_request.as_ref().is_some_and(|pending| now.since(pending.since) > timing.unit) {
             self.give_up_asking(now);
         }
     }
 
     fn give_up_asking(&mut self, now: Stamp) {
-        if let Some(asking) = self.asking.take() {
-            self.in_vain.push_back((asking.request.version, now));
+        if let Some(pending) = self.pending_request.take() {
+            self.in_vain.push_back((pending.request.version, now));
             if self.in_vain.len() > IN_VAIN_MAX {
                 self.in_vain.pop_front();
             }

@@ -74,7 +74,7 @@ impl Election {
             }
             Role::Reserve => {
                 let usual = self.timing.sign_of_life(self.watchers);
-                usual * 3 / 4 + self.chance.part_of(usual / 2)
+                usual * 3 / 4 + self.rng.part_of(usual / 2)
             }
         };
         self.resigned = false;
@@ -114,7 +114,7 @@ impl Election {
             return Some(self.handover(&state, &message, overhead(&message), max_payload));
         }
         let to_all = self.replication.sending_due(self.timing, self.watchers(), now)?;
-        if self.members.is_empty() && self.watchers <= 1 {
+        if self.others.is_empty() && self.watchers <= 1 {
             // A watcher that joins later asks for it.
             self.replication.sent(true);
             return None;

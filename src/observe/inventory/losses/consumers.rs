@@ -38,8 +38,8 @@ impl ConsumersAhead {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AssetKey, &StreamBehindConsumer)> {
         self.0.iter().flat_map(|(account, streams)| {
-            streams.iter().map(|(stream, overtaken)| {
-                (AssetKey { account: account.clone(), stream: stream.clone(), consumer: None }, overtaken)
+            streams.iter().map(|(stream, behind)| {
+                (AssetKey { account: account.clone(), stream: stream.clone(), consumer: None }, behind)
             })
         })
     }
@@ -48,14 +48,14 @@ impl ConsumersAhead {
         self.0.get(&key.account)?.get(&key.stream)
     }
 
-    fn set(&mut self, key: &AssetKey, overtaken: StreamBehindConsumer) {
-        self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), overtaken);
+    fn set(&mut self, key: &AssetKey, behind: StreamBehindConsumer) {
+        self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), behind);
     }
 
     /// Keeps what was known of a stream that cannot be judged now.
     pub(crate) fn keep(&mut self, key: &AssetKey, before: &Self) {
-        if let Some(overtaken) = before.get(key).filter(|it| it.is_confirmed) {
-            self.set(key, overtaken.clone());
+        if let Some(behind) = before.get(key).filter(|it| it.is_confirmed) {
+            self.set(key, behind.clone());
         }
     }
 

@@ -62,13 +62,13 @@ impl Pair<'_> {
     pub(super) fn named_readers(&self) -> impl Iterator<Item = (&str, &ConsumerProgress)> {
         let before = self.lists.before;
         let is_selective = before.config.retention == Retention::Interest
-            && before.readers.values().any(|reader| reader.is_established);
-        let readers = before.readers.iter().map(|(name, reader)| (&**name, reader));
-        readers.filter(move |(_, reader)| reader.is_established || !is_selective)
+            && before.readers.values().any(|consumer| consumer.is_established);
+        let readers = before.readers.iter().map(|(name, consumer)| (&**name, consumer));
+        readers.filter(move |(_, consumer)| consumer.is_established || !is_selective)
     }
 
     pub(super) fn readers(&self) -> impl Iterator<Item = &ConsumerProgress> {
-        self.named_readers().map(|(_, reader)| reader)
+        self.named_readers().map(|(_, consumer)| consumer)
     }
 
     /// Whether a replica of an interest stream has all that the consumers wait for, and the rest is unwanted. A
@@ -77,17 +77,17 @@ impl Pair<'_> {
     fn has_all_of_interest(&self, shortfall: u64, is_alone: bool) -> bool {
         let (_, other) = self.latest();
         let (mut by_filter, mut has_counted_itself) = (BTreeMap::new(), false);
-        for reader in self.readers() {
-            if reader.filter.is_none() && reader.ack_floor < other.front() {
+        for consumer in self.readers() {
+            if consumer.filter.is_none() && consumer.ack_floor < other.front() {
                 return false;
             }
-            let Some((leader, waiting)) = reader.waiting else { return false };
+            let Some((leader, waiting)) = consumer.waiting else { return false };
             // A replica that has messages for a filter of one subject lacks none of the consumer's subjects.
-            let has_its_subject =
-                waiting > 0 && reader.filter.as_ref().is_some_and(|filter| !filter.contains(['*', '>', ' ']));
+            let has_its_subject = waiting > 0
+                && consumer.filter.as_ref().is_some_and(|filter| !filter.contains(['*', '>', ' ']));
             has_counted_itself |= leader == self.peer && !has_its_subject;
             // Consumers with the same filter wait for the same last messages.
-            let most = by_filter.entry(reader.filter.as_deref()).or_insert(0);
+            let most = by_filter.entry(consumer.filter.as_deref()).or_insert(0);
             *most = waiting.max(*most);
         }
         let awaited = by_filter.into_values().fold(0, u64::saturating_add);
@@ -112,14 +112,14 @@ impl Pair<'_> {
         let (config, readers) = (self.lists.before.config, || self.readers());
         let ((first, _), (own, other)) = (self.earliest(), self.latest());
         let is_work_queue = config.retention == Retention::WorkQueue;
-        let gives_up = readers().any(|reader| reader.gives_up);
+        let gives_up = readers().any(|consumer| consumer.gives_up);
         // The floor of a consumer whose subjects have no messages stays behind. But its leader counts in its own
         // store, and so misses what that lacks.
-        let has_nothing = |reader: &&ConsumerProgress| {
+        let has_nothing = |consumer: &&ConsumerProgress| {
             let is_idle = |(leader, waiting)| waiting == 0 && (leader != self.peer || gives_up);
-            reader.filter.is_some() && reader.waiting.is_some_and(is_idle)
+            consumer.filter.is_some() && consumer.waiting.is_some_and(is_idle)
         };
-        let floors = readers().filter(|reader| !has_nothing(reader)).map(|reader| reader.ack_floor);
+        let floors = readers().filter(|consumer| !has_nothing(consumer)).map(|consumer| consumer.ack_floor);
         let floor = floors.min().unwrap_or(u64::MAX);
         // Before 2.11, each server also removes by itself what one consumer has given up above the floor of another.
         let sweeps_anywhere = gives_up && config.removes_locally;
@@ -127,7 +127,8 @@ impl Pair<'_> {
             return false;
         }
         // A work queue also keeps the messages that match the filter of no consumer.
-        let floor_covers_all = !is_work_queue || gives_up || readers().any(|reader| reader.filter.is_none());
+        let floor_covers_all =
+            !is_work_queue || gives_up || readers().any(|consumer| consumer.filter.is_none());
         let has_swept = sweeps_anywhere || own.front() > other.front() || floor >= first.last;
         self.holds_what_is_awaited() && (!is_alone || (floor_covers_all && has_swept))
     }
@@ -135,7 +136,7 @@ impl Pair<'_> {
     /// Whether the replica may have as many messages as the consumers wait for.
     fn holds_what_is_awaited(&self) -> bool {
         let before = self.lists.before;
-        let waiting = self.readers().filter_map(|reader| reader.waiting).map(|(_, waiting)| waiting);
+        let waiting = self.readers().filter_map(|consumer| consumer.waiting).map(|(_, waiting)| waiting);
         let awaited = match before.config.retention {
             // No two consumers of a work queue get the same message.
             Retention::WorkQueue => waiting.fold(0, u64::saturating_add),

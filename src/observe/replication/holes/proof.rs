@@ -14,7 +14,7 @@ impl Pair<'_> {
             Retention::Limits => false,
             Retention::Interest => true,
             // A work queue keeps the messages that match no filter for a consumer that is yet to come.
-            Retention::WorkQueue => self.readers().any(|reader| reader.filter.is_none()),
+            Retention::WorkQueue => self.readers().any(|consumer| consumer.filter.is_none()),
         };
         let lists = [self.lists.before, self.lists.asset];
         let is_served = |name: &str| lists.iter().any(|list| self.serves(name, list).unwrap_or(false));
@@ -25,20 +25,20 @@ impl Pair<'_> {
 
     /// Whether a list shows that a consumer waits for nothing that the replica could lack.
     fn serves(&self, consumer: &str, list: &Asset) -> Option<bool> {
-        let (reader, own) = (list.readers.get(consumer)?, list.replica(self.peer)?.counts());
+        let (progress, own) = (list.readers.get(consumer)?, list.replica(self.peer)?.counts());
         let (first, other) = self.earliest();
-        let has_passed = reader.finished? >= first.last.max(other.last);
-        let has_the_rest = !own.has_gaps() && own.front() <= reader.finished?.saturating_add(1);
+        let has_passed = progress.finished? >= first.last.max(other.last);
+        let has_the_rest = !own.has_gaps() && own.front() <= progress.finished?.saturating_add(1);
         // The floor of a consumer with a filter stays behind while its subjects get no messages.
         let is_idle = self.lists.before.readers.get(consumer)?.filter.is_some()
-            && self.witnessed(reader, list).is_some_and(|(waiting, _)| waiting == 0);
+            && self.witnessed(progress, list).is_some_and(|(waiting, _)| waiting == 0);
         Some(has_passed || has_the_rest || is_idle)
     }
 
     /// Returns how many messages a consumer waits for, and up to which sequence, if its leader is a witness: the other
     /// replica, or a third one with the same counts.
-    fn witnessed(&self, reader: &ConsumerProgress, list: &Asset) -> Option<(u64, u64)> {
-        let (leader, waiting) = reader.waiting.filter(|(leader, _)| *leader != self.peer)?;
+    fn witnessed(&self, consumer: &ConsumerProgress, list: &Asset) -> Option<(u64, u64)> {
+        let (leader, waiting) = consumer.waiting.filter(|(leader, _)| *leader != self.peer)?;
         let (witness, other) = (list.replica(leader)?.counts(), list.replica(self.other)?.counts());
         (witness == other).then_some((waiting, witness.last))
     }
@@ -49,12 +49,12 @@ impl Pair<'_> {
         let own = list.replica(self.peer)?.counts();
         let (mut backlogs, mut finished) = (Vec::<(&str, u64)>::new(), u64::MAX);
         for (name, configured) in self.named_readers() {
-            let reader = list.readers.get(name)?;
-            let (waiting, _) = self.witnessed(reader, list).filter(|(_, last)| *last == own.last)?;
+            let consumer = list.readers.get(name)?;
+            let (waiting, _) = self.witnessed(consumer, list).filter(|(_, last)| *last == own.last)?;
             if waiting == 0 {
                 continue;
             }
-            finished = finished.min(reader.finished?);
+            finished = finished.min(consumer.finished?);
             let filter = configured.filter.as_deref().unwrap_or(">");
             match backlogs.iter_mut().find(|(other, _)| filters_overlap(filter, other)) {
                 // Consumers with the same filter wait for the same last messages.

@@ -28,18 +28,18 @@ struct Compared {
 
 /// Takes two snapshots and the samples. `before` changes the world for the list with this number.
 fn take(
-    world: &FakeCluster,
+    cluster: &FakeCluster,
     targets: &[TargetServer],
     mut before: impl FnMut(&mut FakeCluster, usize),
 ) -> [AssetSnapshot; 2] {
     let mut at = |list| {
-        let mut world =
-            FakeCluster { now: world.now.plus(Duration::from_secs(list as u64)), ..world.clone() };
-        before(&mut world, list);
-        world
+        let mut cluster =
+            FakeCluster { now: cluster.now.plus(Duration::from_secs(list as u64)), ..cluster.clone() };
+        before(&mut cluster, list);
+        cluster
     };
     let [earlier, mut later] =
-        [at(0), at(1)].map(|world| world.snapshot(AssetSnapshot::new(world.now), targets));
+        [at(0), at(1)].map(|cluster| cluster.snapshot(AssetSnapshot::new(cluster.now), targets));
     while let Some(scope) = sample_wanted(&earlier, &later) {
         later.add_sample(at(later.samples + 2).sample(&scope, targets));
     }
@@ -48,12 +48,12 @@ fn take(
 
 /// Compares the replicas of a stream that s1 leads.
 fn compare(setup: impl Fn(&mut FakeCluster), before: impl FnMut(&mut FakeCluster, usize)) -> Compared {
-    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
-    setup(&mut world);
+    let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut cluster);
     let mut history = History::default();
-    let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+    let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
     let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
-    let [earlier, later] = take(&world, &targets, before);
+    let [earlier, later] = take(&cluster, &targets, before);
     let stream = judge(&earlier, &later).next().unwrap();
     let has_holes =
         |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
@@ -66,40 +66,41 @@ fn compare(setup: impl Fn(&mut FakeCluster), before: impl FnMut(&mut FakeCluster
     }
 }
 
-fn store(world: &mut FakeCluster, stores: Stores) {
-    (1..).zip(stores).for_each(|(server, counts)| world.store(server, "S", counts));
+fn store(cluster: &mut FakeCluster, stores: Stores) {
+    (1..).zip(stores).for_each(|(server, counts)| cluster.store(server, "S", counts));
 }
 
-fn interest(world: &mut FakeCluster) {
-    world.change_all("S", "/config/retention", "interest");
+fn interest(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/config/retention", "interest");
 }
 
-fn work_queue(world: &mut FakeCluster) {
-    world.change_all("S", "/config/retention", "workqueue");
+fn work_queue(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/config/retention", "workqueue");
 }
 
-fn consumer(world: &mut FakeCluster, ack_floor: u64, waiting: u64) {
-    world.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", ack_floor);
-    world.change(1, "S", "/consumer_detail/0/num_pending", waiting);
+fn consumer(cluster: &mut FakeCluster, ack_floor: u64, waiting: u64) {
+    cluster.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", ack_floor);
+    cluster.change(1, "S", "/consumer_detail/0/num_pending", waiting);
 }
 
-fn filtered(world: &mut FakeCluster) {
-    world.change_all("S", "/consumer_detail/0/config/filter_subject", "rare");
+fn filtered(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/consumer_detail/0/config/filter_subject", "rare");
 }
 
-fn gives_up(world: &mut FakeCluster) {
-    world.change_all("S", "/consumer_detail/0/config/max_deliver", 2);
-    world.change_all("S", "/consumer_detail/0/num_redelivered", 34);
+fn gives_up(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/consumer_detail/0/config/max_deliver", 2);
+    cluster.change_all("S", "/consumer_detail/0/num_redelivered", 34);
 }
 
-fn bucket(world: &mut FakeCluster) {
-    world.change_all("S", "/config/allow_rollup_hdrs", true);
-    world.change_all("S", "/config/max_msgs_per_subject", 5);
-    world.change_all("S", "/state/num_subjects", 300);
+fn bucket(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/config/allow_rollup_hdrs", true);
+    cluster.change_all("S", "/config/max_msgs_per_subject", 5);
+    cluster.change_all("S", "/state/num_subjects", 300);
 }
 
 fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], explanation: Option<Explanation>) {
-    let found = compare(|world| edits.iter().for_each(|edit| edit(world)), |world, _| store(world, stores));
+    let found =
+        compare(|cluster| edits.iter().for_each(|edit| edit(cluster)), |cluster, _| store(cluster, stores));
     assert_eq!((&*found.holed, found.explanation, found.samples), (holed, explanation, 0), "{what}");
 }
 
@@ -113,9 +114,9 @@ fn only_acknowledgements_explain_a_difference_in_a_queue() {
     let swept = [[700, 702, 1], [600, 702, 6], [20, 702, 35]];
     expect("each sweeps at its own time", &[interest, flowing], swept, &[], acked);
     expect("so does a work queue", &[work_queue, flowing], swept, &[], acked);
-    let stuck: Edit = |world| {
-        consumer(world, 19, 5);
-        world.change_all("S", "/consumer_detail/0/delivered", json!({"stream_seq": 2278}));
+    let stuck: Edit = |cluster| {
+        consumer(cluster, 19, 5);
+        cluster.change_all("S", "/consumer_detail/0/delivered", json!({"stream_seq": 2278}));
     };
     let above_a_stuck_floor = [[20, 2278, 118], [1810, 2278, 27], [20, 2278, 118]];
     expect(
@@ -138,7 +139,7 @@ fn only_acknowledgements_explain_a_difference_in_a_queue() {
     expect("the floor of an idle consumer", &[interest, filtered], on_follower, &[], acked);
     expect("it is idle because its leader has the hole", &[interest, filtered], on_leader, &[1], None);
     expect("subjects without a consumer", &[work_queue, filtered, drained], on_follower, &[3], None);
-    let no_consumers: Edit = |world| drop(world.assets.remove("S/c"));
+    let no_consumers: Edit = |cluster| drop(cluster.assets.remove("S/c"));
     expect("no consumer at all", &[work_queue, no_consumers], skipped, &[2, 3], None);
     let (stalled, old): (Edit, Edit) = (|it| consumer(it, 0, 14), |it| it.version = "2.10.25");
     let above_the_floor = [[3, 702, 57], [3, 702, 42], [3, 702, 60]];
@@ -171,24 +172,28 @@ fn a_replica_of_an_interest_stream_lacks_only_what_a_consumer_waits_for() {
     let wildcard: Edit = |it| it.change_all("S", "/consumer_detail/0/config/filter_subject", "rare.*");
     let edits = [interest, wildcard, backlog, on_s2, on_s3];
     expect("it may lack another one that is awaited", &edits, messages([47, 191, 191]), &[1], None);
-    let another_filter: Edit = |world| {
-        world.assets.insert("S/d".to_owned(), vec![1, 2, 3]);
-        world.change_all("S", "/consumer_detail/1/config/filter_subject", "other");
-        world.change(1, "S", "/consumer_detail/1/num_pending", 40);
+    let another_filter: Edit = |cluster| {
+        cluster.assets.insert("S/d".to_owned(), vec![1, 2, 3]);
+        cluster.change_all("S", "/consumer_detail/1/config/filter_subject", "other");
+        cluster.change(1, "S", "/consumer_detail/1/num_pending", 40);
     };
     let edits = [interest, filtered, backlog, another_filter, on_s1];
     expect("two filters add up", &edits, messages([87, 60, 60]), &[2, 3], None);
-    let reader: Edit = |world| {
-        world.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
-        world.change(1, "S", "/consumer_detail/1/num_pending", 30);
+    let progress: Edit = |cluster| {
+        cluster.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
+        cluster.change(1, "S", "/consumer_detail/1/num_pending", 30);
     };
     let (drained, at_work): (Edit, Edit) =
         (|it| consumer(it, 900, 0), |it| it.change_all("S", "/consumer_detail/1/ack_floor/stream_seq", 4));
-    expect("a reader has just come", &[interest, drained, reader], messages([30, 30, 28]), &[], acked);
-    expect("it is at work", &[interest, drained, reader, at_work], messages([30, 30, 28]), &[3], None);
-    let begins_at_the_end: Edit = |world| {
-        world.change_all("S", "/consumer_detail/0/config/deliver_policy", "new");
-        world.change_all("S", "/consumer_detail/0/delivered", json!({"consumer_seq": 2, "stream_seq": 702}));
+    expect("a reader has just come", &[interest, drained, progress], messages([30, 30, 28]), &[], acked);
+    expect("it is at work", &[interest, drained, progress, at_work], messages([30, 30, 28]), &[3], None);
+    let begins_at_the_end: Edit = |cluster| {
+        cluster.change_all("S", "/consumer_detail/0/config/deliver_policy", "new");
+        cluster.change_all(
+            "S",
+            "/consumer_detail/0/delivered",
+            json!({"consumer_seq": 2, "stream_seq": 702}),
+        );
     };
     let dead_letters = [[600, 702, 6], [20, 702, 35], [20, 702, 35]];
     expect("a new consumer has no floor yet", &[interest, begins_at_the_end], dead_letters, &[], acked);
@@ -205,17 +210,17 @@ fn purged_revisions_that_came_back_are_no_hole() {
     expect("a rollup of all", &[bucket], messages([354, 354, 927]), &[], purged);
     expect("a lost block", &[bucket], messages([1162, 1162, 1014]), &[3], None);
     expect("the lost half", &[bucket], messages([1162, 1100, 600]), &[3], purged);
-    let lost_key: Edit = |world| world.change(1, "S", "/state/num_subjects", 299);
+    let lost_key: Edit = |cluster| cluster.change(1, "S", "/state/num_subjects", 299);
     expect("a lost key", &[bucket, lost_key], messages([1014, 1018, 1018]), &[1], None);
     expect("fewer messages than keys", &[bucket], messages([296, 300, 300]), &[1], None);
-    let no_history: Edit = |world| world.change_all("S", "/config/max_msgs_per_subject", 1);
+    let no_history: Edit = |cluster| cluster.change_all("S", "/config/max_msgs_per_subject", 1);
     expect("no history", &[bucket, no_history], messages([1014, 1018, 1018]), &[1], None);
     expect("no rollups", &[], messages([1014, 1018, 1018]), &[1], None);
 }
 
 #[test]
 fn expired_messages_that_one_replica_keeps_are_no_hole_of_the_others() {
-    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
     let messages = |all: [u64; 3]| all.map(|messages| [6, 2680, messages]);
     expect("one keeps them", &[ttls], messages([476, 484, 476]), &[], Some(Explanation::Expired));
     expect("one lacks some", &[ttls], messages([484, 484, 476]), &[3], None);
@@ -234,7 +239,7 @@ fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, hole: u64) 
 
 #[test]
 fn traffic_neither_hides_a_hole_nor_makes_one() {
-    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
     let kinds: [(&str, Edit, u64, u64); 4] = [
         ("bucket", |_| {}, 600, 231),
         ("bucket", |_| {}, 600, 1),
@@ -246,8 +251,8 @@ fn traffic_neither_hides_a_hole_nor_makes_one() {
         for (kind, setup, rate, size) in kinds {
             for (hole, holed) in [(0, &[][..]), (size, &[3])] {
                 let mut random = Random::new(seed);
-                let found = compare(setup, |world, list| {
-                    store(world, busy(&mut random, list, rate, kind == "queue", hole))
+                let found = compare(setup, |cluster, list| {
+                    store(cluster, busy(&mut random, list, rate, kind == "queue", hole))
                 });
                 if found.holed != holed || (hole > 0 && !found.had_doubts) {
                     wrong.push(format!("seed {seed}, {kind} without {hole}: {found:?}"));
@@ -269,8 +274,8 @@ fn streams_that_leave_no_room_for_a_hole_need_no_sample() {
         ("a backlog that shrinks", work_queue, |at| [at, 90_000, 90_001 - at]),
     ];
     for (what, setup, counts) in kinds {
-        let found = compare(setup, |world, list| {
-            store(world, [30, 11, 0].map(|ahead| counts(10_000 + 600 * list as u64 + ahead)));
+        let found = compare(setup, |cluster, list| {
+            store(cluster, [30, 11, 0].map(|ahead| counts(10_000 + 600 * list as u64 + ahead)));
         });
         assert_eq!((found.holed, found.samples), (vec![], 0), "{what}");
     }
@@ -285,23 +290,23 @@ fn swinging(list: usize) -> Stores {
 
 #[test]
 fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
-    let found = compare(interest, |world, list| store(world, swinging(list)));
+    let found = compare(interest, |cluster, list| store(cluster, swinging(list)));
     assert_eq!(
         (found.holed, found.explanation, found.samples),
         (vec![], Some(Explanation::Traffic), SAMPLES_MAX)
     );
 
-    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
-    interest(&mut world);
+    let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    interest(&mut cluster);
     let (mut history, mut inventory) = (History::default(), None);
     let mut is_broken_after = |stores: fn(usize) -> Stores| {
-        world.now = world.now.plus(BROKEN_AFTER);
-        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        cluster.now = cluster.now.plus(BROKEN_AFTER);
+        let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
         let refresh = InventoryRefresh::new(
             &view::merge(&gathered, &mut history, &Rules::default()).groups[0],
             inventory.as_ref(),
         );
-        let [earlier, later] = take(&world, &refresh.targets, |world, list| store(world, stores(list)));
+        let [earlier, later] = take(&cluster, &refresh.targets, |cluster, list| store(cluster, stores(list)));
         let placements = &inventory.insert(refresh.finish(&earlier, &later).inventory).placements;
         placements.iter().any(|placement| placement.condition.is_broken())
     };
@@ -312,15 +317,15 @@ fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
 
 /// Asks whether s2 may stop, while a stream has these counts in each list.
 fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
-    let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
-    setup(&mut world);
+    let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+    setup(&mut cluster);
     let (stop, mut list) = (StopRequest { servers: vec!["s2".to_owned()], ..StopRequest::default() }, 0);
-    let evidence = gather(&mut world, &stop, |world, request| {
+    let evidence = gather(&mut cluster, &stop, |cluster, request| {
         if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
-            store(world, stores(list));
+            store(cluster, stores(list));
             list += 1;
         }
-        answer(world, request);
+        answer(cluster, request);
     });
     evidence.decision(&stop)
 }
@@ -351,7 +356,7 @@ fn a_hole_that_starved_servers_blur_is_no_ok_and_a_queue_that_drains_is_one() {
 #[test]
 fn a_difference_that_is_only_likely_to_be_harmless_is_no_hole_and_no_ok() {
     type Counts = fn(usize) -> Stores;
-    let ttls: Edit = |world| world.change_all("S", "/config/allow_msg_ttl", true);
+    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
     let cases: [(&str, Edit, Counts); 3] = [
         ("purged revisions", bucket, |list| {
             [1_014, 1_018, 1_016].map(|messages| [1, 10_000 + 600 * list as u64, messages])
@@ -360,7 +365,7 @@ fn a_difference_that_is_only_likely_to_be_harmless_is_no_hole_and_no_ok() {
         ("expired or lost at the front", ttls, |_| [[1, 900, 900], [1, 900, 900], [301, 900, 600]]),
     ];
     for (what, setup, stores) in cases {
-        assert_eq!(compare(setup, |world, list| store(world, stores(list))).holed, [0; 0], "{what}");
+        assert_eq!(compare(setup, |cluster, list| store(cluster, stores(list))).holed, [0; 0], "{what}");
         let decision = gate(setup, stores);
         assert_eq!(decision.safety(), Safety::Unknown, "{what}");
         assert!(decision.changing[0].may_have_holes, "{what}");
@@ -369,9 +374,9 @@ fn a_difference_that_is_only_likely_to_be_harmless_is_no_hole_and_no_ok() {
 
 #[test]
 fn a_server_that_misses_a_sample_has_not_listed_its_streams() {
-    let found = compare(interest, |world, list| {
-        store(world, busy(&mut Random::new(1), list, 200, true, 8));
-        world.mute.extend((list == 3).then_some(2));
+    let found = compare(interest, |cluster, list| {
+        store(cluster, busy(&mut Random::new(1), list, 200, true, 8));
+        cluster.mute.extend((list == 3).then_some(2));
     });
     assert_eq!((found.samples, found.failures, found.holed), (2, 1, vec![3]));
 }
@@ -384,13 +389,13 @@ fn a_stream_that_another_one_reads_is_an_origin() {
         ("/config/sources", json!([{"name": "X"}]), false),
     ];
     for (pointer, value, is_origin) in cases {
-        let mut world = FakeCluster::new(3, &[("S", &[1]), ("T", &[2])]);
-        world.change_all("T", pointer, value);
+        let mut cluster = FakeCluster::new(3, &[("S", &[1]), ("T", &[2])]);
+        cluster.change_all("T", pointer, value);
         let mut history = History::default();
-        let gathered = world.epoch(|number, now, timeout| history.plan(number, now, timeout));
+        let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
         let targets =
             TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
-        let snapshot = world.snapshot(AssetSnapshot::new(world.now), &targets);
+        let snapshot = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
         assert_eq!(
             judge(&snapshot, &snapshot).map(|it| it.is_origin).collect::<Vec<_>>(),
             [is_origin, false]

@@ -97,7 +97,7 @@ impl History {
             return None;
         }
         let of = |(key, group): (&Name, &GroupHistory)| {
-            let members = self.stores.members(key).filter(|_| !self.recalled.contains_key(key))?.clone();
+            let members = self.stores.members(key).filter(|_| !self.restored_runs.contains_key(key))?.clone();
             Some((
                 key.clone(),
                 GroupRuns {
@@ -127,7 +127,7 @@ impl History {
         let (made, confirmed) = (at(saved.at_ns), at(saved.confirmed_ns.unwrap_or(saved.at_ns)));
         let (age, times) = (now.since(made), HistoryTimes { received: made, confirmed, now });
         self.recalled_names.add(&saved.names);
-        self.recalled.clear();
+        self.restored_runs.clear();
         for (key, mut runs) in saved.groups.into_iter().take(MESH_MAX) {
             let ids = runs.members.iter().map(|(peer, member)| (*peer, member.facts().0.clone())).collect();
             let was_stopped = saved.stopped;
@@ -140,13 +140,15 @@ impl History {
             }
             known.into_iter().for_each(|group| group.settled = false);
             let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
-            self.recalled.insert(key, RestoredRuns { runs, counts_crashes, times });
+            self.restored_runs.insert(key, RestoredRuns { runs, counts_crashes, times });
         }
     }
 
     /// Hands what was recalled to a group that is about to be merged.
     pub(super) fn deliver_recalled(&mut self, key: &Name, group: &mut GroupHistory) {
-        let Some(RestoredRuns { runs, counts_crashes, times }) = self.recalled.remove(key) else { return };
+        let Some(RestoredRuns { runs, counts_crashes, times }) = self.restored_runs.remove(key) else {
+            return;
+        };
         group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
         for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
             group.restarts.expect_run(*peer, member.facts().0.clone(), runs.leader == Some(*peer));

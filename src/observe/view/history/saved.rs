@@ -189,10 +189,10 @@ impl SavedGroup {
             // One server that sends an impossible size must not spoil the whole document.
             size: group.size.zip(group.quorum).filter(is_possible_size),
             rescue: group.rescue,
-            leader: group.tenure.and_then(|tenure| tenure.leader),
+            leader: group.leader_term.and_then(|term| term.leader),
             led_ms: group
-                .tenure
-                .and_then(|tenure| tenure.began)
+                .leader_term
+                .and_then(|term| term.began)
                 .map(|term| (age(term.after), age(term.seen))),
             unheard_ms: group.last_heard.filter(is_old).map(age),
             unagreed: unagreed.map(|held| (age(held.streak.since), held.reported, held.lacks.clone())),
@@ -232,7 +232,7 @@ impl SavedGroup {
             size: self.size.map(|(size, _)| size),
             quorum: self.size.map(|(_, quorum)| quorum),
             rescue: self.rescue,
-            tenure: self.leader.map(|leader| LeaderTerm {
+            leader_term: self.leader.map(|leader| LeaderTerm {
                 leader: Some(leader),
                 began: self
                     .led_ms

@@ -38,14 +38,14 @@ pub(crate) enum FakeReply {
 /// The side of the test.
 #[derive(Clone, Debug)]
 pub(crate) struct Fake {
-    pub(crate) world: Arc<Mutex<SharedState>>,
+    pub(crate) shared: Arc<Mutex<SharedState>>,
     sender: mpsc::Sender<Incoming>,
 }
 
 /// The side of the collector.
 #[derive(Debug)]
 pub(crate) struct FakeTransport {
-    world: Arc<Mutex<SharedState>>,
+    shared: Arc<Mutex<SharedState>>,
     incoming: mpsc::Receiver<Incoming>,
     due: VecDeque<(Instant, Incoming)>,
     now: fn() -> Instant,
@@ -53,12 +53,12 @@ pub(crate) struct FakeTransport {
 
 pub(crate) fn fake() -> (Fake, FakeTransport) {
     let (sender, incoming) = mpsc::channel(100_000);
-    let world = Arc::new(Mutex::new(SharedState::default()));
+    let shared = Arc::new(Mutex::new(SharedState::default()));
     let now = || {
         let clock = crate::shell::clock::Clock::new();
         clock.instant(clock.now())
     };
-    (Fake { world: world.clone(), sender }, FakeTransport { world, incoming, due: VecDeque::new(), now })
+    (Fake { shared: shared.clone(), sender }, FakeTransport { shared, incoming, due: VecDeque::new(), now })
 }
 
 pub(crate) fn message(subject: &str, payload: &str, status: Option<StatusCode>) -> Message {
@@ -104,12 +104,12 @@ impl Fake {
 
     pub(crate) fn answers(&self, request: &str, answers: Vec<(u64, FakeReply)>) {
         let answers = answers.into_iter().map(|(millis, answer)| (Duration::from_millis(millis), answer));
-        self.world.lock().unwrap().answers.insert(request.to_owned(), answers.collect());
+        self.shared.lock().unwrap().answers.insert(request.to_owned(), answers.collect());
     }
 
     /// Returns the requests since the last call.
     pub(crate) fn asked(&self) -> Vec<String> {
-        std::mem::take(&mut self.world.lock().unwrap().asked)
+        std::mem::take(&mut self.shared.lock().unwrap().asked)
     }
 }
 
@@ -136,9 +136,9 @@ impl Transport for FakeTransport {
 
     fn ask(&mut self, subject: &str, _: &str, reply: String) -> impl Future<Output = bool> {
         let now = (self.now)();
-        let mut world = self.world.lock().unwrap();
-        world.asked.push(format!("{subject} {reply}"));
-        for (after, answer) in world.answers.get(subject).into_iter().flatten() {
+        let mut shared = self.shared.lock().unwrap();
+        shared.asked.push(format!("{subject} {reply}"));
+        for (after, answer) in shared.answers.get(subject).into_iter().flatten() {
             let (payload, status) = match answer {
                 FakeReply::Payload(payload) => (payload.as_str(), None),
                 FakeReply::Status(status) => ("", Some(*status)),
@@ -150,14 +150,14 @@ impl Transport for FakeTransport {
     }
 
     fn listen(&mut self, subscription: Subscription) -> impl Future<Output = ()> {
-        self.world.lock().unwrap().listened.push(subscription);
+        self.shared.lock().unwrap().listened.push(subscription);
         std::future::ready(())
     }
 
     fn leave(&mut self) -> impl Future<Output = bool> {
-        let mut world = self.world.lock().unwrap();
-        world.left += u32::from(!world.alone);
-        std::future::ready(!world.alone)
+        let mut shared = self.shared.lock().unwrap();
+        shared.left += u32::from(!shared.alone);
+        std::future::ready(!shared.alone)
     }
 
     fn dropped(&self) -> u64 {
@@ -165,11 +165,11 @@ impl Transport for FakeTransport {
     }
 
     fn connected(&self) -> bool {
-        !self.world.lock().unwrap().disconnected
+        !self.shared.lock().unwrap().disconnected
     }
 
     fn generation(&self) -> u64 {
-        self.world.lock().unwrap().generation
+        self.shared.lock().unwrap().generation
     }
 
     fn server_id(&self) -> String {

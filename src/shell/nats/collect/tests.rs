@@ -93,7 +93,7 @@ async fn outside_the_system_account_it_ends_at_once() {
 #[tokio::test(start_paused = true)]
 async fn without_a_connection_it_ends_at_once_and_asks_nothing() {
     let mut bench = Bench::healthy().await;
-    bench.fake.world.lock().unwrap().disconnected = true;
+    bench.fake.shared.lock().unwrap().disconnected = true;
     let gathered = bench.epoch().await;
     assert_eq!((gathered.ended, took(&gathered)), (Ended::Disconnected, 0));
     assert_eq!(bench.collector.trouble(&gathered), Some(Trouble::Disconnected));
@@ -143,7 +143,7 @@ async fn a_refused_inbox_is_subscribed_again_later() {
     bench.fake.answers(PING_JSZ, vec![(1, reply("s1")), (2, reply("s2")), (3, reply("s3"))]);
     let gathered = bench.epoch().await;
     assert_eq!(gathered.replies.len(), 3);
-    let listened = bench.fake.world.lock().unwrap().listened.clone();
+    let listened = bench.fake.shared.lock().unwrap().listened.clone();
     assert_eq!(
         listened,
         [
@@ -246,13 +246,13 @@ async fn the_loss_of_the_connection_ends_an_epoch_and_its_return_a_rest() {
     let fake = bench.fake.clone();
     let losing = async {
         tokio::time::sleep(Duration::from_millis(7)).await;
-        fake.world.lock().unwrap().disconnected = true;
+        fake.shared.lock().unwrap().disconnected = true;
         fake.link(LinkEvent::Disconnected);
     };
     let plan = bench.pipeline.plan(1, bench.clock.now(), SECOND * 5);
     let (gathered, ()) = tokio::join!(bench.collector.epoch(plan), losing);
     assert_eq!((gathered.ended, took(&gathered)), (Ended::Disconnected, 7));
-    bench.fake.world.lock().unwrap().disconnected = false;
+    bench.fake.shared.lock().unwrap().disconnected = false;
     bench.fake.link(LinkEvent::Connected);
     assert_eq!(bench.rest(SECOND).await, (WakeReason::Connected, Duration::ZERO));
     let news: Vec<_> = bench.collector.take_news().into();
@@ -276,7 +276,7 @@ async fn an_old_loss_does_not_end_an_epoch_and_an_unheard_one_does() {
     let fake = bench.fake.clone();
     let losing = async {
         tokio::time::sleep(SECOND).await;
-        fake.world.lock().unwrap().disconnected = true;
+        fake.shared.lock().unwrap().disconnected = true;
     };
     let plan = bench.pipeline.plan(1, bench.clock.now(), SECOND * 5);
     let (gathered, ()) = tokio::join!(bench.collector.epoch(plan), losing);
@@ -287,7 +287,7 @@ async fn an_old_loss_does_not_end_an_epoch_and_an_unheard_one_does() {
 async fn a_server_in_lame_duck_mode_is_left_once_the_alert_about_it_had_time_to_go_out() {
     let mut bench = Bench::healthy().await;
     bench.epoch().await;
-    let left = |bench: &Bench| bench.fake.world.lock().unwrap().left;
+    let left = |bench: &Bench| bench.fake.shared.lock().unwrap().left;
     bench.fake.link(LinkEvent::LameDuck);
     let half = LAME_DUCK_STAY / 2;
     let away = Duration::from_millis(7);
@@ -317,9 +317,9 @@ async fn a_server_that_closes_the_connection_itself_is_not_left_and_neither_is_t
     bench.fake.link(LinkEvent::Connected);
     assert_eq!(bench.rest(SECOND).await.0, WakeReason::Connected);
     bench.rest(LAME_DUCK_STAY * 2).await;
-    assert_eq!(bench.fake.world.lock().unwrap().left, 0);
+    assert_eq!(bench.fake.shared.lock().unwrap().left, 0);
     // Without another server, there is no reason to leave.
-    bench.fake.world.lock().unwrap().alone = true;
+    bench.fake.shared.lock().unwrap().alone = true;
     bench.fake.link(LinkEvent::LameDuck);
     assert_eq!(bench.rest(LAME_DUCK_STAY * 2).await, (WakeReason::Time, LAME_DUCK_STAY * 2));
 }
@@ -331,13 +331,13 @@ async fn epochs_of_a_lost_connection_count_against_nobody_and_the_next_one_is_pl
     // The connected server freezes: one epoch gets no reply, and one ends with the connection.
     bench.fake.answers(PING_JSZ, Vec::new());
     let silent = bench.epoch().await;
-    bench.fake.world.lock().unwrap().disconnected = true;
+    bench.fake.shared.lock().unwrap().disconnected = true;
     let cut = bench.epoch().await;
     assert_eq!((silent.ended, cut.ended), (Ended::Deadline, Ended::Disconnected));
     let fake = bench.fake.clone();
     let reconnecting = async {
         tokio::time::sleep(SECOND).await;
-        fake.world.lock().unwrap().disconnected = false;
+        fake.shared.lock().unwrap().disconnected = false;
         fake.link(LinkEvent::Connected);
     };
     let until = bench.clock.now().plus(SECOND * 2);
@@ -355,7 +355,7 @@ async fn a_connection_that_does_not_return_is_waited_for_as_long_as_there_is_tim
     let mut bench = Bench::new().await;
     let until = bench.clock.now().plus(SECOND * 2);
     assert!(bench.collector.reconnected(until).await, "it was never lost");
-    bench.fake.world.lock().unwrap().disconnected = true;
+    bench.fake.shared.lock().unwrap().disconnected = true;
     bench.fake.link(LinkEvent::Disconnected);
     assert!(!bench.collector.reconnected(until).await);
     assert_eq!(bench.clock.now(), until);

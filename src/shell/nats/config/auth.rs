@@ -29,7 +29,7 @@ impl Layers<'_> {
             let given: Vec<Setting> = LOGINS.into_iter().filter(|key| layer.has(*key)).collect();
             // What the nats CLI reads, too, may have several logins, in a fixed order. Elsewhere this is a
             // mistake.
-            let is_ours = matches!(layer.origin, SettingSource::Flags | SettingSource::OwnVariables);
+            let is_ours = matches!(layer.source, SettingSource::Flags | SettingSource::OwnVariables);
             match (given.as_slice(), embedded) {
                 ([first, second, ..], _) if is_ours && *second != Setting::Token => {
                     let names = (layer.name_of(*first), layer.name_of(*second));
@@ -54,7 +54,7 @@ impl Layers<'_> {
         for (key, what, hint) in alone {
             // Other programs use NATS_SEED on its own.
             let is_foreign =
-                |layer: &Layer| key == Setting::UserSeed && layer.origin == SettingSource::NatsVariables;
+                |layer: &Layer| key == Setting::UserSeed && layer.source == SettingSource::NatsVariables;
             if let Some(layer) = self.layers.iter().find(|layer| layer.has(key) && !is_foreign(layer)) {
                 return Err(broken(&layer.name_of(key), what, hint));
             }
@@ -97,7 +97,7 @@ impl Layers<'_> {
     fn merged(&self, embedded: &Embedded, auth: &Auth) -> Option<AlternativeLogin> {
         let elsewhere = !self.stays_with_the_context();
         let layers = || self.layers.iter().filter(move |layer| !(layer.is_context() && elsewhere));
-        let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.origin);
+        let jwt_from = layers().find(|layer| layer.has(Setting::UserJwt)).map(|layer| &layer.source);
         let (gives_way, token) = match auth {
             Auth::Token(token) => (true, Some(token.clone())),
             Auth::Jwt { .. } => (jwt_from == Some(&SettingSource::NatsVariables), None),

@@ -17,7 +17,7 @@ pub(super) enum ContextChoice {
     /// The context that `nats context select` chose, if any.
     Selected,
     /// The context with this name or path, which was given in `origin`.
-    Named { value: String, origin: String },
+    Named { value: String, source: String },
 }
 
 /// Loads the chosen context as the lowest layer of values; `None` if there is none to use. `without` tells how
@@ -26,19 +26,19 @@ pub(super) fn load(choice: &ContextChoice, env: &Env, without: &str) -> Result<O
     let directory = env.contexts_home();
     match choice {
         ContextChoice::Nothing => Ok(None),
-        ContextChoice::Named { value, origin } if is_path(value) => {
-            let path = expand_path(origin, value, env)?;
-            let text = read_to_string(&path).map_err(|error| unreadable(origin, &path, &error))?;
+        ContextChoice::Named { value, source } if is_path(value) => {
+            let path = expand_path(source, value, env)?;
+            let text = read_to_string(&path).map_err(|error| unreadable(source, &path, &error))?;
             let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
             parse(&name, &path, &text, without).map(Some)
         }
-        ContextChoice::Named { value, origin } => {
+        ContextChoice::Named { value, source } => {
             let directory = directory.ok_or_else(|| {
                 let message =
-                    format!("{origin} names the context {value:?}, but the home directory is not known");
+                    format!("{source} names the context {value:?}, but the home directory is not known");
                 Failure::new(FailureKind::Config, message, "set HOME, or give the path of the context file")
             })?;
-            by_name(value, origin, &directory, without).map(Some)
+            by_name(value, source, &directory, without).map(Some)
         }
         ContextChoice::Selected => {
             let Some(directory) = directory else { return Ok(None) };
@@ -76,10 +76,10 @@ fn selected(file: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-fn by_name(name: &str, origin: &str, directory: &Path, without: &str) -> Result<Layer, Failure> {
+fn by_name(name: &str, source: &str, directory: &Path, without: &str) -> Result<Layer, Failure> {
     // The name becomes part of a path, which must not lead anywhere else.
     if name.contains("..") || name.contains(['/', '\\', '\0']) {
-        let message = format!("{origin} names the context {name:?}, which is not a valid name");
+        let message = format!("{source} names the context {name:?}, which is not a valid name");
         return Err(Failure::new(
             FailureKind::Config,
             message,
@@ -91,13 +91,13 @@ fn by_name(name: &str, origin: &str, directory: &Path, without: &str) -> Result<
     match read_to_string(&path) {
         Ok(text) => parse(name, &path, &text, without),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            Err(missing(name, origin, &contexts, without))
+            Err(missing(name, source, &contexts, without))
         }
         Err(error) => Err(unreadable(&format!("the context {name:?}"), &path, &error)),
     }
 }
 
-fn missing(name: &str, origin: &str, contexts: &Path, without: &str) -> Failure {
+fn missing(name: &str, source: &str, contexts: &Path, without: &str) -> Failure {
     let known = known(contexts);
     let hint = if known.is_empty() {
         format!(
@@ -107,7 +107,7 @@ fn missing(name: &str, origin: &str, contexts: &Path, without: &str) -> Failure 
     } else {
         format!("these contexts exist: {}; or {without}", known.join(", "))
     };
-    Failure::new(FailureKind::Config, format!("the context {name:?} ({origin}) does not exist"), hint)
+    Failure::new(FailureKind::Config, format!("the context {name:?} ({source}) does not exist"), hint)
 }
 
 /// Returns the names of the existing contexts, in order; at most 20, which is enough for a hint.

@@ -191,15 +191,15 @@ impl SettingSource {
 /// The values from one source. An empty value counts as not given.
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
-    pub(super) origin: SettingSource,
+    pub(super) source: SettingSource,
     /// Whether `$VAR` in a secret means a variable.
     pub(super) dollars: bool,
     values: BTreeMap<Setting, Secret>,
 }
 
 impl Layer {
-    pub(super) fn new(origin: SettingSource) -> Self {
-        Self { origin, dollars: false, values: BTreeMap::new() }
+    pub(super) fn new(source: SettingSource) -> Self {
+        Self { source, dollars: false, values: BTreeMap::new() }
     }
 
     pub(super) fn set(&mut self, key: Setting, value: impl Into<Secret>) {
@@ -221,11 +221,11 @@ impl Layer {
     }
 
     pub(super) fn name_of(&self, key: Setting) -> String {
-        self.origin.name_of(key).unwrap_or_else(|| format!("{key:?}"))
+        self.source.name_of(key).unwrap_or_else(|| format!("{key:?}"))
     }
 
     pub(super) fn is_context(&self) -> bool {
-        matches!(self.origin, SettingSource::Context(_))
+        matches!(self.source, SettingSource::Context(_))
     }
 
     /// Returns the layer of the command line.
@@ -264,11 +264,11 @@ impl Layer {
         layer
     }
 
-    /// Returns the layer of the environment variables that `origin` stands for.
-    pub(super) fn of_variables(origin: SettingSource, env: &Env) -> Self {
-        let mut layer = Self::new(origin);
+    /// Returns the layer of the environment variables that `source` stands for.
+    pub(super) fn of_variables(source: SettingSource, env: &Env) -> Self {
+        let mut layer = Self::new(source);
         for names in &TABLE {
-            let value = layer.origin.name_of(names.key).and_then(|name| env.variable(&name));
+            let value = layer.source.name_of(names.key).and_then(|name| env.variable(&name));
             layer.set(names.key, value.unwrap_or_default());
         }
         layer

@@ -256,7 +256,7 @@ impl Layers<'_> {
             }
             let named = |written: ConfigValue<'_>| ContextChoice::Named {
                 value: written.value.to_owned(),
-                origin: written.name.to_owned(),
+                source: written.name.to_owned(),
             };
             if let Some(choice) = layer.with(Setting::Context, named) {
                 return Ok(choice);
@@ -267,7 +267,7 @@ impl Layers<'_> {
 
     /// Returns the name of the context that is used.
     fn context(&self) -> Option<&str> {
-        self.layers.iter().find_map(|layer| match &layer.origin {
+        self.layers.iter().find_map(|layer| match &layer.source {
             SettingSource::Context(name) => Some(name.as_str()),
             SettingSource::Flags | SettingSource::OwnVariables | SettingSource::NatsVariables => None,
         })

@@ -18,7 +18,7 @@ pub(super) fn failure(
     limit: Duration,
     error: &ConnectError,
 ) -> Failure {
-    let causes = ErrorChain::of(error);
+    let chain = ErrorChain::of(error);
     let url = server.as_url_str();
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation => refused(Some(server), &config.auth, config.role),
@@ -36,17 +36,17 @@ pub(super) fn failure(
             unreachable(format!("{url}: the host cannot be resolved"), "check the host name and DNS")
         }
         ConnectErrorKind::Tls | ConnectErrorKind::Io | ConnectErrorKind::MaxReconnects => {
-            if let Some(tls) = causes.tls {
+            if let Some(tls) = chain.tls {
                 return tls_failure(server, config, tls);
             }
-            if let Some(text) = causes.server {
+            if let Some(text) = chain.server {
                 return server_failure(server, config, text);
             }
             if error.kind() == ConnectErrorKind::Tls {
                 let why = error.source().map_or_else(String::new, plain);
                 return Failure::new(FailureKind::Tls, format!("{url}: TLS: {why}"), CA_HINT);
             }
-            io_failure(server, config, causes.io, error)
+            io_failure(server, config, chain.io, error)
         }
     }
 }
@@ -157,21 +157,21 @@ struct ErrorChain<'a> {
 
 impl<'a> ErrorChain<'a> {
     fn of(error: &'a ConnectError) -> Self {
-        let mut causes = Self { tls: None, server: None, io: None };
+        let mut chain = Self { tls: None, server: None, io: None };
         let mut next = error.source();
         while let Some(cause) = next {
             next = cause.source();
             if let Some(error) = cause.downcast_ref::<io::Error>() {
-                causes.io = Some(error.kind());
+                chain.io = Some(error.kind());
                 // The `source` of an I/O error skips the error that it wraps.
                 next = error.get_ref().map(|inner| inner as &(dyn Error + 'static));
             } else if let Some(error) = cause.downcast_ref::<TlsError>() {
-                causes.tls = Some(error);
+                chain.tls = Some(error);
             } else if let Some(ServerError::Other(text)) = cause.downcast_ref::<ServerError>() {
-                causes.server = Some(text);
+                chain.server = Some(text);
             }
         }
-        causes
+        chain
     }
 }
 
@@ -195,7 +195,7 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
         TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             ("the server's certificate has expired".into(), "renew it, or check the clock of this host")
         }
-        error if super::trust::is_authority(error) => (
+        error if super::tls_policy::is_authority(error) => (
             "the server uses a CA certificate (CA:TRUE) as its own".into(),
             "give that very certificate with --tlsca, or create a server certificate with CA:FALSE",
         ),

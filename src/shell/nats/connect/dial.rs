@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use super::discovery::Discovery;
 use super::greeting::KnownSystem;
-use super::identity::LoginSource;
+use super::login_source::LoginSource;
 use super::lookup::{ResolvedNames, look_up};
 use super::servers_file::ServersFile;
-use super::trust::TlsPolicy;
+use super::tls_policy::TlsPolicy;
 use super::{ANSWER_MAX, pause, tls};
 use crate::shell::failure::Failure;
 use crate::shell::nats::config::ConnectConfig;
@@ -29,8 +29,8 @@ const ATTEMPTS_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) config: Arc<ConnectConfig>,
-    pub(super) identity: LoginSource,
-    pub(super) trust: Arc<TlsPolicy>,
+    pub(super) login_source: LoginSource,
+    pub(super) tls_policy: Arc<TlsPolicy>,
     /// Only a link that lasts has one.
     pub(super) servers_file: Option<Arc<ServersFile>>,
     /// All connections of the link share it.
@@ -47,9 +47,9 @@ pub(super) struct Dialer {
 impl Dialer {
     /// Fails if a configured file cannot be used.
     pub(super) async fn new(config: &ConnectConfig) -> Result<Self, Failure> {
-        let trust = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
-        let identity = LoginSource { auth: config.auth.clone(), token: config.token.clone() };
-        identity.check().await?;
+        let tls_policy = Arc::new(TlsPolicy::new(tls::load(&config.tls).await?, &config.servers));
+        let login_source = LoginSource { auth: config.auth.clone(), token: config.token.clone() };
+        login_source.check().await?;
         let mut builtin_tls = false;
         if config.tls.ca.is_some()
             && let Ok(system) = spawn_blocking(rustls_native_certs::load_native_certs).await
@@ -65,8 +65,8 @@ impl Dialer {
         let config = Arc::new(config.clone());
         Ok(Self {
             config,
-            identity,
-            trust,
+            login_source,
+            tls_policy,
             servers_file: None,
             system: Arc::default(),
             resolved: Arc::default(),
@@ -103,7 +103,8 @@ impl Dialer {
             return Ok(());
         }
         let addresses = look_up(server).await.map_err(|_| ConnectErrorKind::Dns)?;
-        let greeted = timeout(self.limit, Discovery::greet(config, &self.trust, server, &addresses)).await;
+        let greeted =
+            timeout(self.limit, Discovery::greet(config, &self.tls_policy, server, &addresses)).await;
         let greeting = match greeted.map_err(|_| ConnectErrorKind::TimedOut)? {
             Ok((_, greeting)) => greeting,
             // TLS has failed, or this is no NATS server. The client fails in the same way, and says it better.
@@ -123,8 +124,8 @@ impl Dialer {
     ) -> io::Result<(Discovery, ServerInfo)> {
         self.renew().await;
         let (mut connection, greeting) =
-            Discovery::greet(&self.config, &self.trust, server, addresses).await?;
-        connection.log_in(&self.config, &self.identity, server, &greeting).await?;
+            Discovery::greet(&self.config, &self.tls_policy, server, addresses).await?;
+        connection.log_in(&self.config, &self.login_source, server, &greeting).await?;
         Ok((connection, greeting))
     }
 
@@ -140,18 +141,18 @@ impl Dialer {
     /// Reads the TLS files again. While they are half replaced, the old ones stay in use.
     pub(super) async fn renew(&self) {
         match tls::load(&self.config.tls).await {
-            Ok(files) => self.trust.renew(files),
+            Ok(files) => self.tls_policy.renew(files),
             Err(failure) => tracing::debug!(%failure, "the TLS files are used as they were last read"),
         }
     }
 
     /// Returns the options that all connections share.
     pub(super) fn options(&self) -> ConnectOptions {
-        let (identity, tls) = (self.identity.clone(), &self.config.tls);
+        let (login_source, tls) = (self.login_source.clone(), &self.config.tls);
         // The login is read and signed at every connect, so that renewed files are used.
         let mut options = ConnectOptions::with_auth_callback(move |nonce| {
-            let identity = identity.clone();
-            async move { identity.answer(&nonce).await }
+            let login_source = login_source.clone();
+            async move { login_source.answer(&nonce).await }
         });
         if let Some(ca) = tls.ca.clone().filter(|_| self.builtin_tls) {
             options = options.add_root_certificates(ca);
@@ -159,7 +160,7 @@ impl Dialer {
                 options = options.add_client_certificate(cert, key);
             }
         } else {
-            options = options.tls_client_config(self.trust.client_config());
+            options = options.tls_client_config(self.tls_policy.client_config());
         }
         if tls.first {
             options = options.tls_first();

@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::identity::LoginSource;
-use super::trust::TlsPolicy;
+use super::login_source::LoginSource;
+use super::tls_policy::TlsPolicy;
 use crate::base::name::printable;
 use crate::shell::nats::config::ConnectConfig;
 
@@ -43,18 +43,18 @@ impl Discovery {
     /// Reads a server's greeting, and sends nothing but the handshake of TLS. Without that, a server logs an error.
     pub(super) async fn greet(
         config: &ConnectConfig,
-        trust: &Arc<TlsPolicy>,
+        tls_policy: &Arc<TlsPolicy>,
         server: &ServerAddr,
         addresses: &[SocketAddr],
     ) -> io::Result<(Self, ServerInfo)> {
         let is_tls_first = config.tls.first;
         let mut this = Self::over(TcpStream::connect(addresses).await?);
         if is_tls_first {
-            this = this.encrypted(trust, server).await?;
+            this = this.encrypted(tls_policy, server).await?;
         }
         let greeting: ServerInfo = this.next().await?;
         if needs_tls(config, server, &greeting) && !is_tls_first {
-            this = this.encrypted(trust, server).await?;
+            this = this.encrypted(tls_policy, server).await?;
         }
         Ok((this, greeting))
     }
@@ -62,11 +62,11 @@ impl Discovery {
     pub(super) async fn log_in(
         &mut self,
         config: &ConnectConfig,
-        identity: &LoginSource,
+        login_source: &LoginSource,
         server: &ServerAddr,
         greeting: &ServerInfo,
     ) -> io::Result<()> {
-        let auth = identity.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
+        let auth = login_source.answer(greeting.nonce.as_bytes()).await.map_err(io::Error::other)?;
         let login = serde_json::json!({
             "name": format!("{}-discovery", config.name),
             "lang": "rust",
@@ -88,9 +88,9 @@ impl Discovery {
         Self(BufReader::new(Box::new(stream)))
     }
 
-    async fn encrypted(self, trust: &Arc<TlsPolicy>, server: &ServerAddr) -> io::Result<Self> {
+    async fn encrypted(self, tls_policy: &Arc<TlsPolicy>, server: &ServerAddr) -> io::Result<Self> {
         let host = ServerName::try_from(server.host().to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(Arc::new(trust.client_config()));
+        let connector = TlsConnector::from(Arc::new(tls_policy.client_config()));
         Ok(Self::over(connector.connect(host, self.0.into_inner()).await?))
     }
 

@@ -160,10 +160,12 @@ impl ConnectionMonitor {
                 if let Some(found) = servers.found() {
                     let to = servers.current().map(url);
                     match found.unsaid {
-                        Some(LostConnection { loss: loss @ DisconnectReason::Returned, server, .. }) => {
+                        Some(LostConnection {
+                            reason: loss @ DisconnectReason::Returned, server, ..
+                        }) => {
                             tracing::info!(left = server, to, "{prefix}{}", loss.reason());
                         }
-                        Some(LostConnection { loss, server, address }) => {
+                        Some(LostConnection { reason: loss, server, address }) => {
                             let (reason, what) = (loss.reason(), loss.what());
                             tracing::warn!(server, address, reason, to, "{prefix}{what}, connected again");
                         }
@@ -193,10 +195,10 @@ impl ConnectionMonitor {
         let refused = matches!(&event, Event::ClientError(ClientError::Other(text)) if is_refusal(text) && !is_unsent(text));
         let Some(event) = translate(event) else { return };
         if refused && !self.state.said_why.swap(true, Ordering::Relaxed) {
-            let (identity, role) = (state.dialer.identity.clone(), self.role);
+            let (login_source, role) = (state.dialer.login_source.clone(), self.role);
             tokio::spawn(async move {
                 let failure =
-                    role.word(identity.explain(diagnose::refused(None, &identity.auth, role)).await);
+                    role.word(login_source.explain(diagnose::refused(None, &login_source.auth, role)).await);
                 tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}login refused; retrying");
             });
         }
@@ -269,7 +271,7 @@ impl ConnectionMonitor {
     }
 
     fn log_loss(&self) {
-        if let Some(LostConnection { loss, server, address }) = self.state.servers().take_unsaid() {
+        if let Some(LostConnection { reason: loss, server, address }) = self.state.servers().take_unsaid() {
             let (prefix, reason, what) = (self.role.prefix(), loss.reason(), loss.what());
             tracing::warn!(server, address, reason, "{prefix}{what}; reconnecting");
         }
@@ -407,17 +409,17 @@ mod tests {
     #[tokio::test]
     async fn a_flood_of_noise_leaves_room_for_what_comes_once() {
         let (sender, mut events) = mpsc::channel(8);
-        let watcher = ConnectionMonitor::new(sender, dialer().await);
+        let monitor = ConnectionMonitor::new(sender, dialer().await);
         for sid in 0..100 {
-            watcher.receive(Event::SlowConsumer(sid));
+            monitor.receive(Event::SlowConsumer(sid));
         }
-        watcher.receive(Event::Disconnected);
+        monitor.receive(Event::Disconnected);
         let mut heard = Vec::new();
         while let Ok(event) = events.try_recv() {
             heard.push(event);
         }
         assert_eq!(heard.last(), Some(&LinkEvent::Disconnected));
         assert!(heard.len() < 8, "{heard:?}");
-        assert_eq!(watcher.state.dropped() as usize, 101 - heard.len());
+        assert_eq!(monitor.state.dropped() as usize, 101 - heard.len());
     }
 }

@@ -96,7 +96,7 @@ impl Search {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LostConnection {
     /// Why.
-    pub(super) loss: DisconnectReason,
+    pub(super) reason: DisconnectReason,
     /// The name of the server.
     pub(super) server: String,
     /// Its address, for messages.
@@ -210,20 +210,20 @@ impl ServerPool {
     pub(super) fn login_is_over(&mut self) {
         self.login_is_over = true;
         if let Some(lost) = self.search.as_mut().and_then(|search| search.unsaid.as_mut()) {
-            lost.loss = DisconnectReason::Login;
+            lost.reason = DisconnectReason::Login;
         }
     }
 
     /// Records that the connection to the server of this name is lost.
-    pub(super) fn lost(&mut self, loss: DisconnectReason, server: &str) {
-        let (loss, wanted) = self.leaving.take().unwrap_or((loss, None));
-        let loss = if self.login_is_over { DisconnectReason::Login } else { loss };
+    pub(super) fn lost(&mut self, reason: DisconnectReason, server: &str) {
+        let (reason, wanted) = self.leaving.take().unwrap_or((reason, None));
+        let reason = if self.login_is_over { DisconnectReason::Login } else { reason };
         let current = self.current.as_ref();
         self.search.get_or_insert_with(|| Search {
             left: current
                 .filter(|_| {
                     matches!(
-                        loss,
+                        reason,
                         DisconnectReason::Silent | DisconnectReason::LameDuck | DisconnectReason::CutOff
                     )
                 })
@@ -231,7 +231,7 @@ impl ServerPool {
             wanted,
             tried: Vec::new(),
             unsaid: current.map(|address| LostConnection {
-                loss,
+                reason,
                 server: server.to_owned(),
                 address: address.as_url_str().to_owned(),
             }),
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn given_servers_start_first_and_one_that_was_left_starts_last_but_within_a_second() {
-        for (loss, to, order) in [
+        for (reason, to, order) in [
             (DisconnectReason::Closed, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::Login, None, "a+0 b+100 other+200 own+300"),
             (DisconnectReason::Silent, None, "b+0 other+100 own+200 a+700"),
@@ -321,9 +321,9 @@ mod tests {
             (DisconnectReason::CutOff, Some("other"), "other+0 a+700 b+700 own+700"),
         ] {
             let mut servers = connected(&["a", "b"], "a");
-            assert!(servers.leave(loss, to.map(addr)));
+            assert!(servers.leave(reason, to.map(addr)));
             servers.lost(DisconnectReason::Closed, "one");
-            assert_eq!(tries(&servers, &["a", "b", "own", "other"]), order, "{loss:?}");
+            assert_eq!(tries(&servers, &["a", "b", "own", "other"]), order, "{reason:?}");
         }
     }
 
@@ -378,7 +378,7 @@ mod tests {
         servers.begin(&addr("b"));
         servers.lost(DisconnectReason::Closed, "other");
         let lost = LostConnection {
-            loss: DisconnectReason::Silent,
+            reason: DisconnectReason::Silent,
             server: "one".to_owned(),
             address: "nats://a:4222".to_owned(),
         };
@@ -400,11 +400,11 @@ mod tests {
             if !said_first {
                 servers.login_is_over();
             }
-            let lost = servers.found().and_then(|found| found.unsaid).map(|lost| lost.loss);
+            let lost = servers.found().and_then(|found| found.unsaid).map(|lost| lost.reason);
             assert_eq!(lost, Some(DisconnectReason::Login));
         }
         servers.lost(DisconnectReason::Closed, "one");
-        let next = servers.found().and_then(|found| found.unsaid).map(|lost| lost.loss);
+        let next = servers.found().and_then(|found| found.unsaid).map(|lost| lost.reason);
         assert_eq!(next, Some(DisconnectReason::Closed), "the next loss has a reason of its own");
     }
 

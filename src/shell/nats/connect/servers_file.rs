@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::greeting::KnownSystem;
-use super::identity::LoginSource;
+use super::login_source::LoginSource;
 use super::servers::LEARNED_MAX;
 use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::shell::atomic_file::{open_regular, remove_leftovers, replace};

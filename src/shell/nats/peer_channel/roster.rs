@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
-use crate::present::served::{ListedWatcher, RelayedStatus};
+use crate::present::status_document::{ListedWatcher, RelayedStatus};
 use crate::shell::clock::Clock;
 use crate::shell::nats::service::may_answer;
 use crate::watcher::election::{PeerMessage, Role};
@@ -52,7 +52,7 @@ pub(crate) struct Roster {
     client: Client,
     clock: Clock,
     prefix: String,
-    heard: Arc<Mutex<KnownWatchers>>,
+    known: Arc<Mutex<KnownWatchers>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,17 +72,17 @@ struct Entry {
 
 impl Roster {
     pub(super) fn new(client: Client, clock: Clock, prefix: &str) -> Self {
-        Self { client, clock, prefix: format!("{prefix}."), heard: Arc::default() }
+        Self { client, clock, prefix: format!("{prefix}."), known: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, KnownWatchers> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn current(&self) -> MutexGuard<'_, KnownWatchers> {
-        let (mut heard, now) = (self.lock(), self.clock.now());
-        heard.watchers.retain(|_, entry| !now.has_reached(entry.until));
-        heard
+        let (mut known, now) = (self.lock(), self.clock.now());
+        known.watchers.retain(|_, entry| !now.has_reached(entry.until));
+        known
     }
 
     /// Returns what to add to a message of this watcher.
@@ -122,8 +122,8 @@ impl Roster {
 
     /// Returns the first watchers: the active one, its standbys, and then the others.
     pub(crate) fn watchers(&self) -> Vec<ListedWatcher> {
-        let heard = self.current();
-        let mut entries: Vec<&Entry> = heard.watchers.values().collect();
+        let known = self.current();
+        let mut entries: Vec<&Entry> = known.watchers.values().collect();
         entries.sort_by_key(|one| (one.role != Role::Active, one.role != Role::Standby, &one.watcher.host));
         entries.into_iter().take(LISTED_MAX).map(|entry| entry.watcher.clone()).collect()
     }

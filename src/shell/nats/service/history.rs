@@ -24,7 +24,7 @@ pub(in crate::shell) fn request(prefix: &str, query: &HistoryQuery) -> (String, 
 impl Requests {
     /// Answers a request for the history. Any other request is handed back.
     pub(in crate::shell) fn tell_history(&mut self, asked: Request, daemon: &Daemon) -> Option<Request> {
-        let query = match (asked.topic, serde_json::from_slice(&asked.body)) {
+        let query = match (asked.kind, serde_json::from_slice(&asked.body)) {
             (EndpointKind::Alerts, Ok(HistoryEnvelope { history })) => Ok(history),
             (EndpointKind::History, _) if asked.body.trim_ascii().is_empty() => Ok(HistoryQuery::default()),
             (EndpointKind::History, _) => serde_json::from_slice(&asked.body),

@@ -44,7 +44,7 @@ impl ServiceQuestion {
     /// Whether its answer would show that an account or a stream exists.
     pub(super) fn names_assets(&self) -> bool {
         match self {
-            Self::Impact(selection) => *selection != AssetFilter::default(),
+            Self::Impact(filter) => *filter != AssetFilter::default(),
             Self::OkToStop(stop) => !stop.ignore.is_empty(),
         }
     }
@@ -67,7 +67,7 @@ fn malformed(why: &str, example: &str) -> ServiceError {
 
 /// Returns the answer of `metawatch impact` for a selection.
 pub(super) fn impact(
-    selection: &AssetFilter,
+    filter: &AssetFilter,
     view: &ClusterView,
     reports: &AssetReports,
     names: bool,
@@ -76,12 +76,12 @@ pub(super) fn impact(
         return refusal(503, "no member of a meta group has listed its streams; ask again");
     }
     // An empty list for a mistyped name would be an all-clear.
-    if *selection != AssetFilter::default() && !reports.values().any(|report| report.holds(selection)) {
+    if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
         let why =
             "no such account or stream is known: check the spelling, or send {} for all that is affected";
         return refusal(404, why);
     }
-    answer(&ImpactList::new(view, reports).only(selection), names)
+    answer(&ImpactList::new(view, reports).only(filter), names)
 }
 
 /// Writes an answer, with or without the names of assets.

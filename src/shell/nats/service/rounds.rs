@@ -101,9 +101,9 @@ impl Rounds {
         Some(())
     }
 
-    pub(crate) fn epoch_ended(&mut self, outcome: &EpochResult, alerts: &AlertTable) {
+    pub(crate) fn epoch_ended(&mut self, result: &EpochResult, alerts: &AlertTable) {
         if let Some(wish) = self.wish.take() {
-            wish.send((outcome.clone(), alerts.clone())).ok();
+            wish.send((result.clone(), alerts.clone())).ok();
         }
     }
 }
@@ -162,15 +162,15 @@ impl Worker {
     /// Returns the critical alerts after a new epoch. Those from before the lists would lack what has happened since.
     async fn own_alerts(&self) -> WatcherAnswer {
         let asked = self.clock.now();
-        let Some((outcome, table)) = self.epoch_after(asked, false).await else {
+        let Some((result, table)) = self.epoch_after(asked, false).await else {
             return WatcherAnswer::Silent;
         };
-        let alerts = open_alerts::critical(&Assessment::new(&outcome, &table));
-        let report = WatcherReport { alerts, groups: KnownGroup::all_of(&outcome.step.view) };
+        let alerts = open_alerts::critical(&Assessment::new(&result, &table));
+        let report = WatcherReport { alerts, groups: KnownGroup::all_of(&result.step.view) };
         WatcherAnswer::Heard { report, asked }
     }
 
-    async fn round(&mut self, batch: Batch, (outcome, table): Epoch) {
+    async fn round(&mut self, batch: Batch, (result, table): Epoch) {
         self.config.preferred = self.observing.address();
         let stop_of = |question: &ServiceQuestion| match question {
             ServiceQuestion::OkToStop(stop) => Some(stop.clone()),
@@ -179,7 +179,7 @@ impl Worker {
         let stops: Vec<StopRequest> = batch.keys().filter_map(stop_of).collect();
         let mut reports = AssetReports::new();
         if stops.len() < batch.len() {
-            reports = inventory::current_reports(&self.config, &self.prefix, &outcome.step, &table).await;
+            reports = inventory::current_reports(&self.config, &self.prefix, &result.step, &table).await;
         }
         let evidence = match stops[..] {
             [] => Err(String::new()),
@@ -189,7 +189,7 @@ impl Worker {
             }
         };
         let clock = self.clock;
-        let (names, view) = (self.names, outcome.step.view);
+        let (names, view) = (self.names, result.step.view);
         let answer = move |question: &ServiceQuestion| -> Result<Bytes, ServiceError> {
             match question {
                 ServiceQuestion::Impact(_) if is_too_large(&view) => {

@@ -55,10 +55,10 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
     assert_eq!((&counted["last_error"], stats["started"].is_string()), (&"429:busy".into(), true));
 }
 
-fn asked(topic: EndpointKind, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
+fn asked(kind: EndpointKind, limit: usize, answers: mpsc::Sender<Response>, requests: &Requests) -> Request {
     let (endpoint, came, span) = (micro().1, Stamp::new(0, 0), tracing::Span::none());
     let pending = PendingRequest { reply: "_INBOX.a".into(), endpoint, came, span };
-    Request { topic, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
+    Request { kind, body: Bytes::new(), pending, limit, answers, refused: requests.refused.clone() }
 }
 
 #[test]
@@ -139,13 +139,13 @@ fn what_a_watcher_saw_before_it_stood_by_is_no_answer() {
     let mut requests = Requests::new(Clock::new());
     let (step, alerts) = (step(), AlertTable::default());
     let (answers, mut sent) = mpsc::channel(1);
-    for topic in [EndpointKind::View, EndpointKind::Alerts] {
-        let ask = || asked(topic, 100_000, answers.clone(), &Requests::new(Clock::new()));
-        assert!(requests.take(ask(), None, 7, &alerts), "{topic:?} waits for an epoch");
+    for kind in [EndpointKind::View, EndpointKind::Alerts] {
+        let ask = || asked(kind, 100_000, answers.clone(), &Requests::new(Clock::new()));
+        assert!(requests.take(ask(), None, 7, &alerts), "{kind:?} waits for an epoch");
         assert!(sent.try_recv().is_err());
         requests.epoch_ended(&step, 8, &alerts);
         let waited = sent.try_recv().expect("an answer").1.expect("a document");
-        assert!(!requests.take(ask(), Some(&step), 8, &alerts), "{topic:?} is known");
+        assert!(!requests.take(ask(), Some(&step), 8, &alerts), "{kind:?} is known");
         let at_once = sent.try_recv().expect("an answer").1.expect("a document");
         assert_eq!(waited, at_once);
     }

@@ -72,13 +72,13 @@ impl AssetWatch {
     /// Begins another look if that is due.
     pub(super) fn update(
         &mut self,
-        outcome: &EpochResult,
+        result: &EpochResult,
         alerts: &AlertTable,
         chosen: &ChosenGroups,
         config: &ConnectConfig,
     ) {
         let Some(prefix) = self.prefix.clone() else { return };
-        let step = &outcome.step;
+        let step = &result.step;
         let (state, now) = ((step.view.epoch.heard, step.heartbeat.incidents), step.view.epoch.closed);
         let is_outdated = self.last.is_none_or(|(last, _)| last != state);
         self.is_current = !is_outdated;
@@ -90,7 +90,7 @@ impl AssetWatch {
             }
             self.last = Some((state, now));
             let (step, alerts, config) =
-                (chosen.selected(outcome).into_owned().step, alerts.clone(), config.clone());
+                (chosen.selected(result).into_owned().step, alerts.clone(), config.clone());
             self.looking.spawn(async move { list(&config, &prefix, &step, &alerts).await });
         }
     }

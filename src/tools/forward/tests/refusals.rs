@@ -177,7 +177,7 @@ fn invented_incidents_about_the_same_are_limited_too() {
         let lines = stage.forward.handle_event(&event, "{}", at(0));
         stage.tell(lines);
     }
-    assert_eq!(stage.forward.followed.len(), 1_000);
+    assert_eq!(stage.forward.open_incidents.len(), 1_000);
     assert_eq!(stage.lines.len(), 1, "{:?}", stage.lines);
     stage.post(|_| OK);
     assert_eq!(stage.alerts().len(), 1);

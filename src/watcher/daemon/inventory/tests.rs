@@ -21,7 +21,7 @@ use crate::publish::event::Monitor;
 
 /// A pipeline whose refreshes are answered at once.
 struct Watcher {
-    world: FakeCluster,
+    cluster: FakeCluster,
     pipeline: Pipeline,
     refreshes: usize,
     /// A server that answers epochs, but no refresh.
@@ -51,13 +51,13 @@ fn world() -> FakeCluster {
 }
 
 impl Watcher {
-    fn new(world: FakeCluster) -> Self {
+    fn new(cluster: FakeCluster) -> Self {
         let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
         let settings =
             Settings { rules: Rules::default(), life: AlertRules::default(), monitor, prefix: "m".into() };
         let (refreshes, refusing, errors, health_checks, connect_error) = Default::default();
         Self {
-            world,
+            cluster,
             pipeline: Pipeline::new(settings),
             refreshes,
             refusing,
@@ -71,7 +71,7 @@ impl Watcher {
     fn after_a_crash() -> (Self, Vec<Value>) {
         let mut watcher = Self::new(world());
         watcher.run(3);
-        watcher.world.dead.insert(3);
+        watcher.cluster.dead.insert(3);
         let events = watcher.run(5);
         (watcher, events)
     }
@@ -80,8 +80,9 @@ impl Watcher {
     fn run(&mut self, seconds: usize) -> Vec<Value> {
         let mut events = Vec::new();
         for _ in 0..seconds {
-            let gathered = self.world.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
-            let (step, now) = (self.pipeline.step(&gathered), self.world.now);
+            let gathered =
+                self.cluster.epoch(|number, now, timeout| self.pipeline.plan(number, now, timeout));
+            let (step, now) = (self.pipeline.step(&gathered), self.cluster.now);
             events.extend(step.events.iter().map(|event| json!(event.document())));
             if let Some(round) = self.pipeline.keeper().due_health_round(&step.view, now) {
                 let answer = |it: &TargetServer| {
@@ -94,11 +95,12 @@ impl Watcher {
                 self.health_checks += round.targets.len();
             }
             if let Some(refresh) = self.pipeline.keeper().due(&step.view, now) {
-                let world = FakeCluster { mute: self.refusing.into_iter().collect(), ..self.world.clone() };
-                let mut snapshot = world.snapshot(refresh.begin(now), &refresh.targets);
+                let cluster =
+                    FakeCluster { mute: self.refusing.into_iter().collect(), ..self.cluster.clone() };
+                let mut snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
                 refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
                 let vanished = refresh.vanished(&snapshot);
-                world.explain(&mut snapshot, vanished);
+                cluster.explain(&mut snapshot, vanished);
                 self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
                 self.refreshes += 1;
             }
@@ -107,7 +109,7 @@ impl Watcher {
     }
 
     fn health(&self, target: &TargetServer) -> Result<HealthCheck, String> {
-        if self.world.refuses_healthz {
+        if self.cluster.refuses_healthz {
             return Err("no permission".to_owned());
         }
         let own = self.errors.iter().filter(|(server, ..)| format!("s{server}") == target.name.as_str());
@@ -156,7 +158,7 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
         )
     );
     watcher.run(40);
-    watcher.world.dead.insert(4);
+    watcher.cluster.dead.insert(4);
     let events = watcher.run(3);
     let update = events.iter().find(|event| event["peer"]["name"] == "s3").unwrap();
     assert_eq!(update["impact"]["streams"], json!({"unavailable": 3, "no_margin": 1}));
@@ -166,7 +168,7 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
 fn a_lost_quorum_names_what_is_down_from_here() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("R3", &[1, 2, 3])]));
     watcher.run(3);
-    (watcher.world.mute, watcher.world.leaderless) = ([2, 3].into(), true);
+    (watcher.cluster.mute, watcher.cluster.leaderless) = ([2, 3].into(), true);
     let events = watcher.run(15);
     let page = events.iter().find(|it| it["check"] == "META_006" && it["state"] == "firing").unwrap();
     let summary = "c: quorum lost, JetStream API down. s2, s3 unreachable from s1. Down from here: R3.";
@@ -181,7 +183,7 @@ fn a_lost_quorum_names_what_is_down_from_here() {
 fn a_refresh_keeps_what_only_the_dead_hold_and_drops_what_was_deleted() {
     let (mut watcher, _) = Watcher::after_a_crash();
     watcher.run(40);
-    watcher.world.assets.retain(|name, _| !name.starts_with("R3"));
+    watcher.cluster.assets.retain(|name, _| !name.starts_with("R3"));
     assert_eq!(watcher.run(5), [] as [Value; 0]);
     assert_eq!(watcher.names(Availability::Unavailable), ["APP/R1", "APP/R1/c", "APP/R2"]);
     assert!(watcher.names(Availability::Degraded).is_empty() && watcher.report().impact.complete);
@@ -199,9 +201,9 @@ fn without_an_earlier_inventory_an_update_says_at_least() {
 fn a_peer_that_got_a_stream_after_it_was_listed_makes_the_impact_incomplete() {
     let mut watcher = Watcher::new(world());
     watcher.run(1);
-    watcher.world.assets.insert("NEW".into(), vec![3]);
+    watcher.cluster.assets.insert("NEW".into(), vec![3]);
     watcher.run(1);
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     assert_says(&watcher.run(1)[0], "; at least 2 streams");
 }
 
@@ -211,7 +213,7 @@ fn a_saved_inventory_is_complete_unless_nobody_watched_for_long() {
         let mut first = Watcher::new(world());
         first.run(2);
         let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
-        let now = first.world.now.plus(Duration::from_secs(pause));
+        let now = first.cluster.now.plus(Duration::from_secs(pause));
         let mut next = Watcher::new(FakeCluster { now, dead: [3].into(), ..world() });
         next.pipeline.keeper().adopt(serde_json::from_str(&saved).unwrap(), now);
         next.run(10);
@@ -229,7 +231,7 @@ fn names_can_be_left_out_and_the_inventory_switched_off() {
     off.pipeline.keeper().options.every = None;
     let [counted, plain] = [&mut nameless, &mut off].map(|watcher| {
         watcher.run(2);
-        watcher.world.dead.insert(3);
+        watcher.cluster.dead.insert(3);
         watcher.run(1).remove(0)
     });
     assert_eq!(counted["impact"]["streams"]["unavailable"], 2);
@@ -242,8 +244,8 @@ fn names_can_be_left_out_and_the_inventory_switched_off() {
 #[ignore = "slow: tests/run runs it"]
 fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    watcher.world.dead.clear();
-    watcher.world.change(3, "R3", "/state/last_seq", 200);
+    watcher.cluster.dead.clear();
+    watcher.cluster.change(3, "R3", "/state/last_seq", 200);
     let resolved = watcher.run(5).pop().unwrap();
     assert_says(&resolved, "; s3 is catching up: 1 stream, 800 messages behind");
     assert_eq!(
@@ -251,12 +253,12 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
         (&json!("resolved"), &json!("catching_up"))
     );
     let mut quiet = watcher.run(100);
-    watcher.world.change(3, "R3", "/state/last_seq", 600);
+    watcher.cluster.change(3, "R3", "/state/last_seq", 600);
     quiet.extend(watcher.run(170));
     assert_eq!((quiet, watcher.report().catch_up[&PeerId::of_server("s3")].percent), (vec![], 50));
     let [stalled] = &watcher.run(60)[..] else { panic!("one warning") };
     assert_eq!((&stalled["check"], &stalled["severity"]), (&json!("META_106"), &json!("warning")));
-    watcher.world.changes.clear();
+    watcher.cluster.changes.clear();
     assert_eq!(watcher.run(40)[0]["state"], "resolved");
     assert!(watcher.report().catch_up.is_empty());
 }
@@ -264,7 +266,7 @@ fn a_returned_peer_resolves_with_its_backlog_and_a_stall_is_a_warning() {
 #[test]
 fn a_peer_that_cannot_be_asked_is_not_called_caught_up_and_is_asked_ever_less() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    (watcher.world.dead, watcher.refusing, watcher.refreshes) = ([].into(), Some(3), 0);
+    (watcher.cluster.dead, watcher.refusing, watcher.refreshes) = ([].into(), Some(3), 0);
     let events = watcher.run(100);
     assert_says(
         events.iter().rfind(|it| it["check"] == "META_001").unwrap(),

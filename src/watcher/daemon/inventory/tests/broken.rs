@@ -7,13 +7,13 @@ type Edit = fn(&mut FakeCluster);
 /// Restarts s3 of a watched cluster, and returns the watcher with its events of the next minute.
 fn restarted(before: Edit, meanwhile: Edit) -> (Watcher, Vec<Value>) {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("R1", &[3]), ("R1/c", &[3]), ("R3", &[1, 2, 3])]));
-    before(&mut watcher.world);
+    before(&mut watcher.cluster);
     watcher.run(3);
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     watcher.run(5);
-    watcher.world.dead.clear();
-    watcher.world.restarts.push(3);
-    meanwhile(&mut watcher.world);
+    watcher.cluster.dead.clear();
+    watcher.cluster.restarts.push(3);
+    meanwhile(&mut watcher.cluster);
     let events = watcher.run(60);
     (watcher, events)
 }
@@ -28,23 +28,23 @@ fn warnings(events: &[Value]) -> Vec<String> {
 #[test]
 fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
     let cases: [(Edit, Edit, &str); 7] = [
-        (|_| {}, |world| world.change(3, "R3", "", Value::Null), "META_107 firing APP/R3 degraded"),
-        (|_| {}, |world| world.store(3, "R3", [1, 1000, 700]), "META_107 firing APP/R3 degraded"),
-        (|_| {}, |world| world.change(3, "R1", "", Value::Null), "META_107 firing APP/R1 unavailable"),
+        (|_| {}, |cluster| cluster.change(3, "R3", "", Value::Null), "META_107 firing APP/R3 degraded"),
+        (|_| {}, |cluster| cluster.store(3, "R3", [1, 1000, 700]), "META_107 firing APP/R3 degraded"),
+        (|_| {}, |cluster| cluster.change(3, "R1", "", Value::Null), "META_107 firing APP/R1 unavailable"),
         (
-            |world| world.version = "2.10.25",
-            |world| world.change(3, "R1", "", Value::Null),
+            |cluster| cluster.version = "2.10.25",
+            |cluster| cluster.change(3, "R1", "", Value::Null),
             "META_107 firing APP/R1 unavailable",
         ),
         (
-            |world| world.refuses_healthz = true,
-            |world| world.change(3, "R1", "", Value::Null),
+            |cluster| cluster.refuses_healthz = true,
+            |cluster| cluster.change(3, "R1", "", Value::Null),
             "META_109 firing APP/R1 did not come back",
         ),
-        (|_| {}, |world| world.store(3, "R1", [0, 0, 0]), "META_109 firing APP/R1 lost messages"),
+        (|_| {}, |cluster| cluster.store(3, "R1", [0, 0, 0]), "META_109 firing APP/R1 lost messages"),
         (
             |_| {},
-            |world| (1..=3).for_each(|server| world.store(server, "R3", [1, 400, 400])),
+            |cluster| (1..=3).for_each(|server| cluster.store(server, "R3", [1, 400, 400])),
             "META_109 firing APP/R3 lost messages",
         ),
     ];
@@ -60,8 +60,8 @@ fn what_does_not_come_back_whole_is_named_once_and_is_not_caught_up() {
 #[test]
 fn a_stream_with_too_few_servers_is_not_blamed_on_a_disk() {
     let cases: [(Edit, bool); 2] = [
-        (|world| world.change_all("R3", "/config/num_replicas", 5), true),
-        (|world| world.change(3, "R3", "", Value::Null), false),
+        (|cluster| cluster.change_all("R3", "/config/num_replicas", 5), true),
+        (|cluster| cluster.change(3, "R3", "", Value::Null), false),
     ];
     for (meanwhile, lacks_servers) in cases {
         let (_, events) = restarted(|_| {}, meanwhile);
@@ -75,17 +75,17 @@ fn a_stream_with_too_few_servers_is_not_blamed_on_a_disk() {
 fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
     let cases: [Edit; 6] = [
         |_| {},
-        |world| {
-            world.change(3, "R1", "/config/mirror", json!({}));
-            world.store(3, "R1", [1, 5, 5]);
+        |cluster| {
+            cluster.change(3, "R1", "/config/mirror", json!({}));
+            cluster.store(3, "R1", [1, 5, 5]);
         },
-        |world| world.store(3, "R1", [1001, 1000, 0]),
-        |world| world.assets.retain(|name, _| name == "R3"),
-        |world| {
-            world.store(3, "R1", [1, 5, 5]);
-            world.change(3, "R1", "/created", world.ago(0));
+        |cluster| cluster.store(3, "R1", [1001, 1000, 0]),
+        |cluster| cluster.assets.retain(|name, _| name == "R3"),
+        |cluster| {
+            cluster.store(3, "R1", [1, 5, 5]);
+            cluster.change(3, "R1", "/created", cluster.ago(0));
         },
-        |world| world.assets.retain(|name, _| name != "R1/c"),
+        |cluster| cluster.assets.retain(|name, _| name != "R1/c"),
     ];
     for (number, meanwhile) in cases.into_iter().enumerate() {
         let (watcher, events) = restarted(|_| {}, meanwhile);
@@ -96,14 +96,14 @@ fn what_keeps_its_sequence_or_was_deleted_or_made_anew_is_quiet() {
 
 #[test]
 fn the_warning_outlasts_an_outage_and_ends_with_the_repair() {
-    let (mut watcher, _) = restarted(|_| {}, |world| world.change(3, "R3", "", Value::Null));
+    let (mut watcher, _) = restarted(|_| {}, |cluster| cluster.change(3, "R3", "", Value::Null));
     assert_eq!(watcher.names(Availability::Degraded), ["APP/R3"]);
-    watcher.world.dead.insert(2);
+    watcher.cluster.dead.insert(2);
     assert!(warnings(&watcher.run(60)).is_empty());
     assert_eq!(watcher.names(Availability::Unavailable), ["APP/R3"]);
-    watcher.world.dead.clear();
+    watcher.cluster.dead.clear();
     assert!(warnings(&watcher.run(60)).is_empty());
-    watcher.world.changes.clear();
+    watcher.cluster.changes.clear();
     let ended = warnings(&watcher.run(20));
     assert!(matches!(&ended[..], [one] if one.starts_with("META_107 resolved")), "{ended:#?}");
 }
@@ -114,11 +114,11 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
     let mut first = Watcher::new(world());
     first.run(2);
     let saved = serde_json::to_string(first.pipeline.keeper().inventories()).unwrap();
-    let mut next = Watcher::new(FakeCluster { restarts: vec![3], ..first.world });
-    next.world.store(3, "R1", [0, 0, 0]);
-    next.world.change(3, "R3", "", Value::Null);
+    let mut next = Watcher::new(FakeCluster { restarts: vec![3], ..first.cluster });
+    next.cluster.store(3, "R1", [0, 0, 0]);
+    next.cluster.change(3, "R3", "", Value::Null);
     next.pipeline.keeper().options.names = false;
-    next.pipeline.keeper().adopt(serde_json::from_str(&saved).unwrap(), next.world.now);
+    next.pipeline.keeper().adopt(serde_json::from_str(&saved).unwrap(), next.cluster.now);
     let events = next.run(60);
     let checks: Vec<&Value> = events.iter().map(|event| &event["check"]).collect();
     assert_eq!(checks, ["META_109", "META_107"]);
@@ -133,28 +133,28 @@ fn a_loss_is_seen_by_the_next_watcher_and_without_names() {
 #[test]
 fn the_first_messages_of_a_new_stream_are_noticed() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("Q", &[3])]));
-    watcher.world.change(3, "Q", "/created", watcher.world.ago(0));
-    watcher.world.store(3, "Q", [0, 0, 0]);
+    watcher.cluster.change(3, "Q", "/created", watcher.cluster.ago(0));
+    watcher.cluster.store(3, "Q", [0, 0, 0]);
     watcher.run(10);
-    watcher.world.store(3, "Q", [301, 300, 0]);
+    watcher.cluster.store(3, "Q", [301, 300, 0]);
     watcher.run(3);
-    watcher.world.restarts.push(3);
-    watcher.world.store(3, "Q", [0, 0, 0]);
+    watcher.cluster.restarts.push(3);
+    watcher.cluster.store(3, "Q", [0, 0, 0]);
     assert!(warnings(&watcher.run(5))[0].starts_with("META_109 firing APP/Q lost messages"));
 }
 
 #[test]
 fn an_empty_mirror_and_consumers_that_come_and_go_make_no_events() {
     let mut watcher = Watcher::new(FakeCluster::new(3, &[("M", &[1, 2, 3]), ("S", &[1, 2, 3])]));
-    watcher.world.change_all("M", "/config/mirror", json!({}));
-    watcher.world.store(1, "M", [101, 100, 0]);
-    (2..=3).for_each(|server| watcher.world.store(server, "M", [0, 0, 0]));
+    watcher.cluster.change_all("M", "/config/mirror", json!({}));
+    watcher.cluster.store(1, "M", [101, 100, 0]);
+    (2..=3).for_each(|server| watcher.cluster.store(server, "M", [0, 0, 0]));
     assert_eq!(watcher.run(200), [] as [Value; 0]);
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     let mut events = Vec::new();
     for number in 0..10 {
-        watcher.world.assets.insert(format!("S/job{number}"), vec![1, 2, 3]);
-        watcher.world.assets.insert(format!("S/watch{number}"), vec![1, 2, 3]);
+        watcher.cluster.assets.insert(format!("S/job{number}"), vec![1, 2, 3]);
+        watcher.cluster.assets.insert(format!("S/watch{number}"), vec![1, 2, 3]);
         events.extend(watcher.run(3));
     }
     assert_eq!(events.len(), 1, "{events:#?}");

@@ -7,8 +7,8 @@ use crate::publish::history::{HistoryQuery, IncidentLog};
 /// Returns a watcher whose s3 is back after a stop, with its replica of R3 behind, and the events until then.
 fn back_but_behind() -> (Watcher, Vec<Value>) {
     let (mut watcher, mut events) = Watcher::after_a_crash();
-    watcher.world.dead.clear();
-    watcher.world.change(3, "R3", "/state/last_seq", 200);
+    watcher.cluster.dead.clear();
+    watcher.cluster.change(3, "R3", "/state/last_seq", 200);
     events.extend(watcher.run(5));
     assert!(events.last().unwrap()["summary"].as_str().unwrap().contains(", but is behind"), "{events:#?}");
     (watcher, events)
@@ -21,7 +21,7 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
     for wait in [0, 150] {
         let (mut watcher, mut events) = back_but_behind();
         assert_eq!(watcher.run(wait), [] as [Value; 0]);
-        watcher.world.changes.clear();
+        watcher.cluster.changes.clear();
         let (end, [last]) = (events.last().unwrap(), &watcher.run(300)[..]) else { panic!("one event") };
         assert!(last["summary"].as_str().unwrap().starts_with("c: s3 has caught up, "), "{last:#}");
         for same in ["incident", "state", "reason", "severity", "flaps"] {
@@ -40,7 +40,7 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
             history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
         }
         let excerpt =
-            json!(history.excerpt(&HistoryQuery::default(), 1 << 20, None, watcher.world.now).unwrap());
+            json!(history.excerpt(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
         let record = &excerpt["incidents"][0];
         assert_eq!(
             [&record["ended"], &record["periods"][0]["ended"]],
@@ -53,13 +53,13 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
 #[test]
 fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
     let (mut first, _) = Watcher::after_a_crash();
-    first.world.dead.clear();
-    first.world.change(3, "R3", "/state/messages", 0);
+    first.cluster.dead.clear();
+    first.cluster.change(3, "R3", "/state/messages", 0);
     let end = first.run(5).pop().unwrap();
     assert!(end["summary"].as_str().unwrap().contains(", but has not copied all its streams"), "{end:#}");
     let state = serde_json::to_string(&first.pipeline.replicated_state([].iter())).unwrap();
-    let mut next = Watcher::new(FakeCluster { now: first.world.now, ..world() });
-    next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.world.now);
+    let mut next = Watcher::new(FakeCluster { now: first.cluster.now, ..world() });
+    next.pipeline.adopt(serde_json::from_str(&state).unwrap(), first.cluster.now);
     let [last] = &next.run(20)[..] else { panic!("one event") };
     assert_eq!((&last["incident"], &last["catch_up"]["state"]), (&end["incident"], &json!("caught_up")));
 }
@@ -68,14 +68,14 @@ fn a_missing_replica_gets_its_last_word_from_the_next_watcher_too() {
 #[ignore = "slow: tests/run runs it"]
 fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
     let (mut watcher, _) = Watcher::after_a_crash();
-    watcher.world.dead.clear();
+    watcher.cluster.dead.clear();
     assert_eq!(watcher.run(300).len(), 1);
 
     for (wait, is_reopened) in [(10, true), (150, false)] {
         let (mut watcher, before) = back_but_behind();
         watcher.run(wait);
-        watcher.world.dead.insert(3);
-        watcher.world.changes.clear();
+        watcher.cluster.dead.insert(3);
+        watcher.cluster.changes.clear();
         let events = watcher.run(60);
         assert!(
             events.iter().all(|it| it["state"] != "resolved" && it["recovered_at"].is_null()),
@@ -88,16 +88,16 @@ fn nothing_follows_an_end_that_was_whole_or_a_new_outage() {
 #[test]
 fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
     let (mut watcher, _) = back_but_behind();
-    watcher.world.changes.clear();
-    watcher.world.store(3, "R1", [1, 4, 4]);
+    watcher.cluster.changes.clear();
+    watcher.cluster.store(3, "R1", [1, 4, 4]);
     let events = watcher.run(120);
     let last = events.iter().rfind(|it| it["check"] == "META_001").expect("a last word");
     assert!(last["summary"].as_str().unwrap().contains(", but APP/R1 lost messages"), "{last:#}");
 
     // The same run of the server is frozen and continued, which loses nothing.
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     watcher.run(20);
-    watcher.world.dead.clear();
+    watcher.cluster.dead.clear();
     let end = watcher.run(60).into_iter().rfind(|it| it["check"] == "META_001").expect("an end");
     assert_eq!(
         (&end["state"], &end["catch_up"]["state"]),
@@ -110,7 +110,7 @@ fn a_loss_that_shows_only_after_the_end_is_the_last_word() {
 #[test]
 fn the_news_of_a_catch_up_is_not_copied_to_the_critical_subjects() {
     let (mut watcher, mut events) = back_but_behind();
-    watcher.world.changes.clear();
+    watcher.cluster.changes.clear();
     events.extend(watcher.run(60));
     let is_copied = |event: &Value| {
         let (public, details) =
@@ -126,23 +126,23 @@ fn the_news_of_a_catch_up_is_not_copied_to_the_critical_subjects() {
 fn a_leader_that_is_cut_off_has_caught_up_only_when_its_quorum_is_back() {
     let mut watcher = Watcher::new(world());
     watcher.run(3);
-    watcher.world.dead.insert(1);
+    watcher.cluster.dead.insert(1);
     watcher.run(5);
-    watcher.world.dead.clear();
-    watcher.world.change(1, "R3", "/state/last_seq", 200);
+    watcher.cluster.dead.clear();
+    watcher.cluster.change(1, "R3", "/state/last_seq", 200);
     let events = watcher.run(5);
     assert!(events.iter().any(|it| it["catch_up"]["state"] == "catching_up"), "{events:#?}");
     // The cut comes between the inventory that shows the replica in sync and the next epoch.
-    watcher.world.changes.clear();
+    watcher.cluster.changes.clear();
     let refreshes = watcher.refreshes;
     while watcher.refreshes == refreshes {
         watcher.run(1);
     }
     let news = |events: Vec<Value>| events.iter().filter(|it| it["recovered_at"].is_string()).count();
-    watcher.world.mute.extend(2..=5);
+    watcher.cluster.mute.extend(2..=5);
     assert_eq!(news(watcher.run(1)), 0);
     assert!(watcher.report().catch_up.is_empty(), "only the quorum is missing");
     assert_eq!(news(watcher.run(8)), 0);
-    watcher.world.mute.clear();
+    watcher.cluster.mute.clear();
     assert_eq!(news(watcher.run(30)), 1);
 }

@@ -14,16 +14,16 @@ fn report(sequence: u64) -> GateReport {
 }
 
 fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
-    let mut world = orders();
-    world.store(3, "ORDERS", [1, sequence, sequence]);
-    fixture::gather(&mut world, stop, fixture::answer).reports(stop).remove(0)
+    let mut cluster = orders();
+    cluster.store(3, "ORDERS", [1, sequence, sequence]);
+    fixture::gather(&mut cluster, stop, fixture::answer).reports(stop).remove(0)
 }
 
 /// Reports every 30 s for so many minutes, and returns the events.
 pub(super) fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
     let report = report(sequence);
     let mut once = |_| {
-        watcher.pipeline.gates.take(report.clone(), watcher.world.now);
+        watcher.pipeline.gates.take(report.clone(), watcher.cluster.now);
         watcher.run(30)
     };
     (0..minutes * 2).flat_map(&mut once).collect()
@@ -46,7 +46,7 @@ fn ten_minutes_of_refusals_are_one_warning_that_names_the_stream_and_ends_with_a
 fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
     let mut watcher = Watcher::new(orders());
     let mut events = probe(&mut watcher, 240, 6);
-    watcher.pipeline.gates.take(report(1_000), watcher.world.now);
+    watcher.pipeline.gates.take(report(1_000), watcher.cluster.now);
     events.extend(probe(&mut watcher, 240, 6));
     events.extend(watcher.run(120));
     events.extend(probe(&mut watcher, 240, 5));
@@ -63,7 +63,7 @@ fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() 
     let mut events = Vec::new();
     for _ in 0..13 {
         events.extend(probe(&mut watcher, 240, 1));
-        watcher.pipeline.gates.take(lenient.clone(), watcher.world.now);
+        watcher.pipeline.gates.take(lenient.clone(), watcher.cluster.now);
         events.extend(watcher.run(5));
     }
     assert!(events.len() == 1 && events[0]["state"] == "firing", "{events:#?}");

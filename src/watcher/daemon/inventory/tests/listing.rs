@@ -5,7 +5,7 @@ use crate::watcher::daemon::listing::ListedSummaries;
 
 /// Runs one epoch. Returns its events, and the list of its heartbeat as subscribers get it.
 fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>, Vec<Value>) {
-    let gathered = watcher.world.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+    let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let step = watcher.pipeline.step(&gathered);
     let heartbeat = summaries.details(&watcher.pipeline, &step).document(&step.heartbeat).unwrap();
     let heartbeat: Value = serde_json::from_str(heartbeat.get()).unwrap();
@@ -17,14 +17,14 @@ fn epoch(watcher: &mut Watcher, summaries: &mut ListedSummaries) -> (Vec<Value>,
 fn a_critical_alert_is_listed_with_the_summary_of_its_page_until_it_ends() {
     let (mut watcher, mut summaries) = (Watcher::new(world()), ListedSummaries::default());
     watcher.run(3);
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     let page = "c: s3 is offline (stopped). Down: R2, R1. 4 of 5 peers online.";
     let (events, listed) = epoch(&mut watcher, &mut summaries);
     assert_eq!((&events[0]["summary"], &listed[0]["summary"]), (&json!(page), &json!(page)));
     // A watcher that takes over has published no event of the incident.
     assert_eq!(epoch(&mut watcher, &mut ListedSummaries::default()).1[0]["summary"], page);
     // One good epoch does not resolve it yet.
-    watcher.world.dead.clear();
+    watcher.cluster.dead.clear();
     assert_eq!(epoch(&mut watcher, &mut summaries).1[0]["summary"], page);
     watcher.run(5);
     assert_eq!(epoch(&mut watcher, &mut summaries).1, [] as [Value; 0]);
@@ -34,7 +34,7 @@ fn a_critical_alert_is_listed_with_the_summary_of_its_page_until_it_ends() {
 fn heartbeats_and_events_agree_on_what_is_part_of_a_lost_quorum() {
     let (mut watcher, _) = Watcher::after_a_crash();
     let (mut summaries, mut folded) = (ListedSummaries::default(), 0);
-    watcher.world.dead.extend([1, 2]);
+    watcher.cluster.dead.extend([1, 2]);
     for _ in 0..40 {
         let (events, listed) = epoch(&mut watcher, &mut summaries);
         for event in events.iter().filter(|event| event["severity"] == "critical") {

@@ -23,21 +23,21 @@ fn listed(watcher: &Watcher) -> Vec<String> {
     watcher.report().lost_data().iter().map(ToString::to_string).collect()
 }
 
-fn delete(world: &mut FakeCluster, stream: &str) {
-    world.assets.retain(|name, _| !name.starts_with(stream));
+fn delete(cluster: &mut FakeCluster, stream: &str) {
+    cluster.assets.retain(|name, _| !name.starts_with(stream));
 }
 
-fn deliver(world: &mut FakeCluster, stream: &str, sequence: u64) {
-    world.change_all(stream, "/consumer_detail/0/delivered/stream_seq", sequence);
+fn deliver(cluster: &mut FakeCluster, stream: &str, sequence: u64) {
+    cluster.change_all(stream, "/consumer_detail/0/delivered/stream_seq", sequence);
 }
 
 /// Stops all servers at once, and starts them again.
 fn restart_all(watcher: &mut Watcher, meanwhile: Edit) -> Vec<Value> {
-    watcher.world.dead = [1, 2, 3].into();
+    watcher.cluster.dead = [1, 2, 3].into();
     let mut events = watcher.run(10);
-    meanwhile(&mut watcher.world);
-    watcher.world.dead.clear();
-    watcher.world.restarts.extend([1, 2, 3]);
+    meanwhile(&mut watcher.cluster);
+    watcher.cluster.dead.clear();
+    watcher.cluster.restarts.extend([1, 2, 3]);
     events.extend(watcher.run(60));
     events
 }
@@ -47,16 +47,16 @@ fn restart_all(watcher: &mut Watcher, meanwhile: Edit) -> Vec<Value> {
 fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
     for stream in ["R1", "R3"] {
         let mut watcher = watched();
-        deliver(&mut watcher.world, stream, 1500);
+        deliver(&mut watcher.cluster, stream, 1500);
         let told = losses(&watcher.run(310));
         let words = format!("firing APP/{stream} lost messages, and APP/{stream}/c will skip new messages");
         assert!(matches!(&told[..], [one] if one.starts_with(&words)), "{told:#?}");
         assert_eq!(listed(&watcher), [format!("stream APP/{stream}"), format!("consumer APP/{stream}/c")]);
         // An offline server is no evidence that the consumer is well.
-        watcher.world.dead.insert(3);
+        watcher.cluster.dead.insert(3);
         assert!(!losses(&watcher.run(620)).concat().contains("resolved"));
-        watcher.world.dead.clear();
-        watcher.world.changes.clear();
+        watcher.cluster.dead.clear();
+        watcher.cluster.changes.clear();
         let end = "resolved no further loss of messages in meta group default for 10 minutes";
         assert_eq!(losses(&watcher.run(30)), [end]);
     }
@@ -66,20 +66,20 @@ fn a_consumer_ahead_of_its_stream_is_named_until_it_is_mended() {
 #[ignore = "slow: tests/run runs it"]
 fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quiet() {
     let cases: [Edit; 4] = [
-        |world| deliver(world, "R1", 1000),
-        |world| {
-            deliver(world, "R1", 1500);
-            world.change_all("R1", "/consumer_detail/0/delivered/consumer_seq", 0);
+        |cluster| deliver(cluster, "R1", 1000),
+        |cluster| {
+            deliver(cluster, "R1", 1500);
+            cluster.change_all("R1", "/consumer_detail/0/delivered/consumer_seq", 0);
         },
-        |world| {
-            deliver(world, "R1", 1500);
-            world.change_all("R1", "/config/mirror", json!({}));
+        |cluster| {
+            deliver(cluster, "R1", 1500);
+            cluster.change_all("R1", "/config/mirror", json!({}));
         },
-        |world| world.change(3, "R3", "/consumer_detail/0/delivered/stream_seq", 1500),
+        |cluster| cluster.change(3, "R3", "/consumer_detail/0/delivered/stream_seq", 1500),
     ];
     for (number, edit) in cases.into_iter().enumerate() {
         let mut watcher = watched();
-        edit(&mut watcher.world);
+        edit(&mut watcher.cluster);
         assert_eq!((losses(&watcher.run(310)), listed(&watcher)), (vec![], vec![]), "case {number}");
     }
 }
@@ -87,23 +87,23 @@ fn a_consumer_that_starts_later_or_reads_a_mirror_or_has_one_odd_replica_is_quie
 #[test]
 fn a_message_that_arrives_during_a_list_puts_no_consumer_ahead() {
     let mut watcher = watched();
-    let gathered = watcher.world.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
+    let gathered = watcher.cluster.epoch(|number, now, timeout| watcher.pipeline.plan(number, now, timeout));
     let refresh = InventoryRefresh::new(&watcher.pipeline.step(&gathered).view.groups[0], None);
-    let world = &mut watcher.world;
-    deliver(world, "R1", 1001);
-    let first = world.snapshot(refresh.begin(world.now), &refresh.targets);
+    let cluster = &mut watcher.cluster;
+    deliver(cluster, "R1", 1001);
+    let first = cluster.snapshot(refresh.begin(cluster.now), &refresh.targets);
     assert!(ConsumersAhead::are_suspected(&first));
-    world.store(3, "R1", [1, 1001, 1001]);
-    let later = world.snapshot(refresh.begin(world.now), &refresh.targets);
+    cluster.store(3, "R1", [1, 1001, 1001]);
+    let later = cluster.snapshot(refresh.begin(cluster.now), &refresh.targets);
     assert!(refresh.finish(&first, &later).inventory.losses.is_empty());
 }
 
 #[test]
 fn streams_that_are_gone_after_all_servers_have_restarted_are_named() {
     let cases: [(Edit, &str); 3] = [
-        (|world| delete(world, "R3"), "APP/R3"),
-        (|world| delete(world, "R1"), "APP/R1"),
-        (|world| world.change_all("R3", "/created", world.ago(0)), "APP/R3"),
+        (|cluster| delete(cluster, "R3"), "APP/R3"),
+        (|cluster| delete(cluster, "R1"), "APP/R1"),
+        (|cluster| cluster.change_all("R3", "/created", cluster.ago(0)), "APP/R3"),
     ];
     for (meanwhile, stream) in cases {
         let mut watcher = watched();
@@ -118,19 +118,19 @@ fn streams_that_are_gone_after_all_servers_have_restarted_are_named() {
 fn a_stream_that_was_deleted_before_all_servers_restarted_is_quiet() {
     let cases: [(Edit, Edit); 4] = [
         (|_| {}, |_| {}),
-        (|_| {}, |world| delete(world, "R3")),
-        (|world| world.dead = [3].into(), |world| delete(world, "R3")),
-        (|world| world.dead = [3].into(), |world| delete(world, "R1")),
+        (|_| {}, |cluster| delete(cluster, "R3")),
+        (|cluster| cluster.dead = [3].into(), |cluster| delete(cluster, "R3")),
+        (|cluster| cluster.dead = [3].into(), |cluster| delete(cluster, "R1")),
     ];
     for (number, (first, then)) in cases.into_iter().enumerate() {
         let mut watcher = watched();
         // Only the epochs see what happens: no inventory is taken in time.
         watcher.pipeline.keeper().options.every = None;
         for edit in [first, then] {
-            edit(&mut watcher.world);
+            edit(&mut watcher.cluster);
             watcher.run(5);
         }
-        watcher.world.dead = [1, 2, 3].into();
+        watcher.cluster.dead = [1, 2, 3].into();
         watcher.run(1);
         watcher.pipeline.keeper().options.every = Some(Duration::from_secs(300));
         assert_eq!(losses(&restart_all(&mut watcher, |_| {})), [""; 0], "case {number}");
@@ -141,21 +141,21 @@ fn a_stream_that_was_deleted_before_all_servers_restarted_is_quiet() {
 fn the_copy_of_a_stream_that_was_created_again_while_its_server_was_away_is_no_loss() {
     for (stream, copies, members) in [("R3", vec![1, 2, 3], vec![1, 2, 3]), ("R1", vec![1, 3], vec![1])] {
         let mut watcher = watched();
-        watcher.world.dead.insert(3);
+        watcher.cluster.dead.insert(3);
         watcher.run(5);
-        let created = watcher.world.ago(0);
-        let renew = |world: &mut FakeCluster, server| {
-            world.change(server, stream, "/created", created.clone());
-            world.store(server, stream, [1, 10, 10]);
+        let created = watcher.cluster.ago(0);
+        let renew = |cluster: &mut FakeCluster, server| {
+            cluster.change(server, stream, "/created", created.clone());
+            cluster.store(server, stream, [1, 10, 10]);
         };
-        (1..=2).for_each(|server| renew(&mut watcher.world, server));
+        (1..=2).for_each(|server| renew(&mut watcher.cluster, server));
         // The server returns with its old copy, and gives it up a moment later.
-        watcher.world.assets.insert(stream.into(), copies);
-        watcher.world.dead.clear();
-        watcher.world.restarts.push(3);
+        watcher.cluster.assets.insert(stream.into(), copies);
+        watcher.cluster.dead.clear();
+        watcher.cluster.restarts.push(3);
         let mut events = watcher.run(2);
-        renew(&mut watcher.world, 3);
-        watcher.world.assets.insert(stream.into(), members);
+        renew(&mut watcher.cluster, 3);
+        watcher.cluster.assets.insert(stream.into(), members);
         events.extend(watcher.run(310));
         assert_eq!(losses(&events), [""; 0], "{stream}");
     }

@@ -43,10 +43,10 @@ const SCENARIOS: [&str; 19] = [
 ];
 
 /// Asserts that all outputs of a process have this status, and that those which list problems name these checks.
-fn assert_outputs(process: &Pipeline, outcome: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
+fn assert_outputs(process: &Pipeline, result: &EpochResult, wanted: Status, checks: &BTreeSet<String>) {
     let (Settings { rules, monitor, .. }, heard) = (process.settings(), &process.watcher_alerts);
-    let (alerts, plain, since) = (process.alert_table(), Style::new(false), outcome.step.view.epoch.closed);
-    let assessment = Assessment::new(outcome, alerts);
+    let (alerts, plain, since) = (process.alert_table(), Style::new(false), result.step.view.epoch.closed);
+    let assessment = Assessment::new(result, alerts);
     let [brief, whole, view] = [
         CheckReport::brief(&assessment, 1),
         CheckReport::whole(&assessment, 1),
@@ -93,20 +93,20 @@ fn assert_outputs(process: &Pipeline, outcome: &EpochResult, wanted: Status, che
 /// Compares a watcher with a command that starts now, without flags. Returns the checks that fire.
 fn compare(
     watcher: &Pipeline,
-    outcome: &EpochResult,
+    result: &EpochResult,
     poll: impl FnOnce(&Pipeline) -> EpochData,
 ) -> BTreeSet<String> {
-    let assessment = Assessment::new(outcome, watcher.alert_table());
+    let assessment = Assessment::new(result, watcher.alert_table());
     let alerts: Vec<OpenAlert> = open_alerts::all(&assessment).collect();
     let checks = alerts.iter().filter(|it| it.state == State::Firing).map(|it| it.check.clone()).collect();
     let wanted = if alerts.iter().any(OpenAlert::is_critical) { Status::Critical } else { Status::Warning };
     assert_eq!(Seen::of(&assessment, &LeaderChanges::default()).status, wanted, "the metrics of {checks:?}");
-    assert_outputs(watcher, outcome, wanted, &checks);
+    assert_outputs(watcher, result, wanted, &checks);
     let mut command = pipeline(Duration::from_secs(1));
     command.hear_watcher(alerts);
     let gathered = poll(&command);
-    let outcome = command.run_epoch(&gathered);
-    assert_outputs(&command, &outcome, wanted, &checks);
+    let result = command.run_epoch(&gathered);
+    assert_outputs(&command, &result, wanted, &checks);
     checks
 }
 
@@ -130,9 +130,9 @@ fn compare_in_scenario(name: &str) -> BTreeSet<String> {
             let poll =
                 |process: &Pipeline| gather(&script, process, number, Stamp::new(0, BEGIN_NS).plus(at)).0;
             let gathered = poll(&watcher);
-            let outcome = watcher.run_epoch(&gathered);
-            if outcome.step.events.iter().any(|it| it.event.state == State::Firing) {
-                checks.extend(compare(&watcher, &outcome, poll));
+            let result = watcher.run_epoch(&gathered);
+            if result.step.events.iter().any(|it| it.event.state == State::Firing) {
+                checks.extend(compare(&watcher, &result, poll));
             }
             script.announced.clear();
         }
@@ -148,8 +148,8 @@ fn all_outputs_agree_during_the_alert_of_each_check() {
     let faults: [(Fault, usize); 6] = [
         (|it| it.errors = vec![(3, "R1", "stream write error: no space left on device")], 60),
         (|it| it.errors = vec![(3, "R3", "stream write error: no space left on device")], 60),
-        (|it| it.world.change(3, "R3", "/state/last_seq", 200), 560),
-        (|it| it.world.store(3, "R1", [0, 0, 0]), 310),
+        (|it| it.cluster.change(3, "R3", "/state/last_seq", 200), 560),
+        (|it| it.cluster.store(3, "R1", [0, 0, 0]), 310),
         (|it| drop(gate::probe(it, 240, 11)), 0),
         (|it| it.connect_error = Some("certificate expired"), 90),
     ];
@@ -159,11 +159,11 @@ fn all_outputs_agree_during_the_alert_of_each_check() {
         fault(&mut watcher);
         watcher.run(seconds);
         let mut poll = |process: &Pipeline| {
-            watcher.world.epoch(|number, now, timeout| process.plan(number, now, timeout))
+            watcher.cluster.epoch(|number, now, timeout| process.plan(number, now, timeout))
         };
         let gathered = poll(&watcher.pipeline);
-        let outcome = watcher.pipeline.run_epoch(&gathered);
-        checks.extend(compare(&watcher.pipeline, &outcome, poll));
+        let result = watcher.pipeline.run_epoch(&gathered);
+        checks.extend(compare(&watcher.pipeline, &result, poll));
     }
     assert_eq!(checks, CHECKS.iter().map(|check| check.code.to_owned()).collect());
 }

@@ -59,10 +59,10 @@ fn a_leader_that_cannot_write_takes_its_stream_down_only_while_it_leads() {
     let mut watcher = calm();
     watcher.errors = vec![(1, "R3", NO_SPACE)];
     for server in [2, 3] {
-        watcher.world.change(server, "R3", "/cluster/leader", "s2");
+        watcher.cluster.change(server, "R3", "/cluster/leader", "s2");
     }
     for row in ["/cluster/replicas/0/active", "/cluster/replicas/1/active"] {
-        watcher.world.change(1, "R3", row, 20_000_000_000_u64);
+        watcher.cluster.change(1, "R3", row, 20_000_000_000_u64);
     }
     assert!(pages(&watcher.run(40))[0].contains("warning c: APP/R3 degraded"));
 }
@@ -81,7 +81,7 @@ fn the_reason_is_the_servers_own_and_holds_no_names() {
 fn a_complaint_that_passes_or_has_a_running_raft_node_is_quiet_and_costs_one_inventory() {
     for reason in [UNHEALTHY, "stream catching up"] {
         let mut watcher = calm();
-        (watcher.errors, watcher.world.voters) = (vec![(2, "R3", reason)], Some([("R3".into(), 3)].into()));
+        (watcher.errors, watcher.cluster.voters) = (vec![(2, "R3", reason)], Some([("R3".into(), 3)].into()));
         assert_eq!(watcher.run(200), [] as [Value; 0]);
         assert_eq!(watcher.refreshes, if reason == UNHEALTHY { 2 } else { 1 });
     }
@@ -98,38 +98,38 @@ fn a_write_error_outlasts_a_missing_health_check_and_ends_with_a_restart() {
     let mut watcher = calm();
     watcher.errors = vec![(3, "R1", NO_SPACE)];
     assert_eq!(watcher.run(40).len(), 1);
-    watcher.world.refuses_healthz = true;
+    watcher.cluster.refuses_healthz = true;
     assert_eq!(
         (watcher.run(400), watcher.names(Availability::Unavailable)),
         (vec![], vec!["APP/R1".to_owned()])
     );
-    watcher.world.restarts.push(3);
+    watcher.cluster.restarts.push(3);
     assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved critical"));
 }
 
 #[test]
 fn a_write_error_is_told_and_ends_while_another_peer_is_offline() {
     let mut watcher = calm();
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     watcher.run(60);
     watcher.errors = vec![(2, "R3", NO_SPACE)];
     let wanted = "META_107 firing critical c: APP/R3 unavailable: s2 cannot write (no space left on device).";
     assert_eq!(pages(&watcher.run(40)), [wanted]);
     watcher.errors.clear();
-    watcher.world.restarts.push(2);
+    watcher.cluster.restarts.push(2);
     assert!(pages(&watcher.run(10))[0].starts_with("META_107 resolved"));
 }
 
 #[test]
 fn a_peer_that_is_offline_although_it_answers_gets_one_alert_and_is_not_catching_up() {
     let mut watcher = calm();
-    (watcher.world.unheard, watcher.errors) = (Some(3), vec![(3, "R1", NO_SPACE)]);
-    watcher.world.store(3, "R3", [1, 200, 200]);
+    (watcher.cluster.unheard, watcher.errors) = (Some(3), vec![(3, "R1", NO_SPACE)]);
+    watcher.cluster.store(3, "R3", [1, 200, 200]);
     let mut events = watcher.run(240);
     let page = events.iter().find(|event| event["state"] == "firing").unwrap();
     assert!(page["summary"].as_str().unwrap().ends_with(" Down: R1. 2 of 3 peers online."), "{page:#}");
     assert!(watcher.report().catch_up.is_empty());
-    (watcher.world.unheard, watcher.errors, watcher.world.changes) = Default::default();
+    (watcher.cluster.unheard, watcher.errors, watcher.cluster.changes) = Default::default();
     events.extend(watcher.run(40));
     assert!(events.iter().all(|event| event["check"] == "META_001"), "{:#?}", pages(&events));
     assert_eq!(events.last().unwrap()["catch_up"]["state"], "caught_up");
@@ -138,7 +138,7 @@ fn a_peer_that_is_offline_although_it_answers_gets_one_alert_and_is_not_catching
 #[test]
 fn servers_that_refuse_or_are_too_old_raise_nothing_and_are_asked_ever_less() {
     let mut watcher = calm();
-    (watcher.world.refuses_healthz, watcher.health_checks) = (true, 0);
+    (watcher.cluster.refuses_healthz, watcher.health_checks) = (true, 0);
     assert_eq!(watcher.run(300), [] as [Value; 0]);
     assert_eq!(watcher.health_checks, 3 * 5);
 }
@@ -152,7 +152,7 @@ fn a_watcher_that_keeps_failing_warns_with_the_reason_until_it_succeeds() {
             "cannot open a new connection: certificate expired.",
         ),
         (
-            |it| (it.refusing, it.world.restarts) = (Some(3), vec![3]),
+            |it| (it.refusing, it.cluster.restarts) = (Some(3), vec![3]),
             "cannot list the streams: s3 did not list its streams: no reply.",
         ),
     ];
@@ -180,8 +180,8 @@ fn a_watcher_that_fails_to_connect_for_a_moment_is_quiet() {
 /// Returns a watcher that has warned of a hole in R3, and then paged for a write error of R1 on s3.
 fn with_a_hole_and_a_write_error() -> Watcher {
     let mut watcher = calm();
-    watcher.world.store(2, "R3", [1, 1000, 700]);
-    watcher.world.restarts.push(2);
+    watcher.cluster.store(2, "R3", [1, 1000, 700]);
+    watcher.cluster.restarts.push(2);
     assert!(pages(&watcher.run(60))[0].starts_with("META_107 firing warning"));
     watcher.errors = vec![(3, "R1", NO_SPACE)];
     assert!(pages(&watcher.run(40))[0].starts_with("META_107 firing critical"));
@@ -193,7 +193,7 @@ fn the_page_for_a_write_error_ends_although_a_hole_stays_and_the_next_one_pages_
     let mut watcher = with_a_hole_and_a_write_error();
     for _ in 0..2 {
         watcher.errors.clear();
-        watcher.world.restarts.push(3);
+        watcher.cluster.restarts.push(3);
         let wanted = [
             "META_107 resolved critical c: no longer critical: NATS Streams Without Leader or Replica in meta group default.",
             "META_107 firing warning c: APP/R3 degraded with all peers online.",
@@ -210,13 +210,13 @@ fn the_page_for_a_write_error_needs_the_word_of_its_own_server_and_of_no_other()
     let ends =
         |events: Vec<Value>| pages(&events).iter().filter(|it| it.starts_with("META_107 resolved")).count();
     let mut watcher = with_a_hole_and_a_write_error();
-    watcher.world.dead.insert(3);
+    watcher.cluster.dead.insert(3);
     assert_eq!(ends(watcher.run(60)), 0);
 
     let mut watcher = with_a_hole_and_a_write_error();
-    watcher.world.dead.insert(2);
+    watcher.cluster.dead.insert(2);
     assert_eq!(ends(watcher.run(60)), 0);
     watcher.errors.clear();
-    watcher.world.restarts.push(3);
+    watcher.cluster.restarts.push(3);
     assert_eq!(ends(watcher.run(10)), 1);
 }

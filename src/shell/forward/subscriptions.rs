@@ -75,7 +75,7 @@ fn link_after(event: &LinkEvent) -> Option<forward::LinkState> {
 impl Subscriptions {
     pub(super) async fn open(link: Link, prefix: &str) -> Result<Self, Failure> {
         let ((alerts, heartbeats), inbox) = (subjects(prefix), link.client.new_inbox());
-        let feed = Self {
+        let subscriptions = Self {
             alerts: subscribe(&link.client, &alerts).await?,
             heartbeats: subscribe(&link.client, &heartbeats).await?,
             marker: subscribe(&link.client, &forwarders::marker(prefix)).await?,
@@ -87,8 +87,8 @@ impl Subscriptions {
             denied: false,
         };
         // The log says next that alerts are forwarded. After a failure, the next connection subscribes again.
-        timeout(REPLY_MAX, feed.link.client.flush()).await.ok();
-        Ok(feed)
+        timeout(REPLY_MAX, subscriptions.link.client.flush()).await.ok();
+        Ok(subscriptions)
     }
 
     /// Waits for the next input. Dropping the future loses nothing.

@@ -33,7 +33,7 @@ struct OtherWatcher {
 /// All other watchers that were heard recently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OtherWatchers {
-    members: BTreeMap<String, OtherWatcher>,
+    by_instance: BTreeMap<String, OtherWatcher>,
     /// The named standbys, and since when they have been named.
     named: Vec<(String, Stamp)>,
 }
@@ -45,16 +45,16 @@ impl OtherWatchers {
             self.forget(&message.instance);
             return true;
         }
-        if !self.members.contains_key(&message.instance) && self.members.len() >= MEMBERS_MAX {
+        if !self.by_instance.contains_key(&message.instance) && self.by_instance.len() >= MEMBERS_MAX {
             return false;
         }
-        let known = self.members.get(&message.instance).and_then(|member| member.blind_at);
+        let known = self.by_instance.get(&message.instance).and_then(|other| other.blind_at);
         let blind_at = match message.role {
             _ if !message.sees_servers && !message.unfit => Some(now),
             Role::Reserve => known.filter(|at| now.since(*at) <= BLIND_FOR),
             Role::Joining | Role::Standby | Role::Candidate | Role::Active => None,
         };
-        let member = OtherWatcher {
+        let other = OtherWatcher {
             role: message.role,
             server: message.server.clone(),
             sees_servers: message.sees_servers && blind_at.is_none(),
@@ -64,41 +64,41 @@ impl OtherWatchers {
             interval_ms: message.interval_ms,
             at: now,
         };
-        self.members.insert(message.instance.clone(), member);
+        self.by_instance.insert(message.instance.clone(), other);
         true
     }
 
     fn forget(&mut self, instance: &str) {
-        self.members.remove(instance);
+        self.by_instance.remove(instance);
         self.named.retain(|(name, _)| name != instance);
     }
 
     /// The number of other watchers.
     pub(super) fn len(&self) -> usize {
-        self.members.len()
+        self.by_instance.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.by_instance.is_empty()
     }
 
     /// Forgets watchers that were not heard for too long. `watchers` is the best estimate of their number.
     pub(super) fn expire(&mut self, timing: Timing, watchers: u64, now: Stamp) {
         let named = &self.named;
-        self.members.retain(|instance, member| {
+        self.by_instance.retain(|instance, other| {
             // A joining watcher may become a reserve. One that was named as standby gets time to answer.
-            let slow = matches!(member.role, Role::Reserve | Role::Joining);
+            let slow = matches!(other.role, Role::Reserve | Role::Joining);
             let called = slow && named.iter().any(|(name, _)| name == instance);
-            called || now.since(member.at) <= timing.with(member.interval_ms).counted(slow, watchers)
+            called || now.since(other.at) <= timing.with(other.interval_ms).counted(slow, watchers)
         });
     }
 
     /// Whether any standby reports that it sees the servers. With `or_unfit`, one that cannot save its state
     /// or was refused counts, too.
     pub(super) fn has_working_standby(&self, or_unfit: bool) -> bool {
-        let works = |member: &OtherWatcher| member.sees_servers || (or_unfit && member.unfit);
-        let mut standbys = self.named.iter().filter_map(|(name, _)| self.members.get(name));
-        standbys.any(|member| member.role == Role::Standby && works(member))
+        let works = |other: &OtherWatcher| other.sees_servers || (or_unfit && other.unfit);
+        let mut standbys = self.named.iter().filter_map(|(name, _)| self.by_instance.get(name));
+        standbys.any(|other| other.role == Role::Standby && works(other))
     }
 
     /// Returns the standbys of this active watcher, which is connected to `server`. Those that answer stay.
@@ -106,21 +106,21 @@ impl OtherWatchers {
         let mut silent = Vec::new();
         let mut blind = Vec::new();
         for (name, since) in &self.named {
-            let member = self.members.get(name);
-            let answers = member.is_some_and(|member| member.role == Role::Standby);
+            let other = self.by_instance.get(name);
+            let answers = other.is_some_and(|other| other.role == Role::Standby);
             if !answers && now.since(*since) > timing.unit * NAMED_UNITS {
                 silent.push(name.clone());
-            } else if member.is_some_and(|member| !member.sees_servers) {
+            } else if other.is_some_and(|other| !other.sees_servers) {
                 blind.push(name.clone());
             }
         }
         // A watcher that does not answer after it was named is gone.
         silent.iter().for_each(|name| self.forget(name));
-        self.named.retain(|(name, _)| self.members.contains_key(name));
+        self.named.retain(|(name, _)| self.by_instance.contains_key(name));
         // A standby that sees no servers is replaced if another watcher may see them.
         let others = || {
-            self.members.iter().filter(|(name, member)| {
-                member.sees_servers && !self.named.iter().any(|(named, _)| named == *name)
+            self.by_instance.iter().filter(|(name, other)| {
+                other.sees_servers && !self.named.iter().any(|(named, _)| named == *name)
             })
         };
         if others().next().is_some()
@@ -143,16 +143,18 @@ impl OtherWatchers {
         }
         let mut taken = BTreeSet::from([server]);
         let crowded = self.named.iter().find(|(name, _)| {
-            self.members
+            self.by_instance
                 .get(name)
-                .is_some_and(|member| !member.server.is_empty() && !taken.insert(&member.server))
+                .is_some_and(|other| !other.server.is_empty() && !taken.insert(&other.server))
         });
         let Some((crowded, _)) = crowded else { return };
-        taken.extend(self.named.iter().filter_map(|(name, _)| Some(self.members.get(name)?.server.as_str())));
-        let helps = |member: &OtherWatcher| {
-            member.sees_servers && !member.server.is_empty() && !taken.contains(member.server.as_str())
+        taken.extend(
+            self.named.iter().filter_map(|(name, _)| Some(self.by_instance.get(name)?.server.as_str())),
+        );
+        let helps = |other: &OtherWatcher| {
+            other.sees_servers && !other.server.is_empty() && !taken.contains(other.server.as_str())
         };
-        if self.members.values().any(helps) {
+        if self.by_instance.values().any(helps) {
             let crowded = crowded.clone();
             self.named.retain(|(name, _)| *name != crowded);
         }
@@ -162,13 +164,15 @@ impl OtherWatchers {
     /// has run long.
     fn next_standby(&self, server: &str) -> Option<String> {
         let mut taken: BTreeSet<&str> = BTreeSet::from([server]);
-        taken.extend(self.named.iter().filter_map(|(name, _)| Some(self.members.get(name)?.server.as_str())));
-        let free = self.members.iter().filter(|(name, member)| {
-            member.role != Role::Active && !self.named.iter().any(|(named, _)| named == *name)
+        taken.extend(
+            self.named.iter().filter_map(|(name, _)| Some(self.by_instance.get(name)?.server.as_str())),
+        );
+        let free = self.by_instance.iter().filter(|(name, other)| {
+            other.role != Role::Active && !self.named.iter().any(|(named, _)| named == *name)
         });
-        let best = free.max_by_key(|(name, member)| {
-            let apart = !member.server.is_empty() && !taken.contains(member.server.as_str());
-            (member.sees_servers, apart, member.role == Role::Standby, Reverse((member.started_ns, *name)))
+        let best = free.max_by_key(|(name, other)| {
+            let apart = !other.server.is_empty() && !taken.contains(other.server.as_str());
+            (other.sees_servers, apart, other.role == Role::Standby, Reverse((other.started_ns, *name)))
         });
         best.map(|(name, _)| name.clone())
     }

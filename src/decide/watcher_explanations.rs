@@ -34,7 +34,7 @@ impl WatcherExplanations {
         findings: &mut [Finding],
         check_results: &mut CheckResults,
     ) -> Self {
-        let mut paged = Self::default();
+        let mut explanations = Self::default();
         for alert in alerts.iter().filter(|alert| alert.is_critical() || alert.is_planned_stop()) {
             let Some(group) = view.group(&alert.group.as_str().into()) else { continue };
             let Some(index) = check::position(findings, &group.key, |it| alert.is_about(it)) else {
@@ -43,12 +43,12 @@ impl WatcherExplanations {
             let own = check_results.of(&findings[index]).into_owned();
             if let Some(mut adopted) = explained_by(alert, own, group, rules, view.epoch.closed) {
                 adopted.finding.severity = if gives_grace { alert.severity } else { Severity::Critical };
-                paged.0.insert(Identity::of(&adopted), alert.explanation.clone());
+                explanations.0.insert(Identity::of(&adopted), alert.explanation.clone());
                 findings[index] = adopted.finding.clone();
                 check_results.insert(adopted);
             }
         }
-        paged
+        explanations
     }
 
     /// Returns how the watcher explains a finding, if the finding has taken that over.

@@ -29,22 +29,23 @@ impl FailoverHandle {
     /// Returns to the first configured address whenever its server `is_ready`, given a client of it and one of
     /// the connected server. Never returns.
     pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client, Client) -> F) {
-        let Some(home) = self.state.dialer.config.servers.first() else { return };
+        let Some(first_server) = self.state.dialer.config.servers.first() else { return };
         // The connection that is known to be at home, and the time before the next look.
         let (mut at_home, mut backoff) = (None, LOOK_EVERY);
         loop {
             sleep(backoff).await;
             let generation = self.generation();
-            if generation.is_none() || generation == at_home || self.address().as_ref() == Some(home) {
+            if generation.is_none() || generation == at_home || self.address().as_ref() == Some(first_server)
+            {
                 backoff = LOOK_EVERY;
                 continue;
             }
-            match self.look_at(home, &is_ready).await {
+            match self.look_at(first_server, &is_ready).await {
                 FirstServer::Down => backoff = (backoff * 2).min(DOWN_BACKOFF_MAX),
                 FirstServer::Unfit => backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX),
                 FirstServer::Here => at_home = generation,
                 FirstServer::Ready if self.generation() == generation => {
-                    self.leave(DisconnectReason::Returned, Some(home.clone())).await;
+                    self.leave(DisconnectReason::Returned, Some(first_server.clone())).await;
                     // A load balancer may accept the probe and fail the link, again and again.
                     backoff = (backoff * 2).min(UNFIT_BACKOFF_MAX);
                 }
@@ -55,11 +56,12 @@ impl FailoverHandle {
 
     async fn look_at<F: Future<Output = bool>>(
         &self,
-        home: &ServerAddr,
+        first_server: &ServerAddr,
         is_ready: impl Fn(Client, Client) -> F,
     ) -> FirstServer {
         let dialer = &self.state.dialer;
-        let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(home.clone())).await else {
+        let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(first_server.clone())).await
+        else {
             return FirstServer::Down;
         };
         if there.server_info().server_id == self.client.server_info().server_id {
