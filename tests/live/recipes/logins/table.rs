@@ -1,6 +1,8 @@
 //! The manual's table of configurations. The judge is who can log in: before the edit, after the reload, and after
 //! the next start. `--nocapture` prints that.
 
+#![expect(clippy::disallowed_macros, reason = "seen with --nocapture")]
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
