@@ -95,7 +95,9 @@ fn heartbeat(words: &str) -> Heartbeat {
         match word {
             "ok" => (beat["status"], beat["calm"]) = (json!("ok"), json!(true)),
             "unknown" => {}
-            "blind" => beat["groups"] = json!([]),
+            "blind" => (beat["groups"], beat["epoch"]["heard"]) = (json!([]), json!(0)),
+            "standalone" => (beat["groups"], beat["epoch"]["heard"]) = (json!([]), json!(1)),
+            "slow" => beat["interval_ms"] = json!(10_000),
             "nameless" => beat["system"] = Value::Null,
             "other" => beat["system"] = json!("other"),
             "alias" => beat["system_aliases"] = json!(["prod"]),
@@ -140,7 +142,7 @@ fn pages(story: &[(&str, u64)]) -> String {
 
 #[test]
 fn the_pager_follows_the_three_rules() {
-    let stories: [(&[(&str, u64)], &str); 9] = [
+    let stories: [(&[(&str, u64)], &str); 13] = [
         (&[("s3:suspected", 2), ("s3", 10), ("ok", 30)], "3+s3 16-s3"),
         (&[("s3", 10), ("unknown", 90)], "1+s3"),
         (
@@ -150,7 +152,11 @@ fn the_pager_follows_the_three_rules() {
         (&[("", 20), ("unknown", 25), ("s3:suspected", 30), ("s3", 31)], "11+quiet 31+s3 31-quiet"),
         (&[("s3", 10), ("blind nameless", 90), ("ok", 91)], "1+s3 71+quiet 91-s3 91-quiet"),
         (&[("ok", 10), ("", 30), ("blind", 120)], "21+quiet"),
-        (&[("", 20), ("blind", 120)], "11+quiet 21-quiet"),
+        (&[("", 20), ("standalone", 120)], "11+quiet 21-quiet"),
+        (&[("blind", 120)], "61+quiet"),
+        (&[("ok", 10), ("standalone", 120)], "71+quiet"),
+        (&[("ok", 9), ("ok slow", 10), ("", 60)], "21+quiet"),
+        (&[("ok", 8), ("ok slow", 10), ("", 60)], "51+quiet"),
         (&[("s3", 10), ("ok other", 30)], "1+s3 21+quiet"),
         (&[("s3", 10), ("s3 other alias", 30), ("ok other", 40)], "1+s3 36-s3"),
     ];

@@ -72,6 +72,7 @@ struct System {
     /// The key of the open page that says that nobody is watching.
     quiet_key: Option<String>,
     heartbeat_due: Duration,
+    last_interval_ms: Option<u64>,
     blind_since: Option<Duration>,
     had_meta_group: bool,
 }
@@ -111,10 +112,13 @@ fn subject(alert: &ActiveAlert) -> Subject {
 
 impl System {
     fn handle_heartbeat(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
-        let timeout = Duration::from_millis(heartbeat.interval_ms).saturating_mul(4);
+        // A longer interval counts once it is repeated, or one wrong message could delay a page for hours.
+        let last_interval_ms = self.last_interval_ms.replace(heartbeat.interval_ms).unwrap_or(u64::MAX);
+        let timeout = Duration::from_millis(heartbeat.interval_ms.min(last_interval_ms)).saturating_mul(4);
         self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));
         self.had_meta_group |= !heartbeat.groups.is_empty();
-        if self.had_meta_group && heartbeat.is_blind() {
+        // Servers that answer, and have never had a meta group, are no reason to page.
+        if heartbeat.is_blind() && (self.had_meta_group || heartbeat.epoch.heard == 0) {
             self.blind_since.get_or_insert(now);
             return Vec::new();
         }
