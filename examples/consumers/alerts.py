@@ -1,158 +1,130 @@
-"""Pages for metawatch's critical alerts.
+"""Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. It needs Python 3.11.
 
 pip install nats-py; python alerts.py nats://user:password@127.0.0.1:4222,nats://…
-
-It pages whenever an incident opens, catches up from the heartbeats, and pages when those stop.
 """
 
 import asyncio
+import asyncio.constants
 import json
+import math
 import sys
-import time
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import nats
+from nats.aio.msg import Msg
 
-# A watcher may start without knowing what is open. After this many seconds it has seen every fault itself.
-SETTLED = 600
-# Heartbeats before 0.4.0 do not say which alerts are part of a lost quorum.
-# None is for longer than this after its end.
-FOLDED = 60
+Json = dict[str, Any]
 
 
-def say(line: str) -> None:
-    print(line.rstrip(), flush=True)
+def page(key: str, text: str) -> None:
+    print("PAGE    ", key, text, flush=True)  # Call your paging service here.
 
 
-class Consumer:
+def end_page(key: str) -> None:
+    print("all well", key, flush=True)
+
+
+def sees_no_member(beat: Json) -> bool:
+    if "groups" in beat.get("left_out", {}):
+        return not beat["epoch"]["heard"]
+    return all(group.get("answering") == 0 for group in beat["groups"])
+
+
+class System:
+    """The pages of one NATS system."""
+
     def __init__(self) -> None:
-        # By id: the number of the last event, what the incident is about, which watcher of which system
-        # reported it last, and when; whether its page is open, and what that said.
-        self.incidents: dict[str, dict] = {}
-        # By id: all ids of the system, who watches it and since when; when the last heartbeat came, what it
-        # listed, and how long the next one may take; whether we paged because none came.
-        # At first, the system without an id stands for whoever may be watching.
-        now = self.looked = time.monotonic()
-        self.systems = {"": {"ids": set(), "watcher": "", "last": now, "patience": 30, "quiet": False}}
+        self.now = 0  # It counts ticks, so that a pause of this process does not look like missing heartbeats.
+        self.pages: dict[str, tuple[str, int]] = {}  # For each alert: its page's key, and when it was last listed.
+        self.quiet_key = ""
+        self.heartbeat_due, self.sight_due, self.interval = 10.0, math.inf, 3600.0
+        self.had_meta_group = False
 
-    async def on_alert(self, message) -> None:
-        event = json.loads(message.data)
-        about = (event["check"], event["group"].get("name"), (event.get("peer") or {}).get("id"))
-        source = {"system": event.get("system") or "", "watcher": event["monitor"]["instance"]}
-        self.learn(event, event["summary"], about, source)
-        if event["state"] == "resolved":
-            # Watchers that could not hear each other opened these for the same fault. They end together.
-            for incident in event.get("merged", []):
-                self.close(incident)
+    def on_heartbeat(self, name: str, beat: Json) -> None:
+        alerts = {f"{it['check']}/{it['group']}/{it.get('peer', '_')}": it for it in beat["active"]}
+        critical = {about: it for about, it in alerts.items() if it["severity"] == "critical"}
+        # A longer interval counts once it is repeated.
+        before, self.interval = self.interval, min(3600, beat["interval_ms"] / 1000)
+        self.heartbeat_due = self.now + max(10, 4 * min(before, self.interval))
+        self.had_meta_group |= bool(beat["groups"])
+        if sees_no_member(beat) and not critical and (self.had_meta_group or not beat["epoch"]["heard"]):
+            self.sight_due = min(self.sight_due, self.now + 60)
+            return
+        self.sight_due = math.inf
 
-    async def on_heartbeat(self, message) -> None:
-        beat = json.loads(message.data)
-        source = {"system": beat.get("system") or "", "watcher": beat["monitor"]["instance"]}
-        system, listed = self.hear(beat, **source), set()
-        for one in beat["active"]:
-            about = (one["check"], one["group"], one.get("peer"))
-            listed |= {one["incident"], about}
-            if one["check"] == "META_006" and one["state"] == "firing":
-                system["lost"] = (one["group"], system["last"] + FOLDED)
-            elif one["check"] == "META_001" and one["group"] == system["lost"][0] and system["last"] < system["lost"][1]:
-                one["quorum_incident"] = "unknown"
-            # Its event may be on its way, so what only one heartbeat lists can wait for the next.
-            if one["incident"] in system["listed"]:
-                known = self.incidents.get(one["incident"])
-                if known and system["last"] - known["seen"] > 3:
-                    known["seq"] = 0  # No single event may hide what the heartbeats go on showing.
-                words = one.get("summary") or f"{one['check']} {one['name']}, since {one['since']}"
-                self.learn(one, words, about, source)
-        system["listed"] = listed
-        calm = beat["status"] == "ok" or beat.get("calm")
-        complete = len(beat["active"]) == beat["incidents"]
-        for incident, known in self.incidents.items():
-            if not known["open"] or known["system"] not in {"", *system["ids"]}:
-                continue
-            knows = known["watcher"] == source["watcher"] or system["last"] - system["since"] > SETTLED
-            # An incident can go on as part of another one about the same.
-            if listed & {incident, known["about"]}:
-                known.update(source, seen=system["last"])
-            # It is over if nothing is critical, or if a complete list lacks it. The last event may be newer.
-            elif (calm or (complete and knows)) and system["last"] - known["seen"] > system["patience"]:
-                self.close(incident)
+        # Rule 1: page for each critical alert that is listed.
+        paging = [about for about, it in critical.items() if "quorum_incident" not in it]
+        for about in paging:
+            key = self.pages[about][0] if about in self.pages else f"{name}/{about}"
+            if about not in self.pages:
+                page(key, alerts[about].get("summary", beat["summary"]))
+            self.pages[about] = key, self.now
 
-    def learn(self, one: dict, words: str, about: tuple, source: dict) -> None:
-        """Takes in an event, or an incident that heartbeats list."""
-        if len(self.incidents) > 1_000:
-            self.incidents = {incident: known for incident, known in self.incidents.items() if known["open"]}
-        known = self.incidents.setdefault(one["incident"], {"seq": 0, "open": False})
-        if one["seq"] < known["seq"]:
-            return  # A later one came before.
-        known.update(source, seq=one["seq"], about=about, seen=time.monotonic())
-        if one["state"] == "resolved":
-            self.close(one["incident"], words)
-        elif "quorum_incident" in one:
-            pass  # The page about the lost quorum covers it.
-        elif one["state"] == "firing" and one["severity"] == "critical" and not known["open"]:
-            known.update(open=True, words=words)
-            say(f"PAGE     {words}")
+        # Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+        is_calm = beat.get("calm") or beat["status"] == "ok"
+        lists_all = beat["status"] == "alerting" and len(beat["active"]) == beat["incidents"]
+        undecided = [it for it in alerts.values() if it["state"] == "suspected" or "quorum_incident" in it]
+        still_open = {*alerts, *(f"META_006/{it['group']}/_" for it in undecided)}
+        for about, (key, listed_at) in list(self.pages.items()):
+            if (is_calm or (lists_all and about not in still_open)) and self.now - listed_at > 5:
+                del self.pages[about]
+                end_page(key)
+        if self.quiet_key and (is_calm or paging or (lists_all and not undecided) or not self.had_meta_group):
+            end_page(self.quiet_key)
+            self.quiet_key = ""
 
-    def close(self, incident: str, words: str = "") -> None:
-        known = self.incidents.get(incident)
-        if known and known["open"]:
-            known["open"] = False
-            say(f"all well {words or known['words'] + ': over'}")
+    def tick(self, name: str) -> None:
+        # Rule 3: page when nobody is watching.
+        self.now += 1
+        if self.now > min(self.heartbeat_due, self.sight_due) and not self.quiet_key:
+            why = "no heartbeats from metawatch" if self.now > self.heartbeat_due else "metawatch sees no meta group"
+            self.quiet_key = f"{name}/quiet"
+            page(self.quiet_key, f"{why}: nobody is watching")
 
-    def hear(self, beat: dict, system: str, watcher: str) -> dict:
-        """Returns what is known of the system that a heartbeat is about."""
-        now, ids = time.monotonic(), {system, *beat.get("system_aliases", [])}
-        patience = told = min(14_400, max(10, 4 * beat.get("interval_ms", 0) / 1_000))
-        known = {"watcher": watcher, "since": now, "listed": set(), "lost": ("", 0)}
-        # It may have had another id, or none because its watchers had not seen it yet.
-        for name in [name for name, one in self.systems.items() if name == "" or ids & one["ids"]]:
-            before = self.systems.pop(name)
-            patience = min(patience, before.get("told", told))  # A longer one must be told twice.
-            if before["quiet"]:
-                say(f"all well metawatch is heard again {system}")
-            if before["watcher"] == watcher and now - before["last"] <= before["patience"]:
-                known = before
-        known.update(ids=ids, last=now, patience=patience, told=told, quiet=False)
-        self.systems[system] = known
-        if len(self.systems) > 64:
-            del self.systems[next(iter(self.systems))]  # It was heard longest ago.
-        return known
 
-    def look_for_quiet(self) -> None:
-        """Pages if heartbeats are missing. To be called every second."""
-        now = time.monotonic()
-        for name, system in self.systems.items():
-            # If we stood still ourselves, as on a suspended host, heartbeats may wait to be read.
-            if now - self.looked > 3:
-                system["last"] = now
-            if now - system["last"] > system["patience"] and not system["quiet"]:
-                system["quiet"] = True
-                say(f"PAGE     metawatch is quiet: nobody watches {name}")
-        self.looked = now
+systems = {"": System()}  # The empty id stands for a system whose id is not known yet.
+
+
+async def on_heartbeat(message: Msg) -> None:
+    beat = json.loads(message.data)
+    name = beat.get("system") or (next(iter(systems)) if len(systems) == 1 else "")
+    former = next((it for it in [name, *beat.get("system_aliases", []), ""] if it in systems), name)
+    if former in systems or len(systems) < 64:
+        system = systems.get(former, System())
+        system.on_heartbeat(name, beat)
+        systems.pop(former, None)
+        systems[name] = system
+
+
+async def watch_for_silence() -> None:
+    while True:
+        await asyncio.sleep(1)
+        for name, system in systems.items():
+            system.tick(name)
 
 
 async def main(servers: list[str]) -> None:
-    consumer, said = Consumer(), set()
+    # This starts first, so that it also pages if no server can be reached.
+    watchdog = asyncio.create_task(watch_for_silence())
+    reported: set[type] = set()
 
     async def on_error(error: Exception) -> None:
         # Without a connection, the same error comes again and again.
-        if type(error) not in said:
+        if type(error) not in reported:
             print(f"{type(error).__name__}: {error}", file=sys.stderr)
-        said.add(type(error))
+        reported.add(type(error))
 
     # The login is also for the servers that the first one tells of.
     first = urlsplit(servers[0])
     user, password = unquote(first.username or ""), unquote(first.password or "")
-    login = {"user": user, "password": password} if password else {"token": user} if user else {}
-    # With the default pings it would stay on a frozen server for minutes.
+    login: Json = {"user": user, "password": password} if password else {"token": user} if user else {}
+    # By default, it would notice a frozen server after minutes, and then wait 30 s for it to end TLS.
+    asyncio.constants.SSL_SHUTDOWN_TIMEOUT = 0.1
     client = await nats.connect(servers, ping_interval=1, max_reconnect_attempts=-1, error_cb=on_error, **login)
-    await client.subscribe("metawatch.alert.>", cb=consumer.on_alert)
-    await client.subscribe("metawatch.heartbeat", cb=consumer.on_heartbeat)
-    await client.flush()
-    say("listening")
-    while True:
-        await asyncio.sleep(1)
-        consumer.look_for_quiet()
+    await client.subscribe("metawatch.heartbeat", cb=on_heartbeat)
+    print("listening", flush=True)
+    await watchdog
 
 
 if __name__ == "__main__":

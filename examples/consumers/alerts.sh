@@ -1,133 +1,88 @@
 #!/bin/bash
-# Pages for metawatch's critical alerts, with the nats CLI and jq.
+# Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. It needs the nats CLI and jq.
 #
 # ./alerts.sh --server nats://host1:4222,nats://host2:4222 --user … --password …
 #
-# It pages whenever an incident opens, catches up from the heartbeats, and pages when those stop.
+# List all your servers: this script cannot learn of others.
 set -u
 
-decide='
-def say($line): .out += [$line | rtrimstr(" ")];
+# shellcheck disable=SC2016 # The variables are those of jq.
+pager='
+def page($key; $text): .out += ["PAGE     \($key) \($text)"];
+def end_page($key): .out += ["all well \($key)"];
+def about: "\(.check)/\(.group)/\(.peer // "_")";
+def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[]; .answering == 0) end;
 
-def close($incident; $words):
-  .incidents[$incident] as $known
-  | if $known.open then
-      .incidents[$incident].open = false
-      | say("all well " + ($words // ($known.words + ": over")))
+# The state of one NATS system. For each alert, pages has the key of its page, and when it was last listed.
+def new_system: {now: 0, pages: {}, heartbeat_due: 10, sight_due: infinite, interval: 3600, out: []};
+
+# Rule 1: page for each critical alert that is listed.
+def open_pages($beat; $paging):
+  reduce $paging[] as $alert (.;
+    ($alert | about) as $about
+    | (.pages[$about].key // "\(.name)/\($about)") as $key
+    | if .pages[$about] then . else page($key; $alert.summary // $beat.summary) end
+    | .pages[$about] = {$key, listed_at: .now});
+
+# Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+def end_pages($beat; $paging):
+  ($beat.calm or $beat.status == "ok") as $is_calm
+  | ($beat.status == "alerting" and ($beat.active | length) == $beat.incidents) as $lists_all
+  | ($beat.active | map(select(.state == "suspected" or .quorum_incident))) as $undecided
+  | [($beat.active[] | about), "META_006/\($undecided[].group)/_"] as $still_open
+  | reduce (.pages | keys[]) as $about (.;
+      if ($is_calm or ($lists_all and all($still_open[]; . != $about))) and .now - .pages[$about].listed_at > 5
+      then end_page(.pages[$about].key) | del(.pages[$about]) else . end)
+  | if .quiet_key and ($is_calm or $paging != [] or ($lists_all and $undecided == []) or (.had_meta_group | not))
+    then end_page(.quiet_key) | del(.quiet_key) else . end;
+
+# Rule 3: page when nobody is watching.
+def tick($seconds):
+  .now += $seconds
+  | if .now > ([.heartbeat_due, .sight_due] | min) and (.quiet_key | not) then
+      (if .now > .heartbeat_due then "no heartbeats from metawatch" else "metawatch sees no meta group" end) as $why
+      | .quiet_key = "\(.name // "")/quiet"
+      | page(.quiet_key; "\($why): nobody is watching")
     else . end;
 
-# Takes in an event, or an incident that heartbeats list.
-def learn($one; $words; $about; $source; $now):
-  (if (.incidents | length) > 1000 then .incidents |= with_entries(select(.value.open)) else . end)
-  | (.incidents[$one.incident] // {seq: 0, open: false}) as $known
-  # Else a later one came before.
-  | if $one.seq >= $known.seq then
-      .incidents[$one.incident] = $known + $source + {seq: $one.seq, $about, seen: $now}
-      | if $one.state == "resolved" then close($one.incident; $words)
-        # The page about the lost quorum covers it.
-        elif $one.quorum_incident then .
-        elif $one.state == "firing" and $one.severity == "critical" and ($known.open | not) then
-          .incidents[$one.incident] += {open: true, $words}
-          | say("PAGE     " + $words)
-        else . end
-    else . end;
+def on_heartbeat($beat):
+  ($beat.active | map(select(.severity == "critical"))) as $critical
+  | ($critical | map(select(.quorum_incident | not))) as $paging
+  # A longer interval counts once it is repeated.
+  | .interval as $before
+  | .interval = ([3600, $beat.interval_ms / 1000] | min)
+  | .heartbeat_due = .now + ([10, 4 * ([$before, .interval] | min)] | max)
+  | .had_meta_group = (.had_meta_group or $beat.groups != [])
+  | if ($beat | sees_no_member) and $critical == [] and (.had_meta_group or $beat.epoch.heard == 0)
+    then .sight_due = ([.sight_due, .now + 60] | min)
+    else .sight_due = infinite | open_pages($beat; $paging) | end_pages($beat; $paging) end;
 
-def on_alert($event; $now):
-  "\($event.check) \($event.group.name) \($event.peer.id)" as $about
-  | {system: ($event.system // ""), watcher: $event.monitor.instance} as $source
-  | learn($event; $event.summary; $about; $source; $now)
-  # Watchers that could not hear each other opened these for the same fault. They end together.
-  | reduce ($event | select(.state == "resolved").merged // [])[] as $one (.; close($one; null));
+# Gives a heartbeat to its system. The empty id stands for a system whose id is not known yet.
+def route($beat):
+  . as $systems
+  | ($beat.system // (if length == 1 then keys[0] else "" end)) as $name
+  | ([$name, ($beat.system_aliases // [])[], "" | select($systems[.])][0] // $name) as $former
+  | del(.[$former])
+  | if length < 64 then .[$name] = (($systems[$former] // new_system) + {$name} | on_heartbeat($beat)) else . end;
 
-# Records that a system is watched.
-def hear($beat; $source; $now):
-  ([$source.system] + ($beat.system_aliases // [])) as $ids
-  # It may have had another id, or none because its watchers had not seen it yet.
-  | (.systems | with_entries(select(.key == "" or .value.ids - $ids != .value.ids))) as $same
-  | (if any($same[]; .quiet) then say("all well metawatch is heard again \($source.system)") else . end)
-  | ([$same[] | select(.watcher == $source.watcher and $now - .last <= .patience)] | first) as $known
-  | .systems |= with_entries(select($same[.key] | not))
-  | ([10, ([($beat.interval_ms // 0) / 250, 14400] | min)] | max) as $told
-  # A longer one must be told twice.
-  | ([$told, ($same[].told | numbers)] | min) as $patience
-  | .systems[$source.system] = ($known // {watcher: $source.watcher, since: $now, listed: {}})
-      + {$ids, last: $now, $patience, $told, quiet: false}
-  | if (.systems | length) > 64 then
-      # Forget the one that was heard longest ago.
-      .systems |= (to_entries | sort_by(.value.last) | .[1:] | from_entries)
-    else . end;
+foreach inputs as $line ({systems: {"": new_system}, clock: now};
+  # A pause of this process, or a step of the clock, must not look like missing heartbeats.
+  ([0, ([now - .clock, 2] | min)] | max) as $seconds
+  | .clock = now
+  | .systems[] |= (.out = [] | tick($seconds))
+  | .systems = ([.systems | try route($line | fromjson)][0] // .systems);
+  .systems[].out[])'
 
-def on_heartbeat($beat; $now):
-  {system: ($beat.system // ""), watcher: $beat.monitor.instance} as $source
-  | hear($beat; $source; $now)
-  # Heartbeats before 0.4.0 do not say which alerts are part of a lost quorum.
-  # None is for over a minute after its end.
-  | reduce ($beat.active[] | select(.check == "META_006" and .state == "firing")) as $one (.;
-      .systems[$source.system].lost = {group: $one.group, until: ($now + 60)})
-  | .systems[$source.system] as $system
-  | [$beat.active[] | . + {about: "\(.check) \(.group) \(.peer)",
-      quorum_incident: (.quorum_incident
-        // (.check == "META_001" and .group == $system.lost.group and $now < $system.lost.until))}] as $active
-  # Its event may be on its way, so what only one heartbeat lists can wait for the next.
-  | reduce ($active[] | select($system.listed[.incident])) as $one (.;
-      # No single event may hide what the heartbeats go on showing.
-      (if $now - (.incidents[$one.incident].seen // $now) > 3 then .incidents[$one.incident].seq = 0 else . end)
-      | learn($one; $one.summary // "\($one.check) \($one.name), since \($one.since)"; $one.about; $source; $now))
-  | ([$active[] | {(.incident, .about): true}] | add // {}) as $listed
-  | .systems[$source.system].listed = $listed
-  | ($beat.status == "ok" or $beat.calm) as $calm
-  | (($active | length) == $beat.incidents) as $complete
-  | reduce (.incidents | keys[]) as $incident (.;
-      .incidents[$incident] as $known
-      # A watcher may start without knowing what is open. After 600 s it has seen every fault itself.
-      | ($known.watcher == $source.watcher or $now - $system.since > 600) as $knows
-      | if ($known.open | not) or [$known.system] - ["", $system.ids[]] != [] then .
-        # An incident can go on as part of another one about the same.
-        elif $listed[$incident] or $listed[$known.about] then .incidents[$incident] += $source + {seen: $now}
-        # It is over if nothing is critical, or if a complete list lacks it. The last event may be newer.
-        elif ($calm or ($complete and $knows)) and $now - $known.seen > $system.patience then
-          close($incident; null)
-        else . end);
-
-# Pages if heartbeats are missing.
-def look_for_quiet($now):
-  # If we stood still ourselves, as on a suspended host, heartbeats may wait to be read.
-  (if $now - .looked > 3 then .systems[].last = $now else . end)
-  | .looked = $now
-  | reduce (.systems | keys[]) as $name (.;
-      .systems[$name] as $system
-      | if $now - $system.last > $system.patience and ($system.quiet | not) then
-          .systems[$name].quiet = true
-          | say("PAGE     metawatch is quiet: nobody watches \($name)")
-        else . end);
-
-def take($message; $now):
-  (if $message.active then on_heartbeat($message; $now)
-   elif $message.incident then on_alert($message; $now)
-   else . end)
-  | look_for_quiet($now);
-
-# incidents, by id: the number of the last event, what the incident is about, which watcher of which system
-#   reported it last, and when; whether its page is open, and what that said.
-# systems, by id: all ids of the system, who watches it and since when; when the last heartbeat came, what it
-#   listed, and how long the next one may take; whether we paged because none came.
-#   At first, the system without an id stands for whoever may be watching.
-{incidents: {}, looked: now,
- systems: {"": {ids: [], watcher: "", last: now, patience: 30, quiet: false}}} as $start
-| foreach (inputs | fromjson? | objects) as $message ($start;
-    .out = [] | . as $before | try take($message; now) catch $before;
-    .out[])'
-
-# Lines as they come, and an empty object each second in which none does: a line can come in parts.
+# Passes lines on, and adds an empty one for each second without any. A line can come in parts.
 ticking() {
-    line=
+    local line='' part
     while :; do
         if IFS= read -r -t 1 part; then
             printf '%s\n' "$line$part"
             line=
         elif [ $? -gt 128 ]; then
             line=$line$part
-            echo '{}'
+            echo
         else
             return
         fi
@@ -135,8 +90,10 @@ ticking() {
 }
 
 echo listening
-# The CLI has no flag for pings. It leaves a frozen server by ending after 5 s of silence, and starting again.
-while nats "$@" sub --raw --wait 5s 'metawatch.alert.>' metawatch.heartbeat; do :; done |
-    ticking | jq -nRr --unbuffered "$decide"
-echo "PAGE     the alerts of metawatch cannot be heard any more"
+# The CLI has no flag for pings. It leaves a frozen server by ending after a silence, and starting again.
+while :; do
+    nats "$@" sub --raw --wait 3500ms metawatch.heartbeat || sleep 2
+    echo || exit # This ends the loop if nothing reads it any more.
+done | ticking | jq -nRr --unbuffered "$pager"
+echo "PAGE     /quiet this pager has failed: nobody is watching"
 exit 1

@@ -1,0 +1,253 @@
+//! Runs the five example pagers side by side, and compares what they print with a story.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+use crate::cluster::LONG;
+
+/// The versions of the client libraries with which the consumers are tested.
+const PYTHON_CLIENT: &str = "nats-py==2.11.0";
+const NODE_CLIENT: &str = "@nats-io/transport-node@3.2.0";
+/// If a registry does not answer within this time, the test treats it as missing.
+const INSTALL_MAX: &str = "120";
+
+fn consumer(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/consumers").join(name)
+}
+
+/// Returns the folder for installed client libraries, below `target`.
+fn libraries(language: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/consumers").join(language);
+    std::fs::create_dir_all(&folder).unwrap();
+    folder
+}
+
+/// Runs a program to its end. Returns whether it succeeded.
+fn succeeds(program: &str, arguments: &[&str], folder: &Path) -> bool {
+    let mut command = Command::new("timeout");
+    command.arg(INSTALL_MAX).arg(program).args(arguments).current_dir(folder);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.status().is_ok_and(|status| status.success())
+}
+
+/// Returns the command for `alerts.py`, if Python and its client library are available.
+fn python() -> Option<Command> {
+    python_with(&[consumer("alerts.py").to_str().unwrap()])
+}
+
+/// Returns the command for the pager, as it stands on the subscribers' page.
+fn pager() -> Option<Command> {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
+    let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
+    python_with(&["-c", code])
+}
+
+fn python_with(arguments: &[&str]) -> Option<Command> {
+    let folder = libraries("python");
+    let site = folder.display().to_string();
+    let installed = folder.join("nats").is_dir()
+        || succeeds(
+            "python3",
+            &["-m", "pip", "install", "--quiet", "--target", &site, PYTHON_CLIENT],
+            &folder,
+        );
+    installed.then(|| {
+        let mut command = Command::new("python3");
+        command.env("PYTHONPATH", folder).args(arguments);
+        command
+    })
+}
+
+/// Returns the command for `alerts.mjs`, if Node.js and its client library are available.
+fn node() -> Option<Command> {
+    let folder = libraries("node");
+    let installed = folder.join("node_modules/@nats-io/transport-node").is_dir()
+        || succeeds("npm", &["install", "--silent", "--no-save", "--prefix", ".", NODE_CLIENT], &folder);
+    // Node.js searches for a module next to the file that imports it.
+    let copy = folder.join("alerts.mjs");
+    // Another test may be reading the copy.
+    std::fs::copy(consumer("alerts.mjs"), folder.join("next")).unwrap();
+    std::fs::rename(folder.join("next"), &copy).unwrap();
+    installed.then(|| {
+        let mut command = Command::new("node");
+        command.arg(copy);
+        command
+    })
+}
+
+/// Returns the command for `alerts.sh`, if bash, jq and the nats CLI are available.
+fn shell() -> Option<Command> {
+    let there = |program: &str| succeeds(program, &["--version"], Path::new("."));
+    ["bash", "jq", "nats"].into_iter().all(there).then(|| {
+        let mut command = Command::new("bash");
+        command.arg(consumer("alerts.sh"));
+        command
+    })
+}
+
+/// Returns the command for `subscriber.rs`. Cargo builds it with the tests, unless only some of them were
+/// selected.
+fn rust() -> Option<Command> {
+    let binary = Path::new(env!("CARGO_BIN_EXE_metawatch")).with_file_name("examples/subscriber");
+    binary.is_file().then(|| Command::new(binary))
+}
+
+pub(super) const MANUAL: &str = "the manual";
+
+/// Returns each pager with its command line, for the user `app`.
+fn commands(servers: &str) -> Vec<(&'static str, Command)> {
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _alone = INSTALLING.lock().unwrap();
+    // Only the first address contains the login.
+    let login = servers.replacen("://", "://app:app@", 1);
+    // The JavaScript client cannot check a certificate against an IP address.
+    let hosts = servers.replace("tls://127.0.0.1", "localhost");
+    let all: [(&'static str, Option<Command>, &[&str]); 5] = [
+        (MANUAL, pager(), &[]),
+        ("subscriber.rs", rust(), &[&login]),
+        ("alerts.py", python(), &[&login]),
+        ("alerts.mjs", node(), &[&hosts, "app", "app"]),
+        ("alerts.sh", shell(), &["--no-context", "--server", servers, "--user", "app", "--password", "app"]),
+    ];
+    let mut commands = Vec::new();
+    for (name, command, arguments) in all {
+        let Some(mut command) = command else {
+            crate::support::skipped(&format!("the pager of {name}: what it needs cannot be had here"));
+            continue;
+        };
+        command.args(arguments);
+        if name == MANUAL {
+            command.envs([("NATS_URL", servers), ("NATS_USER", "app"), ("NATS_PASSWORD", "app")]);
+        }
+        commands.push((name, command));
+    }
+    commands
+}
+
+#[expect(clippy::disallowed_methods, reason = "the pagers go by the time of the machine")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+/// A running pager.
+struct Pager {
+    name: &'static str,
+    child: Child,
+    lines: mpsc::Receiver<(Instant, String)>,
+    /// The key and the text of each open page.
+    open: Vec<String>,
+}
+
+impl Pager {
+    fn start(name: &'static str, command: &mut Command) -> Self {
+        // Its own process group, so that a whole pipeline can be stopped.
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0).spawn().unwrap();
+        let out = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let (tell, lines) = mpsc::sync_channel(1_000);
+        std::thread::spawn(move || {
+            out.filter(|it| it != "listening").all(|it| tell.send((now(), it)).is_ok())
+        });
+        Self { name, child, lines, open: Vec::new() }
+    }
+
+    /// Returns the next change: `+` for a new page or `-` for an end, and then the page's key and text.
+    async fn next_change(&mut self) -> (Instant, String) {
+        loop {
+            let Ok((at, line)) = self.lines.try_recv() else {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            };
+            if let Some(page) = line.strip_prefix("PAGE ").map(str::trim) {
+                self.open.push(page.to_owned());
+                return (at, format!("+{page}"));
+            }
+            let key = line.strip_prefix("all well ").or(line.strip_prefix("OVER "));
+            let index = self.open.iter().position(|page| page.split(' ').next() == key);
+            let index =
+                index.unwrap_or_else(|| panic!("{}: {line:?} ends none of {:?}", self.name, self.open));
+            return (at, format!("-{}", self.open.remove(index)));
+        }
+    }
+
+    fn signal(&self, signal: &str) -> bool {
+        let group = format!("-{}", self.child.id());
+        Command::new("kill").args([signal, "--", &group]).status().is_ok_and(|status| status.success())
+    }
+}
+
+impl Drop for Pager {
+    fn drop(&mut self) {
+        self.signal("-KILL");
+        self.child.wait().ok();
+    }
+}
+
+/// All pagers that can run here.
+pub(super) struct Pagers {
+    all: Vec<Pager>,
+    step: &'static str,
+    step_began: Instant,
+}
+
+impl Pagers {
+    /// Starts them, as the first step of a story. Their errors go to files in `logs`.
+    pub(super) fn start(step: &'static str, servers: &str, ca: &str, logs: &Path) -> Self {
+        let start = |(name, mut command): (&'static str, Command)| {
+            command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
+            Pager::start(name, command.stderr(std::fs::File::create(logs.join(name)).unwrap()))
+        };
+        Self { all: commands(servers).into_iter().map(start).collect(), step, step_began: now() }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn stop(&mut self, name: &str) {
+        self.all.retain(|pager| pager.name != name);
+    }
+
+    /// Begins a step of the story. No pager may have printed more than was expected, such as an early end.
+    #[track_caller]
+    pub(super) fn step(&mut self, step: &'static str) {
+        for pager in &self.all {
+            assert_eq!(
+                pager.lines.try_recv(),
+                Err(mpsc::TryRecvError::Empty),
+                "{} after {}",
+                pager.name,
+                self.step
+            );
+        }
+        (self.step, self.step_began) = (step, now());
+    }
+
+    /// Checks that the next changes of each pager are these, in any order, and prints the seconds since the step began.
+    /// A change is `+` or `-`, and a part of the page.
+    pub(super) async fn expect(&mut self, changes: &[&str]) {
+        let mut seconds = Vec::new();
+        for pager in &mut self.all {
+            let (mut missing, mut last) = (changes.to_vec(), self.step_began);
+            while !missing.is_empty() {
+                let context = format!("{}, {}: expected {missing:?}", self.step, pager.name);
+                let (at, change) = tokio::time::timeout(LONG, pager.next_change()).await.expect(&context);
+                let index = missing.iter().position(|it| change[..1] == it[..1] && change.contains(&it[1..]));
+                missing.remove(index.unwrap_or_else(|| panic!("{context}, but got {change}")));
+                last = at;
+            }
+            seconds.push(format!("{} {:.1}", pager.name, (last - self.step_began).as_secs_f64()));
+        }
+        writeln!(std::io::stderr(), "{} {changes:?}: {}", self.step, seconds.join(", ")).unwrap();
+    }
+
+    /// Freezes them for this long, as on a suspended host.
+    pub(super) async fn pause(&self, time: Duration) {
+        assert!(self.all.iter().all(|pager| pager.signal("-STOP")));
+        tokio::time::sleep(time).await;
+        assert!(self.all.iter().all(|pager| pager.signal("-CONT")));
+    }
+}
