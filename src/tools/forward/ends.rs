@@ -157,13 +157,16 @@ impl Forward {
     /// server does not stand for others that are silent. About a group of which nobody answers, no more will be known.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
         let is_undecided = |group: &EventGroup| {
-            let has_page = self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name));
             let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
-            !has_page || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
+            !self.has_page_in(group) || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
         };
         let mut unwell =
             heartbeat.groups.iter().filter(|group| !group.is_dark() && !heartbeat.is_calm_in(&group.name));
         heartbeat.status != Status::Ok && unwell.any(is_undecided)
+    }
+
+    pub(super) fn has_page_in(&self, group: &EventGroup) -> bool {
+        self.lasting_pages().any(|page| page.identity.group.as_ref() == Some(&group.name))
     }
 
     /// Whether an alert has a page that goes on: its own, or that of the lost quorum of its group.

@@ -53,15 +53,20 @@ impl Forward {
             .filter(|group| self.is_well(group, heartbeat, &ids))
             .map(|group| group.name.clone())
             .collect();
+        // The page about missing heartbeats stands for every group, so it is not enough that one is well.
+        let is_settled = |group: &EventGroup| {
+            group.is_dark() || self.is_well(group, heartbeat, &ids) || self.has_page_in(group)
+        };
+        let ends_silence = !well.is_empty() && heartbeat.groups.iter().all(is_settled);
         let is_over = |end: &mut Notice| match &end.identity.group {
             Some(name) if heartbeat.groups.iter().any(|group| group.name == *name) => well.contains(name),
             Some(_) => heartbeat.calm && !self.open_incidents.contains_key(&end.incident),
-            None => !well.is_empty(),
+            None => ends_silence,
         };
         let mut due: Vec<Notice> = orphans.ends.extract_if(.., is_over).collect();
-        for id in ids.into_iter().filter(|_| !well.is_empty()) {
+        for id in ids {
             due.extend(well.iter().map(|group| Notice::of_quorum_end(id.clone(), group, now)));
-            due.push(Notice::of_return(self.heartbeat_gap(id, now), now));
+            due.extend(ends_silence.then(|| Notice::of_return(self.heartbeat_gap(id, now), now)));
         }
         for end in due {
             self.revision += 1;

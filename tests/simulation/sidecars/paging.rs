@@ -33,7 +33,7 @@ const OUTAGES_IN_A_STORY: usize = 4;
 /// At most this many broken promises are reported with their events and posts.
 const REPORTED_MAX: usize = 3;
 /// At most this share of the outages may have a surplus page.
-const SURPLUS_MAX: f64 = 0.12;
+const SURPLUS_MAX: f64 = 0.07;
 /// The seeds whose [`plain_story`] has ever broken a promise.
 const FAILED_ONCE: &[u64] = &[
     6, 9, 16, 32, 34, 47, 56, 60, 85, 88, 194, 195, 202, 203, 205, 254, 259, 264, 272, 289, 311, 346, 347,

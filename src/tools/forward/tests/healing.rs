@@ -291,3 +291,12 @@ fn an_alertmanager_gets_the_ends_of_unknown_pages_only_after_a_possible_cut() {
         );
     }
 }
+
+#[test]
+fn a_leaf_that_is_well_ends_no_silence_while_the_hub_has_no_verdict() {
+    let mut stage = with_audiences();
+    for (hub, is_ended) in [(2, false), (3, true)] {
+        stage.pass(4, Some(&seeing(&[hub, 3], &[])));
+        assert_eq!(stage.pagerduty_posts().contains(&(QUIET.to_owned(), false)), is_ended);
+    }
+}
