@@ -9,7 +9,7 @@
 name: metawatch
 
 x-metawatch: &metawatch
-  image: metawatch:0.5.0
+  image: metawatch:0.6.0
   # A public registry may have a stranger's image under this name.
   pull_policy: never
   restart: unless-stopped

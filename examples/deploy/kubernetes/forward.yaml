@@ -27,7 +27,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: forward
-          image: metawatch:0.5.0
+          image: metawatch:0.6.0
           args:
             - forward
             # One line for each pod of your Alertmanager: they do not pass alerts to each other, and a service reaches
