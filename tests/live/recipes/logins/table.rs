@@ -45,8 +45,9 @@ struct Admitted {
 struct Server {
     binary: PathBuf,
     url: String,
-    /// The first configuration. Its comment `# flags:` has the flags of every start.
+    /// The first configuration. Its comment `# flags:` has the flags of the first start.
     before: String,
+    flags: String,
     process: Option<Process>,
     reaper: Reaper,
     folder: TempDir,
@@ -59,6 +60,11 @@ impl Server {
             binary: nats_server(Some(version)).unwrap(),
             url: format!("127.0.0.1:{}", free_port().unwrap()),
             before: before.to_owned(),
+            flags: before
+                .lines()
+                .find_map(|line| line.strip_prefix("# flags:"))
+                .unwrap_or_default()
+                .to_owned(),
             process: None,
             reaper: Reaper::start(folder.path()).unwrap(),
             folder,
@@ -68,9 +74,8 @@ impl Server {
     }
 
     fn command(&self) -> Command {
-        let flags = self.before.lines().find_map(|line| line.strip_prefix("# flags:")).unwrap_or_default();
         let mut command = Command::new(&self.binary);
-        command.current_dir(self.folder.path()).args(["-c", "nats.conf"]).args(flags.split_whitespace());
+        command.current_dir(self.folder.path()).args(["-c", "nats.conf"]).args(self.flags.split_whitespace());
         command
     }
 
@@ -180,7 +185,11 @@ async fn each_edit_keeps_logins_and_streams_through_a_reload_and_the_next_start(
             {
                 ask(&server.url, &|| server.application(), subject, body).await.expect(before);
             }
-            assert!(server.configure(after), "{version}: {after}");
+            if after.contains("without the flags") {
+                server.flags.clear();
+            }
+            // A server reads the blocks of its file in random order, and some mistakes show only in one order.
+            assert!((0..10).all(|_| server.configure(after)), "{version}: {after}");
             let is_reloaded = server.reload().await;
             if is_reloaded {
                 server.expect_watched(admitted).await;
