@@ -208,7 +208,9 @@ async fn a_browser_shows_a_server_that_is_lost_and_comes_back() {
         assert_eq!(first.matches(once).count(), 1, "{once:?} in {first}");
     }
     assert!(!first.contains("Replies"), "the counters of the watcher are folded away: {first}");
-    let unfold = "document.querySelectorAll('.incident details').forEach(folded => { folded.open = true; })";
+    // A browser sends `toggle` later, so the next epoch could draw the page anew before it knows what is open.
+    let unfold = "document.querySelectorAll('.incident details').forEach(folded => { \
+                  folded.open = true; folded.dispatchEvent(new Event('toggle')); })";
     browser.helper.tell(json!(["tell", unfold])).await;
     let text = browser.text().await;
     for words in [
