@@ -101,8 +101,9 @@ function onHeartbeat(beat) {
 setInterval(() => systems.forEach((system, name) => system.tick(name)), 1_000);
 
 const [servers = "127.0.0.1:4222", user, pass] = process.argv.slice(2);
-// With the default pings and timeout it would stay on a frozen server for minutes.
-const options = { user, pass, pingInterval: 1_000, timeout: 2_000, maxReconnectAttempts: -1 };
+// With the default pings and timeout it would stay on a frozen server for minutes. Its first reconnect tries
+// that server again, and without `resolve: false` it would wait once for each of its addresses.
+const options = { user, pass, pingInterval: 500, timeout: 2_000, resolve: false, maxReconnectAttempts: -1 };
 for (;;) {
   let client;
   try {
