@@ -1,6 +1,6 @@
 //! Runs the five example pagers side by side, and compares what they print with a story.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -241,7 +241,7 @@ impl Pagers {
             }
             seconds.push(format!("{} {:.1}", pager.name, (last - self.step_began).as_secs_f64()));
         }
-        writeln!(std::io::stderr(), "{} {changes:?}: {}", self.step, seconds.join(", ")).unwrap();
+        crate::support::say(&format!("{} {changes:?}: {}", self.step, seconds.join(", ")));
     }
 
     /// Freezes them for this long, as on a suspended host.
