@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a test waits in real time")]
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -9,6 +10,7 @@ use metawatch::alert::{Reason, State};
 use metawatch::check::{CauseKind, Grounds};
 use metawatch::event::heartbeat::Status;
 
+use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::Watching;
 use crate::cluster::{Cluster, LONG, Layout, Mode, Node, binary, tested_version};
 use crate::fixtures::faults::{check, fired, watched, watched_through};
@@ -224,8 +226,7 @@ async fn two_clusters_joined_by_gateways_are_one_group() {
     assert_eq!(fired(&seen).len(), 1, "{seen:#?}");
 }
 
-#[tokio::test]
-async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
+fn hub_and_leaf() -> Layout {
     let mut layout = Layout::cluster(3);
     for node in &mut layout.nodes {
         node.domain = "hub".to_owned();
@@ -236,7 +237,42 @@ async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
         node.leaf_of = Some("c1".to_owned());
         layout.nodes.push(node);
     }
-    let (mut cluster, mut watch) = watched(layout).await;
+    layout
+}
+
+#[tokio::test]
+async fn a_restarted_watcher_pages_for_a_hub_that_has_returned_without_jetstream_beside_a_leaf_cluster() {
+    let mut cluster = Cluster::start(hub_and_leaf().version(tested_version().as_deref())).await.unwrap();
+    let on_leaf = Watching { servers: cluster.url("e1"), ..Watching::default() };
+    let (program, hub) = (Path::new(env!("CARGO_BIN_EXE_metawatch")), ["s1", "s2", "s3"]);
+    let mut watch = cluster.observe(on_leaf).await.unwrap();
+    let mut watcher = Sidecar::start(&cluster, program, "w", &cluster.url("s1"), &[]).unwrap();
+    watch.expect_heartbeat("both groups", |it| it.status == Status::Ok && it.groups.len() == 2).await;
+    watcher.signal("TERM").unwrap();
+    watcher.wait().unwrap();
+    let mut restart_hub = |has_jetstream| {
+        hub.iter().for_each(|name| cluster.kill(name).unwrap());
+        for name in hub {
+            cluster.set_jetstream(name, has_jetstream);
+            cluster.boot(name).unwrap();
+        }
+    };
+    restart_hub(false);
+    watcher.again().unwrap();
+    let paging = watch
+        .expect_heartbeat("the lost quorum", |it| {
+            it.active.iter().any(|it| it.check == "META_006" && it.state == State::Firing)
+        })
+        .await;
+    assert!(paging.active.iter().all(|it| it.group == "hub"), "{paging:#?}");
+    restart_hub(true);
+    let calm = watch.expect_heartbeat("calm", |it| it.calm).await;
+    assert_eq!(Vec::from_iter(calm.groups.iter().map(|it| it.online)), [Some(3); 2]);
+}
+
+#[tokio::test]
+async fn a_leaf_cluster_with_its_own_domain_is_a_group_of_its_own() {
+    let (mut cluster, mut watch) = watched(hub_and_leaf()).await;
     let admin = cluster.admin().await.unwrap();
     let mut requests = admin.subscribe("$SYS.REQ.SERVER.PING.STATSZ").await.unwrap();
     admin.flush().await.unwrap();

@@ -11,6 +11,7 @@ mod holes;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
 pub(crate) mod player;
+mod recalled_groups;
 mod schedules;
 mod sidecars;
 mod virtual_system;

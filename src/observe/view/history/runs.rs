@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::saved::SavedGroup;
 use super::{GroupHistory, History};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
+use crate::observe::epoch::{EpochData, ServerKey};
 use crate::observe::view::ages::{HistoryTimes, TrackerFields};
 use crate::observe::view::mesh::MESH_MAX;
 use crate::observe::view::restarts::{LOOP_WINDOW, Restarts};
 use crate::observe::view::stores::MemberStore;
 use crate::observe::view::total_outages::{SavedGroupState, SavedTotalOutage};
+use crate::observe::wire::JetStream;
 
 /// A copy is renewed after this long, even if only the stored amounts have changed.
 const RENEWED_AFTER: Duration = Duration::from_secs(600);
@@ -47,6 +50,9 @@ pub(super) struct GroupRuns {
     leader: Option<PeerId>,
     members: BTreeMap<PeerId, MemberStore>,
     restarts: TrackerFields,
+    /// See [`History::recall_groups_without_jetstream`]. Releases up to 0.5.0 neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    membership: Option<SavedGroup>,
     #[serde(flatten)]
     total_outage: SavedTotalOutage,
 }
@@ -73,6 +79,7 @@ impl SavedRuns {
     pub(crate) fn is_news_after(&self, last: &Self) -> bool {
         let same = |(one, other): (&GroupRuns, &GroupRuns)| {
             one.leader == other.leader
+                && one.membership.is_some() == other.membership.is_some()
                 && one.total_outage.facts() == other.total_outage.facts()
                 && Restarts::stops(&one.restarts) == Restarts::stops(&other.restarts)
                 && Restarts::silent_runs(&one.restarts) == Restarts::silent_runs(&other.restarts)
@@ -104,6 +111,7 @@ impl History {
                     leader: group.changes.last_leader(),
                     members,
                     restarts: group.restarts.save(now),
+                    membership: (!self.has_namesake(group)).then(|| SavedGroup::of(key, group, self, now)),
                     total_outage: self.total_outages.save(key, now),
                 },
             ))
@@ -137,10 +145,47 @@ impl History {
             let first_heard = known.as_ref().and_then(|group| group.first_heard);
             if age > STORES_VALID_FOR || first_heard.is_some_and(|at| now.since(at) > NEW_FOR) {
                 runs.members.clear();
+                runs.membership = None;
             }
             known.into_iter().for_each(|group| group.settled = false);
             let counts_crashes = !saved.stopped && age <= RENEWED_AFTER + LOOP_WINDOW;
             self.restored_runs.insert(key, RestoredRuns { runs, counts_crashes, times });
+        }
+    }
+
+    /// Whether a server outside the group could pass for a member that has lost its `jetstream` block.
+    fn has_namesake(&self, group: &GroupHistory) -> bool {
+        let without_domain = |peer: &PeerId| self.server(&ServerKey { peer: *peer, domain: Name::default() });
+        !group.domain.is_empty()
+            && group.members.iter().filter_map(without_domain).any(|it| group.clusters.contains(&it.cluster))
+    }
+
+    /// Brings a saved group back if all of its members that answer have JetStream off. No reply shows such a group, so
+    /// the other groups would pass for the whole system. Without another group, the watcher is blind, which pages too.
+    pub(in crate::observe::view) fn recall_groups_without_jetstream(&mut self, gathered: &EpochData) {
+        let is_off = |saved: &mut SavedGroup| {
+            let members = || gathered.replies.iter().filter(|reply| saved.has_member(&reply.server));
+            saved.is_valid()
+                && members().next().is_some()
+                && members().all(|reply| reply.jetstream == JetStream::Disabled)
+                && gathered.replies.iter().any(|reply| reply.jetstream.meta().is_some())
+        };
+        let is_unheard = |key: &Name| self.groups.get(key).is_none_or(|group| group.first_heard.is_none());
+        let off =
+            self.restored_runs.iter_mut().filter(|(key, _)| is_unheard(key)).filter_map(|(key, restored)| {
+                Some((key.clone(), restored.runs.membership.take_if(is_off)?, restored.times))
+            });
+        for (key, saved, times) in Vec::from_iter(off) {
+            saved.restore(self, times);
+            let Some(group) = self.groups.get(&key) else { continue };
+            // The members had no namesakes when they were saved, so they count as servers that we have watched.
+            for peer in &group.members {
+                if let Some(server) =
+                    self.servers.get_mut(&ServerKey { peer: *peer, domain: group.domain.clone() })
+                {
+                    server.first_heard.get_or_insert(server.last_heard);
+                }
+            }
         }
     }
 

@@ -22,6 +22,7 @@ use crate::observe::view::contact::TermStart;
 use crate::observe::view::load::RunHistory;
 use crate::observe::view::restarts::Restarts;
 use crate::observe::view::{Streak, UnagreedRemoval};
+use crate::observe::wire::Server;
 
 /// The version of the document. A document of another version is ignored, and its contents are learned again.
 const SAVED_VERSION: u32 = 1;
@@ -58,7 +59,7 @@ pub struct AlertedGroup {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct SavedGroup {
+pub(super) struct SavedGroup {
     key: Name,
     #[serde(default, skip_serializing_if = "Name::is_empty")]
     domain: Name,
@@ -158,7 +159,13 @@ impl SavedHistory {
 }
 
 impl SavedGroup {
-    fn is_valid(&self) -> bool {
+    /// Whether a server has the name and the cluster of a member. Without JetStream, it tells no domain.
+    pub(super) fn has_member(&self, server: &Server) -> bool {
+        self.clusters.contains(&server.cluster)
+            && self.peers.iter().any(|peer| !peer.outside && peer.name.as_ref() == Some(&server.name))
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
         self.clusters.len() <= CLUSTERS_MAX
             && self.size.as_ref().is_none_or(is_possible_size)
             && self.peers.iter().all(|peer| peer.id.is_some() || peer.name.is_some())
@@ -175,7 +182,7 @@ impl SavedGroup {
             && self.peers.iter().zip(&other.peers).all(|(one, other)| one.equals_ignoring_ages(other))
     }
 
-    fn of(key: &Name, group: &GroupHistory, history: &History, now: Stamp) -> Self {
+    pub(super) fn of(key: &Name, group: &GroupHistory, history: &History, now: Stamp) -> Self {
         let age = |at: Stamp| millis(now.since(at));
         let is_old = |at: &Stamp| history.last_informative.is_some_and(|last| !at.has_reached(last));
         let unagreed = group.unagreed_removal.as_ref();
@@ -209,7 +216,7 @@ impl SavedGroup {
         self.peers.iter().map(of_peer).sum::<usize>() + PEER_BYTES
     }
 
-    fn restore(self, history: &mut History, at: HistoryTimes) {
+    pub(super) fn restore(self, history: &mut History, at: HistoryTimes) {
         let known = history.group(&self.key);
         let is_news = |known: &GroupHistory| {
             known.first_heard.is_none()
