@@ -128,6 +128,8 @@ struct AlertmanagerAlert {
     is_foreign: bool,
     /// Until when an open alert from the state file is not posted, because it may be over.
     held_until: Option<Stamp>,
+    /// Until when an open alert is not repeated, because it is over and its end waits.
+    paused_until: Option<Stamp>,
 }
 
 /// An open incident, with the identity of its alert.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use metawatch::forward::answer::Answer;
 use metawatch::forward::{Forward, ForwardRules, ReceiverKind, SavedForward};
 use metawatch::replicated_state::ReplicatedState;
 use metawatch::shell::state_file::{Persistent, StateFile, StateLocation};
@@ -223,5 +224,11 @@ fn a_released_state_of_forward_opens_whole() {
         let again = serde_json::to_value(forward.save()).unwrap();
         assert!(holds(&again["standing"], &stored["standing"]), "{again}\n{stored}");
         assert!(holds(&again["waiting"][0][1], &stored["waiting"][0][1]), "{again}\n{stored}");
+        // A released program delivers them with these methods.
+        forward.wake(now);
+        let post = forward.next(now).unwrap();
+        assert!(queue.iter().any(|event| event["body"] == *post.body), "{post:?}");
+        forward.done(post.receiver, &Answer::Status { code: 200, retry_after: None }, now);
+        assert_eq!(forward.waiting(), queue.len() - 1);
     }
 }

@@ -14,7 +14,9 @@
 //! that a stalled connection delivers late open no incident.
 
 mod delay;
+mod renaming;
 mod senders;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,18 +30,13 @@ use crate::decide::alert::State;
 use crate::decide::check::Severity;
 pub(crate) use senders::SavedSystem;
 use senders::System;
+pub use silence::Quiet;
 
 /// How many incidents are remembered. Resolved ones are forgotten first, then warnings, and of those the one
 /// reported longest ago.
 const KNOWN_MAX: usize = 1_000;
 /// How many systems are followed.
 pub(crate) const SYSTEMS_MAX: usize = 64;
-/// Without a heartbeat for this long after the start, nobody seems to watch.
-const FIRST_WITHIN: Duration = Duration::from_secs(15);
-/// A caller that checks for overdue heartbeats later than this was suspended or busy ...
-const LATE: Duration = Duration::from_millis(100);
-/// ... and needs this long to receive everything that arrived in the meantime.
-const CATCH_UP: Duration = Duration::from_secs(3);
 /// For this long after an event, heartbeats that were written before it may still arrive.
 const OVERTAKEN_FOR: Duration = Duration::from_secs(5);
 /// A watcher that takes over may lack the last events: for this long, and at most this many.
@@ -79,6 +76,8 @@ pub struct Incidents {
     systems: BTreeMap<Option<String>, System>,
     /// Whether it was reported that no heartbeat was ever received.
     nobody: bool,
+    /// When a blind watcher was first heard that does not know its system.
+    blind_since: Option<Duration>,
     /// No heartbeat is reported as missing before this time.
     caught_up_at: Duration,
     /// How many heartbeats came from systems that are not followed.
@@ -195,17 +194,6 @@ pub enum OtherSender {
         /// The names of both.
         names: [String; 2],
     },
-}
-
-/// A silence: no heartbeats arrive, so nobody watches that system, or its watchers cannot be heard.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Quiet {
-    /// The system; `None` for watchers of versions without system ids, and if nobody was ever heard.
-    pub system: Option<String>,
-    /// When it was last heard; `None` if nobody was ever heard.
-    pub since: Option<Duration>,
-    /// How long the silence has lasted.
-    pub duration: Duration,
 }
 
 impl Incidents {
@@ -399,153 +387,9 @@ impl Incidents {
         Learned { missed, back, formerly, other_sender: rival.or(other_sender), too_many: false }
     }
 
-    /// Handles the heartbeat of a blind watcher of this system. It ends no incident, and puts off the report of a
-    /// silence only for a while.
-    pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
-        if self.follows(id) || self.has_room() {
-            let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
-            system.ids.extend(id.clone());
-            system.blind_beat(now);
-        }
-    }
-
     /// How many heartbeats were ignored because 64 other systems were followed already.
     pub fn unfollowed(&self) -> u64 {
         self.unfollowed
-    }
-
-    /// When to call [`Self::quiet`] if no heartbeat arrives before.
-    pub fn quiet_at(&self) -> Option<Duration> {
-        self.overdue_at().map(|at| at.max(self.caught_up_at))
-    }
-
-    /// When the next heartbeat is overdue.
-    fn overdue_at(&self) -> Option<Duration> {
-        if self.systems.is_empty() {
-            return (!self.nobody).then_some(self.first_within());
-        }
-        self.systems
-            .values()
-            .filter(|system| !system.quiet)
-            .map(|system| system.overdue_at(self.extra_wait))
-            .min()
-    }
-
-    /// When the first heartbeat is overdue.
-    fn first_within(&self) -> Duration {
-        FIRST_WITHIN.max(senders::promised_timeout(self.announced_interval))
-    }
-
-    /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.
-    /// A caller that comes later than [`Self::quiet_at`] was suspended, for example on a host that slept, and
-    /// heartbeats may still wait to be received. Then nothing is reported yet, and `quiet_at` moves a bit.
-    pub fn quiet(&mut self, now: Duration) -> Vec<Quiet> {
-        if let Some(at) = self.overdue_at() {
-            // Only once per silence, so that a caller that is always late gets a report, too.
-            if at > self.caught_up_at && now.saturating_sub(at) > LATE {
-                self.caught_up_at = now.saturating_add(CATCH_UP);
-            }
-            if now < self.caught_up_at {
-                return Vec::new();
-            }
-        }
-        if self.systems.is_empty() {
-            if self.nobody || now < self.first_within() {
-                return Vec::new();
-            }
-            self.nobody = true;
-            return vec![Quiet { system: None, since: None, duration: now }];
-        }
-        while self.follow_renaming(|system| !system.quiet && now >= system.quiet_at()).is_some() {}
-        self.follow_upgrades(now);
-        let overdue = |system: &&mut System| !system.quiet && now >= system.quiet_at();
-        let mut quiet = Vec::new();
-        for (id, system) in &mut self.systems {
-            if overdue(&system) {
-                system.quiet = true;
-                let (since, duration) = (Some(system.last), now.saturating_sub(system.last));
-                quiet.push(Quiet { system: id.clone(), since, duration });
-            }
-        }
-        quiet
-    }
-
-    /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
-    /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
-    /// system, and its interval, if its silence was reported.
-    fn move_here(&mut self, instance: &str, system: &Option<String>) -> Option<(Option<String>, Duration)> {
-        let moved = |(id, from): &(&Option<String>, &System)| {
-            *id != system && (id.is_none() || from.quiet) && from.has_sender(instance)
-        };
-        let from = self.systems.iter().find(moved).map(|(id, _)| id.clone())?;
-        for known in self.known.values_mut().filter(|known| known.system == from && known.by == instance) {
-            known.system.clone_from(system);
-        }
-        let left = self.systems.get_mut(&from)?;
-        let (quiet, promised) = (left.quiet, left.promised);
-        if !left.forget(instance) {
-            self.systems.remove(&from);
-        }
-        quiet.then_some((from, promised))
-    }
-
-    /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
-    /// kind is active while sidecars are replaced one by one.
-    fn find_twin(&mut self) {
-        let Some(nameless) = self.systems.get(&None) else { return };
-        let same = self.systems.iter().filter(|(_, system)| system.shows_the_same(nameless));
-        let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
-        if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
-            // Nobody needs to be warned that these two share their subjects.
-            (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
-            self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
-        }
-    }
-
-    /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without
-    /// a system id fell silent just when those with one started, or the other way round.
-    fn follow_upgrades(&mut self, now: Duration) {
-        let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
-        let mut same = None;
-        for (old, system) in overdue {
-            let began = self.systems.iter().filter(|(_, other)| other.began > system.last && !other.quiet);
-            let mut began = began.filter(|(new, _)| new.is_none() != old.is_none());
-            if let (Some((new, _)), None) = (began.next(), began.next()) {
-                same = Some((old.clone(), new.clone()));
-            }
-        }
-        if let Some((old, new)) = same {
-            self.join(&old, &new);
-        }
-    }
-
-    /// Joins a silent system with the one that continues it under another id. Returns the old id.
-    fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
-        let renamed = |(old, silent): (&Option<String>, &System)| {
-            let is_heir = |(new, system): &(&Option<String>, &System)| {
-                let is_taken_back = || old.as_ref().is_some_and(|id| system.has_taken_back(id, silent));
-                *new != old && (system.continues(silent) || is_taken_back())
-            };
-            let (new, _) = self.systems.iter().find(is_heir)?;
-            Some((old.clone(), new.clone()))
-        };
-        let (old, new) = self.systems.iter().filter(|(_, system)| is_silent(system)).find_map(renamed)?;
-        self.join(&old, &new);
-        Some(old)
-    }
-
-    fn join(&mut self, old: &Option<String>, new: &Option<String>) {
-        if let Some((old, new)) = self.systems.remove(old).zip(self.systems.get_mut(new)) {
-            new.succeed(&old);
-        }
-        self.hand_over(old, new);
-    }
-
-    /// Hands the incidents of one system over to another.
-    fn hand_over(&mut self, old: &Option<String>, new: &Option<String>) {
-        for known in self.known.values_mut().filter(|known| known.system == *old) {
-            known.system.clone_from(new);
-        }
     }
 
     /// Whether another system can be followed. A silent one may be forgotten for it.

@@ -105,7 +105,8 @@ impl PostedStates {
         };
         debug_assert_eq!(*state, alert.state);
         let Some(ended) = alert.ended else {
-            return Some(at.plus(if alert.identity.is_critical() { PAGE_AGAIN } else { AGAIN }));
+            let again = at.plus(if alert.identity.is_critical() { PAGE_AGAIN } else { AGAIN });
+            return Some(again).max(alert.paused_until);
         };
         let told = at.since(ended);
         (told < ENDS_TOLD && !alert.is_foreign).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))

@@ -66,8 +66,9 @@ impl Forward {
             incidents: BTreeSet::new(),
             is_foreign: false,
             held_until: None,
+            paused_until: None,
         });
-        (alert.is_foreign, alert.held_until) = (false, None);
+        (alert.is_foreign, alert.held_until, alert.paused_until) = (false, None, None);
         if alert.ended.take().is_some() {
             alert.since = since;
             alert.state = self.changes;
@@ -101,6 +102,7 @@ impl Forward {
                     incidents: BTreeSet::new(),
                     is_foreign: true,
                     held_until: None,
+                    paused_until: None,
                 };
                 self.alerts.insert(end.identity, alert);
             }

@@ -10,26 +10,26 @@ use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::BLIND_MAX;
 
 impl Forward {
-    /// Handles a heartbeat if its watcher is blind, and returns whether it is. A watcher of a system that never had a
-    /// meta group has nothing to see.
+    /// Handles a heartbeat if its watcher is blind, and returns whether it is. If servers answer, and their system
+    /// never had a meta group, there is nothing to see.
     pub(super) fn take_if_blind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
         if !heartbeat.is_blind() {
             return false;
         }
-        let mut unseen = self.systems_behind(heartbeat);
-        if unseen.is_empty() && !heartbeat.groups.is_empty() {
+        let (cause, mut unseen) = (SilenceCause::of_blind(heartbeat), self.systems_behind(heartbeat));
+        if unseen.is_empty() && (cause != SilenceCause::NoMembers || !heartbeat.groups.is_empty()) {
             self.learn_name(heartbeat);
             unseen.push(heartbeat.system.clone());
         }
         let interval = Duration::from_millis(heartbeat.interval_ms);
         for id in &unseen {
             let system = self.systems.entry(id);
-            let first = Blindness { cause: SilenceCause::of_blind(heartbeat), since: now, until: now };
+            let first = Blindness { cause, since: now, until: now };
             let blindness = system.blindness.get_or_insert(first);
             blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
             // An open page keeps its words, because each change of them is a post.
             if system.silence.is_none() {
-                blindness.cause = first.cause;
+                blindness.cause = cause;
                 self.incidents.blind_heartbeat(id, interval, now.since(self.started));
             }
             system.evidence.get_or_insert_default().outdate();

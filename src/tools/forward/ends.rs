@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::held::LATE_WAIT;
 use super::notice::Notice;
 use super::systems::evidence::{AlertSubject, VERDICT_WAIT, count_listed, has_peer_without_verdict};
 use super::{Forward, OpenIncident};
@@ -96,7 +97,24 @@ impl Forward {
 
     /// Passes on the ends whose pages are no longer needed. `heartbeat` is one that has just arrived in time.
     pub(super) fn release_ends(&mut self, heartbeat: Option<&Heartbeat>, now: Stamp) -> Vec<Line> {
-        self.release_ends_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now)
+        let lines = self.release_ends_if(|forward, deferred| forward.is_due(deferred, heartbeat, now), now);
+        self.pause_repetitions(now);
+        lines
+    }
+
+    /// Stops repeating the pages whose ends wait for late news. A forwarder that got this news in time has ended them
+    /// already, so a repetition would page again at an Alertmanager.
+    fn pause_repetitions(&mut self, now: Stamp) {
+        for (incident, deferred) in &self.ending {
+            if self
+                .held_identities()
+                .any(|held| held.is_critical() && deferred.concerns(held.group.as_deref()))
+                && let Some(open) = self.open_incidents.get(incident)
+                && let Some(alert) = self.alerts.get_mut(&open.identity)
+            {
+                alert.paused_until = Some(now.plus(LATE_WAIT));
+            }
+        }
     }
 
     /// Passes on the ends for which no heartbeat will come. The others wait for the next message of a watcher,
@@ -154,14 +172,16 @@ impl Forward {
     }
 
     /// A watcher that has just started sees the servers for some seconds before it has a verdict. A page about one
-    /// server does not stand for others that are silent. About a group of which nobody answers, no more will be known.
+    /// server does not stand for others that are silent.
     fn awaits_a_verdict(&self, heartbeat: &Heartbeat) -> bool {
         let is_undecided = |group: &EventGroup| {
             let has_lost_quorum = count_listed(heartbeat, group, code::META_006, State::Firing) > 0;
             !self.has_page_in(group) || (!has_lost_quorum && has_peer_without_verdict(heartbeat, group))
         };
-        let mut unwell =
-            heartbeat.groups.iter().filter(|group| !group.is_dark() && !heartbeat.is_calm_in(&group.name));
+        let mut unwell = heartbeat
+            .groups
+            .iter()
+            .filter(|group| !heartbeat.is_out_of_reach(group) && !heartbeat.is_calm_in(&group.name));
         heartbeat.status != Status::Ok && unwell.any(is_undecided)
     }
 

@@ -35,12 +35,12 @@ impl Forward {
         lines
     }
 
-    /// Stops waiting for the heartbeats of a system that has another name now, or was given up.
+    /// Stops waiting for the heartbeats of a system that has another name now, was given up, or may not be heard.
     pub(super) fn forget_evidence(&mut self, now: Stamp) {
         for (id, system) in self.systems.iter_mut() {
             let is_awaited = match system.silence {
                 Some(silence) => now.since(silence.since) < self.rules.keep,
-                None => self.incidents.follows(id),
+                None => !self.deaf && self.incidents.follows(id),
             };
             if !is_awaited {
                 system.evidence = None;

@@ -55,7 +55,9 @@ impl Forward {
             .collect();
         // The page about missing heartbeats stands for every group, so it is not enough that one is well.
         let is_settled = |group: &EventGroup| {
-            group.is_dark() || self.is_well(group, heartbeat, &ids) || self.has_page_in(group)
+            heartbeat.is_out_of_reach(group)
+                || self.is_well(group, heartbeat, &ids)
+                || self.has_page_in(group)
         };
         let ends_silence = !well.is_empty() && heartbeat.groups.iter().all(is_settled);
         let is_over = |end: &mut Notice| match &end.identity.group {

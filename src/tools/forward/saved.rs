@@ -173,6 +173,7 @@ impl Forward {
                 incidents: alert.incidents.into_iter().map(|(incident, _)| incident).collect(),
                 is_foreign: false,
                 held_until: None,
+                paused_until: None,
             };
             self.alerts.insert(identity, alert);
         }
@@ -205,6 +206,10 @@ impl Forward {
         let expected = if saved.expected.is_empty() { alerted } else { saved.expected };
         for (id, system) in expected {
             self.incidents.expect(id, system);
+        }
+        // The pages of an expected system stay open until one about its missing heartbeats takes their place.
+        for (id, system) in self.systems.iter_mut() {
+            system.is_unheard &= !self.incidents.follows(id);
         }
         self.restore_waiting(saved.waiting, &saved.fingerprints, now)
     }

@@ -26,7 +26,7 @@ pub(super) struct SystemState {
     pub(super) blindness: Option<Blindness>,
     /// When its first heartbeat arrived; `None` if that was before our restart.
     pub(super) first_heard_at: Option<Stamp>,
-    /// Whether it has open alerts from before our restart, and has not been heard since.
+    /// Whether it has open alerts from before our restart, but no heartbeat of it is expected or has come.
     pub(super) is_unheard: bool,
     /// Incidents that ended before this time need no report. It is in nanoseconds since 1970, by the watchers' clock.
     pub(super) history_known_until: Option<i64>,

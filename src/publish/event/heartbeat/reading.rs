@@ -41,6 +41,13 @@ impl Heartbeat {
         self.hears_no_member() && self.active.iter().all(|it| it.severity != Severity::Critical)
     }
 
+    /// Whether no more will be known about a group. Servers with JetStream off do not answer as members, but they are
+    /// suspected, and get a verdict.
+    pub(crate) fn is_out_of_reach(&self, group: &EventGroup) -> bool {
+        group.is_dark()
+            && !self.incidents_in(group).any(|it| it.check == code::META_001 && it.state == State::Suspected)
+    }
+
     /// Returns the listed incidents of a group.
     pub(crate) fn incidents_in(&self, group: &EventGroup) -> impl Iterator<Item = &ActiveIncident> {
         self.active.iter().filter(|it| it.group == group.name)

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::FIRST_WITHIN;
 use super::delay::DeliveryDelay;
+use super::silence::FIRST_WITHIN;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::decide::alert::State;
 use crate::publish::event::EventGroup;
@@ -19,7 +19,8 @@ const SENDERS_MAX: usize = 32;
 /// spacing that they promise: another watcher may need three spacings to take over.
 const QUIET_MIN: Duration = Duration::from_secs(10);
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// How many spacings are remembered. The longest counts, because suspicions make watchers faster.
+/// How many spacings are remembered. The second longest counts: suspicions make watchers faster, and a single gap
+/// must not delay the report of the next silence.
 const SPACINGS: usize = 8;
 /// The longest spacing that a promise may claim.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
@@ -123,7 +124,9 @@ impl System {
 
     /// How long to wait for a heartbeat before it is overdue.
     pub(super) fn timeout(&self) -> Duration {
-        let spacing = self.spacings.iter().max().copied().unwrap_or_default();
+        let mut spacings = Vec::from(self.spacings.clone());
+        spacings.sort_unstable();
+        let spacing = spacings.get(spacings.len().saturating_sub(2)).copied().unwrap_or_default();
         spacing.saturating_mul(3).clamp(QUIET_MIN, QUIET_MAX).max(promised_timeout(self.promised))
     }
 

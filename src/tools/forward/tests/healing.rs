@@ -152,6 +152,20 @@ fn an_end_waits_thirty_seconds_for_a_verdict_that_never_comes() {
 }
 
 #[test]
+fn a_lost_quorum_that_the_other_side_of_a_cut_has_ended_is_not_repeated_at_an_alertmanager() {
+    let (mut stage, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
+    stage.publish(&lost);
+    stage.pass(20, Some(&seeing(&[1], &[&lost])));
+    // The cut heals, and the page of the other side about our own server arrives late.
+    stage.pass(4, Some(&seeing(&[3], &[&lost, &ours])));
+    stage.posts.clear();
+    stage.publish(&quorum("q", 2, State::Resolved));
+    stage.pass(14, Some(&seeing(&[3], &[&ours])));
+    let of_quorum = stage.alerts().into_iter().filter(|(_, name, _)| name.starts_with("META_006"));
+    assert_eq!(Vec::from_iter(of_quorum.map(|(at, _, ends_at)| (at, ends_at))), [(48, wall(48))]);
+}
+
+#[test]
 fn the_pages_of_a_system_that_is_given_up_end_and_return_with_it() {
     let (mut stage, lost) = (watching(), quorum("q", 1, State::Firing));
     stage.forward.rules.keep = Duration::from_secs(MINUTE);
@@ -161,6 +175,43 @@ fn the_pages_of_a_system_that_is_given_up_end_and_return_with_it() {
     assert!([0, 1].iter().all(|it| stage.keys_at(*it).iter().any(|key| key.starts_with("q.1.resolved"))));
     stage.pass(4, Some(&seeing(&[1], &[&lost])));
     assert_eq!(stage.at_pagerduty(), (vec![QUORUM.to_owned()], false));
+}
+
+#[test]
+fn a_restored_page_is_given_up_only_when_the_page_about_missing_heartbeats_is_open() {
+    for (deaf, in_the_end) in [(false, QUIET), (true, "metawatch.a")] {
+        let mut stage = watching();
+        stage.publish(&event("a", 1, State::Firing));
+        let earlier = stage.posts.clone();
+        stage.reboot(0);
+        (stage.posts, stage.forward.deaf) = (earlier, deaf);
+        stage.forward.rules.keep = Duration::from_secs(5);
+        stage.pass(10, None);
+        assert!(stage.forward.is_page("a"));
+        stage.pass(60, None);
+        assert_eq!(stage.at_pagerduty(), (vec![in_the_end.to_owned()], false));
+    }
+}
+
+#[test]
+fn an_end_does_not_wait_for_heartbeats_that_the_forwarder_may_no_longer_receive() {
+    let mut stage = watching();
+    stage.reboot(0);
+    stage.forward.deaf = true;
+    stage.publish(&event("a", 1, State::Firing));
+    stage.pass(20, None);
+    stage.assert_open(&["metawatch.a"]);
+    stage.publish(&event("a", 2, State::Resolved));
+    stage.assert_open(&[]);
+}
+
+#[test]
+fn a_gap_in_the_heartbeats_does_not_delay_the_page_about_the_next_silence() {
+    let mut stage = watching();
+    stage.pass(6, None);
+    stage.pass(4, Some(&seeing(&[3], &[])));
+    stage.pass(30, None);
+    assert_eq!(stage.triggers_of(QUIET), [30]);
 }
 
 #[test]
@@ -194,6 +245,23 @@ fn a_blind_watcher_pages_after_a_minute_and_says_why() {
         assert!(stage.posts.iter().all(|(_, post)| post.body.contains(words)), "{:?}", stage.posts);
         stage.pass(2, Some(&seeing(&[3], &[])));
         stage.assert_open(&[]);
+    }
+}
+
+#[test]
+fn a_watcher_that_has_never_had_an_answer_pages_until_a_server_answers() {
+    for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
+        for groups in [&[3][..], &[]] {
+            let mut denied = Heartbeat { system: system.map(String::from), ..seeing(&[], &[]) };
+            (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
+            denied.monitor.instance = "an earlier run".to_owned();
+            let mut stage = with_audiences();
+            stage.pass(70, Some(&denied));
+            assert_eq!(stage.triggers_of(key), [62]);
+            assert!(stage.posts.iter().all(|(_, post)| post.body.contains("no permission")));
+            stage.pass(4, Some(&seeing(groups, &[])));
+            stage.assert_open(&[]);
+        }
     }
 }
 

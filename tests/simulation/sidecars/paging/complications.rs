@@ -49,8 +49,7 @@ impl Complications {
     }
 
     fn leave_broken(&mut self, faults: &mut Vec<TimedFault>) {
-        // Beside a leaf cluster that answers, this is one of the stated exceptions.
-        if self.setup.leaves == 0 && self.random.one_in(4) {
+        if self.random.one_in(4) {
             let from = faults.iter().map(TimedFault::last_change).max().unwrap() + 1_000;
             return faults.extend(return_without_jetstream(self.setup.hosts, from, NEVER));
         }

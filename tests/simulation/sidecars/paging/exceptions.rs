@@ -1,7 +1,6 @@
 //! The exceptions that `docs/forwarding.md` lists. Each must still break its promise, or the manual is out of date.
 
 use super::cases::cut_off;
-use super::complications::return_without_jetstream;
 use super::counts::Counts;
 use super::faults::{Fault, StateFile, TimedFault};
 use super::site::{Setup, Site};
@@ -10,14 +9,6 @@ use super::site::{Setup, Site};
 fn breaks(mut site: Site, faults: impl IntoIterator<Item = TimedFault>, broken: &str) {
     let report = site.outage(&Vec::from_iter(faults), &mut Counts::default()).unwrap_err();
     assert!(report.lines().next().unwrap().contains(broken), "{report}");
-}
-
-/// The watchers have restarted too, and know only the leaf's group. They see that one, so they are not blind.
-#[test]
-#[ignore = "slow: tests/run runs it"]
-fn servers_that_return_without_jetstream_lose_their_page_if_a_leaf_cluster_answers() {
-    let site = Site::new(Setup { leaves: 1, ..Setup::new(1, 3, 15) });
-    breaks(site, return_without_jetstream(3, 0, 110_000), "promise 1: no page about");
 }
 
 #[test]

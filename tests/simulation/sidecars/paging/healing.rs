@@ -54,6 +54,22 @@ fn servers_that_return_without_jetstream_keep_their_page() {
     keeps_the_promises_in(SITE, return_without_jetstream(SITE.hosts, 0, 110_000));
 }
 
+/// The watchers see the leaf's group, so they are not blind.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn servers_that_return_without_jetstream_keep_a_page_although_a_leaf_cluster_answers() {
+    keeps_the_promises_in(Setup { leaves: 1, ..SITE }, return_without_jetstream(SITE.hosts, 0, 110_000));
+}
+
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn watchers_without_rights_page_although_no_host_remembers_the_servers() {
+    let watchers = on_all_hosts(|host| Fault::WatcherDies(host, StateFile::Lost), 0, 2_000);
+    let forwarders = on_all_hosts(|host| Fault::ForwarderDies(host, StateFile::Lost), 0, 2_000);
+    let blind = on_all_hosts(Fault::WatcherLacksRights, 0, 100_000);
+    keeps_the_promises_in(SITE, blind.chain(watchers).chain(forwarders));
+}
+
 #[test]
 fn watchers_that_have_lost_their_rights_page_after_a_minute() {
     let blind = on_all_hosts(Fault::WatcherLacksRights, 0, 100_000);

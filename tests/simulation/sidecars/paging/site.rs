@@ -179,7 +179,12 @@ impl Site {
                 self.judge_open_pages(unwell_at, counts)?;
             }
         }
-        counts.over_the_rate_limit += u64::from(std::mem::take(&mut self.receivers.was_over_rate_limit));
+        if std::mem::take(&mut self.receivers.was_over_rate_limit) {
+            counts.over_the_rate_limit += 1;
+            if self.forwarders.len() <= 3 {
+                return Err(self.report("three forwarders have reached PagerDuty's rate limit"));
+            }
+        }
         self.receivers.forgotten.clear();
         let most = self.receivers.opened.values().copied().max().unwrap_or(0);
         counts.with_a_page += u64::from(most > 0);

@@ -1,0 +1,90 @@
+//! Follows a system to another id, so that its old id is not reported as silent and its incidents can end.
+
+use std::time::Duration;
+
+use super::Incidents;
+use super::senders::System;
+
+impl Incidents {
+    /// Moves a watcher and its incidents to another system. That happens when it has only now learned its
+    /// system's id, or when its old system is silent and it now uses another id. Returns the id of the old
+    /// system, and its interval, if its silence was reported.
+    pub(super) fn move_here(
+        &mut self,
+        instance: &str,
+        system: &Option<String>,
+    ) -> Option<(Option<String>, Duration)> {
+        let moved = |(id, from): &(&Option<String>, &System)| {
+            *id != system && (id.is_none() || from.quiet) && from.has_sender(instance)
+        };
+        let from = self.systems.iter().find(moved).map(|(id, _)| id.clone())?;
+        for known in self.known.values_mut().filter(|known| known.system == from && known.by == instance) {
+            known.system.clone_from(system);
+        }
+        let left = self.systems.get_mut(&from)?;
+        let (quiet, promised) = (left.quiet, left.promised);
+        if !left.forget(instance) {
+            self.systems.remove(&from);
+        }
+        quiet.then_some((from, promised))
+    }
+
+    /// Looks for the system of the watchers that tell no id. They cannot hear those that do, so one of each
+    /// kind is active while sidecars are replaced one by one.
+    pub(super) fn find_twin(&mut self) {
+        let Some(nameless) = self.systems.get(&None) else { return };
+        let same = self.systems.iter().filter(|(_, system)| system.shows_the_same(nameless));
+        let same: Vec<String> = same.filter_map(|(id, _)| id.clone()).collect();
+        if let ([twin], Some(nameless)) = (&same[..], self.systems.get_mut(&None)) {
+            // Nobody needs to be warned that these two share their subjects.
+            (nameless.twin, nameless.reported) = (Some(twin.clone()), true);
+            self.systems.entry(Some(twin.clone())).and_modify(|named| named.reported = true);
+        }
+    }
+
+    /// Joins two systems that are the same one before and after an upgrade or downgrade: the watchers without
+    /// a system id fell silent just when those with one started, or the other way round.
+    pub(super) fn follow_upgrades(&mut self, now: Duration) {
+        let overdue: Vec<_> = self.systems.iter().filter(|(_, system)| now >= system.quiet_at()).collect();
+        let mut same = None;
+        for (old, system) in overdue {
+            let began = self.systems.iter().filter(|(_, other)| other.began > system.last && !other.quiet);
+            let mut began = began.filter(|(new, _)| new.is_none() != old.is_none());
+            if let (Some((new, _)), None) = (began.next(), began.next()) {
+                same = Some((old.clone(), new.clone()));
+            }
+        }
+        if let Some((old, new)) = same {
+            self.join(&old, &new);
+        }
+    }
+
+    /// Joins a silent system with the one that continues it under another id. Returns the old id.
+    pub(super) fn follow_renaming(&mut self, is_silent: impl Fn(&System) -> bool) -> Option<Option<String>> {
+        let renamed = |(old, silent): (&Option<String>, &System)| {
+            let is_heir = |(new, system): &(&Option<String>, &System)| {
+                let is_taken_back = || old.as_ref().is_some_and(|id| system.has_taken_back(id, silent));
+                *new != old && (system.continues(silent) || is_taken_back())
+            };
+            let (new, _) = self.systems.iter().find(is_heir)?;
+            Some((old.clone(), new.clone()))
+        };
+        let (old, new) = self.systems.iter().filter(|(_, system)| is_silent(system)).find_map(renamed)?;
+        self.join(&old, &new);
+        Some(old)
+    }
+
+    fn join(&mut self, old: &Option<String>, new: &Option<String>) {
+        if let Some((old, new)) = self.systems.remove(old).zip(self.systems.get_mut(new)) {
+            new.succeed(&old);
+        }
+        self.hand_over(old, new);
+    }
+
+    /// Hands the incidents of one system over to another.
+    pub(super) fn hand_over(&mut self, old: &Option<String>, new: &Option<String>) {
+        for known in self.known.values_mut().filter(|known| known.system == *old) {
+            known.system.clone_from(new);
+        }
+    }
+}
