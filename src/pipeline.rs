@@ -67,7 +67,7 @@ pub struct Pipeline {
     pub(crate) asks_only_leaders: bool,
     /// For how long an announced stop is only a warning.
     pub(crate) planned_grace: Option<Duration>,
-    pub(crate) gates: LastGateReports,
+    pub(crate) gate_reports: LastGateReports,
     /// For commands: the alerts of a running watcher, whose causes the next epoch takes over.
     pub(crate) watcher_alerts: Vec<OpenAlert>,
     /// For `view --watch`, which keeps no inventory: those of its last look.
@@ -170,7 +170,7 @@ impl Pipeline {
             check_results: Arc::default(),
             asks_only_leaders: false,
             planned_grace: None,
-            gates: LastGateReports::default(),
+            gate_reports: LastGateReports::default(),
             watcher_alerts: Vec::new(),
             confirmed_inventories: None,
             impact_updates: PublishedImpacts::default(),
@@ -458,8 +458,8 @@ impl Pipeline {
         context.asks_only_leaders = self.asks_only_leaders;
         context.names_assets = self.keeper.options.names;
         context.confirmed_inventories = self.confirmed_inventories.as_ref();
-        context.gates = Some(&self.gates);
-        context.own_health = self.keeper.own_health();
+        context.gate_reports = Some(&self.gate_reports);
+        context.task_health = self.keeper.task_health();
         work(&context);
     }
 

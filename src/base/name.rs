@@ -3,7 +3,7 @@
 //!
 //! Names are for people, peer ids are keys: a leader lists every peer by its id, but may not know its name.
 
-mod text;
+mod shared_str;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
-use text::SharedStr;
+use shared_str::SharedStr;
 
 /// The longest name that is kept in full, in bytes. nats-server allows longer ones, but nobody reads them.
 pub const NAME_BYTES_MAX: usize = 128;

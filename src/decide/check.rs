@@ -279,9 +279,9 @@ pub struct Context<'a> {
     /// Whether findings may name accounts, streams and consumers.
     pub(crate) names_assets: bool,
     /// What `ok-to-stop --any` has told a watcher.
-    pub(crate) gates: Option<&'a LastGateReports>,
+    pub(crate) gate_reports: Option<&'a LastGateReports>,
     /// How the attempts of a watcher to connect and to take its inventory went.
-    pub(crate) own_health: Option<&'a TaskHealth>,
+    pub(crate) task_health: Option<&'a TaskHealth>,
     chosen: Vec<(&'static Check, CheckFn)>,
 }
 
@@ -306,8 +306,8 @@ impl<'a> Context<'a> {
             confirmed_inventories: None,
             asks_only_leaders: false,
             names_assets: false,
-            gates: None,
-            own_health: None,
+            gate_reports: None,
+            task_health: None,
             chosen,
         }
     }

@@ -5,7 +5,7 @@
 
 mod health_checks;
 mod keeper;
-mod updates;
+mod published;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +18,7 @@ pub(crate) use super::catch_up::CatchUp;
 use super::lost_data::{self, LostData};
 pub(crate) use health_checks::{HealthAnswer, HealthAnswers, HealthRound};
 pub(crate) use keeper::{InventoryKeeper, InventoryOptions};
-pub(crate) use updates::{PublishedImpacts, carries_impact};
+pub(crate) use published::{PublishedImpacts, carries_impact};
 
 use crate::base::name::{Name, PeerId, printable, shortened};
 use crate::base::stamp::{Stamp, between, millis};

@@ -68,7 +68,7 @@ pub(crate) struct ReportingServer {
     /// Whether it knows a meta leader. If not, it may not have created all that is assigned to it yet.
     pub(crate) led: bool,
     pub(crate) raftz: RaftzSupport,
-    pub(crate) full: ReachedLimits,
+    pub(crate) reached_limits: ReachedLimits,
     /// The accounts for which it runs JetStream; `None` if it was not asked.
     pub(crate) accounts: Option<BTreeSet<Arc<str>>>,
 }
@@ -93,7 +93,7 @@ pub(crate) enum UnlistedStreamHealth {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Asset {
     pub(super) replicas: Vec<Replica>,
-    pub(super) config: StreamSettings,
+    pub(super) settings: StreamSettings,
     /// Whether a server reports a scale or move under way (2.15).
     pub(super) migrating: bool,
     pub(super) raft_group: Option<Box<str>>,
@@ -105,7 +105,7 @@ pub(crate) struct Asset {
     pub(super) listed_ns: i64,
     /// The consumers of a replicated queue by name, the ephemeral ones too. A list without configurations has those of
     /// every replicated stream.
-    pub(super) readers: BTreeMap<Arc<str>, ConsumerProgress>,
+    pub(super) consumer_progress: BTreeMap<Arc<str>, ConsumerProgress>,
     /// What the samples after the snapshot show of a stream.
     pub(super) samples: Vec<sample::SampledCounts>,
 }

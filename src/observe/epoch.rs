@@ -118,7 +118,7 @@ pub struct Epoch {
     gateways: BTreeSet<Name>,
     advisories: BTreeSet<(Stamp, Advisory)>,
     elections: BTreeSet<(Stamp, Advisory)>,
-    announced: LastAnnouncements,
+    announcements: LastAnnouncements,
     rejects: Vec<Reject>,
     late: Vec<Late>,
     counts: Counts,
@@ -159,7 +159,7 @@ impl Epoch {
             gateways: BTreeSet::new(),
             advisories: BTreeSet::new(),
             elections: BTreeSet::new(),
-            announced: LastAnnouncements::default(),
+            announcements: LastAnnouncements::default(),
             rejects: Vec::new(),
             late: Vec::new(),
             counts: Counts::default(),
@@ -254,7 +254,7 @@ impl Epoch {
             conflicts,
             gateways: self.gateways,
             advisories: self.advisories.into_iter().collect(),
-            announcements: self.announced.in_order(),
+            announcements: self.announcements.in_order(),
             respondents,
             heard,
             new_loads: self.new_loads,
@@ -397,7 +397,7 @@ impl Epoch {
             Some(Ok(announcement)) => {
                 let server = ServerKey::of(&announcement.server);
                 let expected = self.servers.stops(&server);
-                if !self.announced.keep(at, announcement, expected) {
+                if !self.announcements.keep(at, announcement, expected) {
                     self.counts.announcements_dropped += 1;
                 }
             }

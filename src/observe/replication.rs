@@ -217,11 +217,11 @@ struct Evidence<'a> {
 impl<'a> Evidence<'a> {
     fn judge(&self) -> JudgedAsset<'a> {
         let Self { key, before, asset, earlier, latest } = *self;
-        let (members, config) = (asset.members(), before.config);
-        let sequence = highest(asset, config);
+        let (members, settings) = (asset.members(), before.settings);
+        let sequence = highest(asset, settings);
         // The stream may have been created anew since.
-        let target = highest(before, config).min(sequence);
-        let is_replicated = members.len().max(config.replicas) > 1;
+        let target = highest(before, settings).min(sequence);
+        let is_replicated = members.len().max(settings.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
         let (mut replicas, mut explanation, mut is_unsettled) = (BTreeMap::new(), None, false);
         let mut wants_consumers = key.consumer.is_some();
@@ -246,7 +246,7 @@ impl<'a> Evidence<'a> {
             key,
             replicas,
             errors: members.iter().filter_map(error_of).collect(),
-            configured: config.replicas,
+            configured: settings.replicas,
             voters,
             uncounted: needs.filter(|_| is_replicated && counted.is_none()).unwrap_or(RaftzSupport::Optional),
             has_leader: leader.is_some(),
@@ -260,9 +260,9 @@ impl<'a> Evidence<'a> {
             explanation,
             is_unsettled,
             wants_consumers,
-            is_mirror: config.is_mirror,
+            is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),
-            in_memory: config.in_memory,
+            in_memory: settings.in_memory,
             has_messages: holds_messages || sequence > target || key.consumer.is_some(),
             created_ns: asset.created_ns,
             listed_ns: asset.listed_ns,
@@ -312,10 +312,11 @@ impl<'a> Evidence<'a> {
 
     /// A consumer stores no messages, and the storage of a stream is not known without its configuration.
     fn is_full(&self, peer: PeerId) -> bool {
-        let (config, server) = (self.before.config, self.latest.servers.get(&peer));
-        let is_at_limit =
-            server.is_some_and(|it| if config.in_memory { it.full.memory } else { it.full.files });
-        is_at_limit && self.key.consumer.is_none() && config.replicas > 0
+        let (settings, server) = (self.before.settings, self.latest.servers.get(&peer));
+        let is_at_limit = server.is_some_and(|it| {
+            if settings.in_memory { it.reached_limits.memory } else { it.reached_limits.files }
+        });
+        is_at_limit && self.key.consumer.is_none() && settings.replicas > 0
     }
 
     /// Before 2.14, a leader that cannot write refuses every message and goes on leading, so no other is elected.
@@ -343,20 +344,22 @@ impl<'a> Evidence<'a> {
         let Self { before, asset, latest, .. } = self;
         let has_dropped = |peer| latest.servers.contains_key(&peer) && asset.replica(peer).is_none();
         let is_disputed = leader.is_some_and(|leader| leader.members().count() != members);
-        let has_orphan =
-            before.config.replicas <= 1 && members > 1 && asset.replicas.iter().all(|own| !own.has_raft_node);
+        let has_orphan = before.settings.replicas <= 1
+            && members > 1
+            && asset.replicas.iter().all(|own| !own.has_raft_node);
         if has_orphan || before.replicas.iter().any(|replica| has_dropped(replica.server)) {
             Some(Change::Deleted)
         } else {
-            let is_moving = asset.migrating || is_disputed || (1..members).contains(&before.config.replicas);
+            let is_moving =
+                asset.migrating || is_disputed || (1..members).contains(&before.settings.replicas);
             is_moving.then_some(Change::Members)
         }
     }
 }
 
 /// Returns the highest sequence of the replicas. An empty mirror takes its origin's on the leader only.
-fn highest(asset: &Asset, config: StreamSettings) -> u64 {
-    let is_empty_mirror = config.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
+fn highest(asset: &Asset, settings: StreamSettings) -> u64 {
+    let is_empty_mirror = settings.is_mirror && asset.replicas.iter().all(|replica| replica.messages == 0);
     let sequences = asset.replicas.iter().map(|replica| replica.sequence);
     sequences.max().filter(|_| !is_empty_mirror).unwrap_or(0)
 }

@@ -125,7 +125,7 @@ impl<'a> Assessment<'a> {
                 alerts: alerted.contains(&group.key).then_some(alerts),
             };
             GroupAssessment {
-                status: group.judged().map(|assessed| assessed.status).fold(status, Ord::max),
+                status: group.assessed_findings().map(|assessed| assessed.status).fold(status, Ord::max),
                 ..group
             }
         });
@@ -223,7 +223,8 @@ impl<'a> Assessment<'a> {
             let fails = |assessed: AssessedFinding<'_>| {
                 assessed.status == group.status && assessed.is_about_the_group()
             };
-            let margin = || (!group.judged().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
+            let margin =
+                || (!group.assessed_findings().any(fails), group.impact().failures_left.unwrap_or(i64::MAX));
             (Reverse(group.status), (group.status != Status::Ok).then(margin))
         });
         ranked
@@ -273,7 +274,7 @@ impl<'a> GroupAssessment<'a> {
         }
     }
 
-    pub(super) fn judged(&self) -> impl Iterator<Item = AssessedFinding<'a>> {
+    pub(super) fn assessed_findings(&self) -> impl Iterator<Item = AssessedFinding<'a>> {
         self.found.iter().map(|finding| self.judge(finding))
     }
 

@@ -93,7 +93,8 @@ impl CheckReport {
         let view = &step.view;
         let mut findings = Vec::new();
         for group in assessment.ranked().into_iter().filter(|group| group.status >= least) {
-            let mut own: Vec<_> = group.judged().filter(|assessed| assessed.status >= least).collect();
+            let mut own: Vec<_> =
+                group.assessed_findings().filter(|assessed| assessed.status >= least).collect();
             // A lost quorum comes before the peers that are missing. There can be too many to list them all.
             own.sort_by_cached_key(|assessed| {
                 let name = assessed.finding.peer.map(|id| group.view.label_of(id));

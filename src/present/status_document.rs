@@ -22,7 +22,7 @@ use crate::publish::history::HistoryReply;
 #[derive(Debug, Default)]
 pub(crate) struct StatusDocument {
     pub(crate) status: Option<SystemStatus>,
-    pub(crate) more: ExtraStatusFields,
+    pub(crate) extra_fields: ExtraStatusFields,
     /// What the active watcher shows. It stands in for a missing status, but never for metrics.
     pub(crate) relayed: Option<Arc<RelayedStatus>>,
     pub(crate) numbers: Option<Numbers>,
@@ -89,7 +89,7 @@ impl StatusDocument {
     }
 
     fn own(&self) -> Option<impl Serialize> {
-        self.status.as_ref().map(|base| Extended { base, more: &self.more })
+        self.status.as_ref().map(|base| Extended { base, more: &self.extra_fields })
     }
 
     /// Returns what the page shows without scripts.
@@ -98,7 +98,7 @@ impl StatusDocument {
             return relayed.text.clone();
         }
         let status = self.status.clone().map(|mut status| {
-            status.note_assets(&self.more.assets);
+            status.note_assets(&self.extra_fields.assets);
             Arc::new(status)
         });
         page::text(status.as_ref(), now_ns)
@@ -131,7 +131,7 @@ impl StatusDocument {
             }
             prometheus::of_assets(
                 &mut page,
-                &self.more.assets,
+                &self.extra_fields.assets,
                 seen.groups.iter().map(|group| &group.numbers),
             );
         }

@@ -126,7 +126,7 @@ fn overview(groups: &[&GroupAssessment<'_>], assessment: &Assessment<'_>, style:
     let mut rows = vec![heads.map(|head| Cell::toned(Tone::Faint, head)).to_vec()];
     for group in groups {
         let (view, impact) = (group.view, group.impact());
-        let unwell = || group.judged().filter(|assessed| assessed.status != Status::Ok);
+        let unwell = || group.assessed_findings().filter(|assessed| assessed.status != Status::Ok);
         let verdict = unwell().map(|assessed| assessed.verdict).max();
         let worst =
             unwell().filter(|assessed| Some(assessed.verdict) == verdict).map(|assessed| assessed.finding);

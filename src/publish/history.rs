@@ -163,7 +163,7 @@ impl IncidentLog {
     }
 
     /// Returns the incidents that a query asks for, as many as fit into `limit` bytes of JSON.
-    pub(crate) fn excerpt(
+    pub(crate) fn reply_to(
         &self,
         query: &HistoryQuery,
         limit: usize,

@@ -1,10 +1,10 @@
 //! Checks everything that a watcher would use, in the same way, without disturbing anyone: permissions are
 //! tried with subscriptions, with the requests of a watcher, and with messages that no server delivers.
 
-mod others;
 mod probe;
 mod state;
 pub(crate) mod test_alert;
+mod watcher_subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +30,8 @@ use crate::tools::doctor::layout;
 use crate::tools::doctor::rights::{self, Right, Trial, Tried};
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
-use others::WatcherSubscriptions;
 use probe::{Answers, ExpectedReplies, Probe};
+use watcher_subscriptions::WatcherSubscriptions;
 
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 /// How often to ask for the user's data. The connected server answers at least one of so many requests.
@@ -63,7 +63,7 @@ pub(crate) async fn examine_users(
     examination.connected(Connection::Watching, config, &link).await;
     let clock = Clock::new();
     let prefix = &options.settings.prefix;
-    let mut others = WatcherSubscriptions::listen(&link.client, prefix).await;
+    let mut subscriptions = WatcherSubscriptions::listen(&link.client, prefix).await;
     let mut watching = Probe::new(link, clock).await;
     let info = user_info(&mut watching).await;
     let seen = examination.watching(&mut watching, info.as_ref(), clock).await;
@@ -79,7 +79,7 @@ pub(crate) async fn examine_users(
             }
             Ok(link) => {
                 examination.connected(Connection::Alerts, own, &link).await;
-                others.listen_beside(&link.client, prefix).await;
+                subscriptions.listen_beside(&link.client, prefix).await;
                 let mut probe = Probe::new(link, clock).await;
                 let info = user_info(&mut probe).await;
                 examination.alerts(Connection::Alerts, &mut probe, info.as_ref()).await;
@@ -98,13 +98,15 @@ pub(crate) async fn examine_users(
     }
     let timeout = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
     tokio::time::sleep_until(clock.instant(Stamp::new(0, 0).plus(LISTEN_ALWAYS))).await;
-    others.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
-    if let Some(unheard) = examination.view.as_ref().and_then(|view| others.report.unheard_in(view)) {
+    subscriptions.hear_until(clock.instant(Stamp::new(0, 0).plus(timeout))).await;
+    if let Some(unheard) = examination.view.as_ref().and_then(|view| subscriptions.report.unheard_in(view)) {
         let item = Item::new("group", Outcome::Warning, unheard.words());
         (examination.tell)(item.next("check the leaf links and gateways between this server and that group"));
     }
-    (examination.tell)(others.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")));
-    Ok(ExaminationResult { users, system: others.system })
+    (examination.tell)(
+        subscriptions.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")),
+    );
+    Ok(ExaminationResult { users, system: subscriptions.system })
 }
 
 /// How long a heartbeat may take to arrive.

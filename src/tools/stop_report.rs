@@ -57,8 +57,8 @@ impl<'a> StopReport<'a> {
                     .alerts
                     .first()
                     .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
-                let cut = decision.cut.first().map(|cut| cut.words());
-                let reasons: Vec<String> = [cut, quorum, loss, alert].into_iter().flatten().collect();
+                let route = decision.broken_routes.first().map(|route| route.words());
+                let reasons: Vec<String> = [route, quorum, loss, alert].into_iter().flatten().collect();
                 (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
             }
             Safety::Unknown => {
@@ -79,13 +79,25 @@ impl<'a> StopReport<'a> {
     }
 
     pub(crate) fn text(&self) -> String {
-        let GateDecision { meta, cut, alerts, blocking, interrupted, changing, unknown, ignored, .. } =
-            self.decision;
+        let GateDecision {
+            meta,
+            broken_routes,
+            alerts,
+            blocking,
+            interrupted,
+            changing,
+            unknown,
+            ignored,
+            ..
+        } = self.decision;
         let mut lines = vec![self.summary.clone()];
         lines.extend(unknown.iter().skip(1).map(|why| format!("  {why}")));
         lines.extend(meta.iter().map(|quorum| format!("  meta group {}: {}", quorum.group, left(quorum))));
         lines.extend(
-            cut.iter().take(NAMED_MAX).map(|cut| format!("  routes in {}: {}", cut.group, cut.words())),
+            broken_routes
+                .iter()
+                .take(NAMED_MAX)
+                .map(|route| format!("  routes in {}: {}", route.group, route.words())),
         );
         lines.extend(
             alerts.iter().map(|alert| format!("  alert {}: {}", printable(&alert.check), alert.summary())),

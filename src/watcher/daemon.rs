@@ -15,7 +15,7 @@ mod effect;
 mod history;
 mod inventory;
 mod listing;
-mod losses;
+mod loss_counters;
 mod persistence;
 mod runs;
 mod status;
@@ -45,8 +45,8 @@ pub use effect::{
 };
 pub(crate) use effect::{Input, Output};
 use listing::ListedSummaries;
-use losses::LossCounters;
-pub use losses::LossKind;
+use loss_counters::LossCounters;
+pub use loss_counters::LossKind;
 use persistence::Persistence;
 use runs::KeptRuns;
 use status::StatusHistory;
@@ -126,7 +126,7 @@ pub struct Daemon {
     /// Whether this watcher was active at the end of the last epoch.
     was_active: bool,
     status: Option<Status>,
-    losses: LossCounters,
+    loss_counters: LossCounters,
     /// Whether the alerts or the outbox may have changed since the state was last kept.
     changed: bool,
     /// The largest message that the server of the observing connection accepts, in bytes.
@@ -181,7 +181,7 @@ impl Daemon {
             asking: false,
             was_active: false,
             status: None,
-            losses: LossCounters::default(),
+            loss_counters: LossCounters::default(),
             changed: false,
             peer_limit,
             subscribes_to_all: false,
@@ -210,7 +210,7 @@ impl Daemon {
             );
             self.lines.push(Line::info(text));
         }
-        self.losses.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
+        self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
         if let Some(other) = self.pipeline.take_other_system() {
             let own = self.pipeline.system().unwrap_or("none");
             let text = format!("the state file is of the system {other}, but --system is {own}: using {own}");
@@ -282,8 +282,8 @@ impl Daemon {
             Input::Wake(wake) => self.take(wake, now, &mut effects),
             Input::AssetsRefreshed(result) => self.take_refresh(result, now),
             Input::HealthChecked(answers) => self.take_health(answers, now),
-            Input::GateReported(report) => self.pipeline.gates.take(report, now),
-            Input::MalformedRequests(total) => self.losses.malformed_requests = total,
+            Input::GateReported(report) => self.pipeline.gate_reports.take(report, now),
+            Input::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
             Input::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
         }
         self.advance(now, &mut effects);
@@ -335,7 +335,7 @@ impl Daemon {
             Wake::Saved(saved) => self.persistence.saved(saved, &mut self.lines),
             Wake::SentToPeers(sent) => self.coordinator.messages_sent(sent, now),
             Wake::Lost(totals) => {
-                totals.into_iter().for_each(|(kind, total)| self.losses.raise(kind, total));
+                totals.into_iter().for_each(|(kind, total)| self.loss_counters.raise(kind, total));
             }
             Wake::Shutdown => {
                 if !matches!(self.phase, Phase::Leaving(_)) {
@@ -428,7 +428,7 @@ impl Daemon {
         let heartbeat = Heartbeat {
             watchers: self.coordinator.watchers(),
             refused: self.refused(),
-            lost: self.losses.totals(),
+            lost: self.loss_counters.totals(),
             unreplicated: self.coordinator.unreplicated(),
             unsaved: self.persistence.is_failing(),
             ..step.heartbeat.clone()
@@ -448,7 +448,7 @@ impl Daemon {
         self.asking = false;
         let Some(last) = &self.last else { return };
         let events = self.pipeline.answer(follow_up, replies, &last.step, now);
-        self.losses.add(LossKind::FollowUps, replies.rejected);
+        self.loss_counters.add(LossKind::FollowUps, replies.rejected);
         self.changed |= !events.is_empty();
         self.enqueue(events, now, effects);
     }
@@ -513,7 +513,7 @@ impl Daemon {
             self.dispatcher.advance(now, effects);
         }
         self.dispatcher.log_losses(&mut self.lines);
-        self.losses.log(now, &mut self.lines);
+        self.loss_counters.log(now, &mut self.lines);
         if let Phase::Leaving(until) = self.phase {
             self.leave(until, now, effects);
         }

@@ -14,7 +14,9 @@ pub async fn observe(
     settings: Settings,
     how: ObserveUntil<'_>,
 ) -> Result<Observation, Failure> {
-    observe_within(config, settings, how, None, None).await.map(|looked| looked.seen.into_observation())
+    observe_within(config, settings, how, None, None)
+        .await
+        .map(|observation| observation.seen.into_observation())
 }
 
 /// Returns a result from the first epoch alone, if it can.

@@ -171,20 +171,20 @@ impl Alert {
 
     fn fire(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(result);
-        let news = self.news(result, again);
+        let trigger = self.trigger(result, again);
         if !self.is_open() {
             self.reopen(result, now);
         }
         (self.state, self.fired) = (State::Firing, true);
         (self.worst, self.grounds) = (self.worst.max(result.severity), result.problem.grounds);
-        let news = news?;
+        let trigger = trigger?;
         if self.runs_again() {
             self.announced_causes.clear();
         }
-        if news != EventTrigger::Worse {
+        if trigger != EventTrigger::Worse {
             self.announced_causes.push((self.grounds, result.cause()));
         }
-        Some(match (news, self.grounds) {
+        Some(match (trigger, self.grounds) {
             (EventTrigger::Confirmed, Some(Grounds::Observed)) => Reason::Observed,
             (EventTrigger::Confirmed, _) => Reason::Reported,
             (_, _) => Reason::Updated,
@@ -192,7 +192,7 @@ impl Alert {
     }
 
     /// Returns why a fault is worth an event. The first question that applies decides.
-    fn news(&self, finding: &Finding, again: bool) -> Option<EventTrigger> {
+    fn trigger(&self, finding: &Finding, again: bool) -> Option<EventTrigger> {
         let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
             _ if self.state != State::Firing => Some(EventTrigger::Confirmed),

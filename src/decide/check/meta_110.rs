@@ -25,7 +25,7 @@ pub(super) const CHECK: Check = Check {
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a gate that was switched off ends as one that is no longer seen.
-    let gate = context.gates.and_then(|gates| gates.of(&group.key, context.now));
+    let gate = context.gate_reports.and_then(|gate_reports| gate_reports.of(&group.key, context.now));
     let Some(LastGateReport { report, since, reported }) = gate else { return };
     let result = CheckResult::new(check, group, None, Verdict::Clear);
     let is_open = context.is_open(&result);

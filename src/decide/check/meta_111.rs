@@ -24,7 +24,7 @@ pub(super) const CHECK: Check = Check {
 
 pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, results: &mut Vec<CheckResult>) {
     // Without a finding, the alert of a watcher that now runs with `--inventory off` ends as no longer seen.
-    let Some(health) = context.own_health else { return };
+    let Some(health) = context.task_health else { return };
     let Some((task, failures)) = health.lasting(&group.key) else {
         let verdict = if health.is_well(&group.key) { Verdict::Clear } else { Verdict::Unknown };
         return results.extend(without_data(check, group, None, context).map(|open| open.with(verdict)));

@@ -60,7 +60,7 @@ pub(crate) struct InventoryKeeper {
     /// Whether a refresh is under way.
     refreshing: bool,
     health_rounds: HealthRounds,
-    own_health: TaskHealth,
+    task_health: TaskHealth,
     /// The peers, by group, that are offline although they answer.
     cut_off: BTreeSet<(Name, PeerId)>,
 }
@@ -85,8 +85,8 @@ impl InventoryKeeper {
     }
 
     /// Returns `None` if there is no inventory, and thus no attempt to judge the watcher by.
-    pub(crate) fn own_health(&self) -> Option<&TaskHealth> {
-        self.options.every.map(|_| &self.own_health)
+    pub(crate) fn task_health(&self) -> Option<&TaskHealth> {
+        self.options.every.map(|_| &self.task_health)
     }
 
     pub(crate) fn take_changed(&mut self) -> bool {
@@ -98,7 +98,7 @@ impl InventoryKeeper {
         let Some(every) = self.options.every else { return };
         self.inventories = inventories;
         self.schedules.clear();
-        self.own_health = TaskHealth::default();
+        self.task_health = TaskHealth::default();
         for Inventory { taken_ns, hosts, continuity, .. } in self.inventories.values_mut() {
             // Nobody has watched what the peers that were online then have been given since.
             let unwatched = between(*taken_ns, now.wall_ns()) > every * 2;
@@ -168,14 +168,14 @@ impl InventoryKeeper {
         let mut announcements =
             view.groups.iter().flat_map(|it| &it.peers).filter_map(|it| it.symptoms.announced);
         let is_stopping = announcements.any(|(at, _)| now.since(at) < LAME_DUCK_MAX);
-        self.own_health.retain(|group| view.group(group).is_some() && !is_stopping);
+        self.task_health.retain(|group| view.group(group).is_some() && !is_stopping);
         Some(round)
     }
 
     pub(crate) fn health_checked(&mut self, answers: HealthAnswers, now: Stamp) {
         let failure = answers.as_ref().err().cloned();
         if let Some(group) = self.health_rounds.answered(answers, now) {
-            self.own_health.record(RecurringTask::Connect, &group, failure, now);
+            self.task_health.record(RecurringTask::Connect, &group, failure, now);
         }
     }
 
@@ -190,7 +190,7 @@ impl InventoryKeeper {
         let Some(schedule) = self.schedules.get_mut(&group) else { return 0 };
         (schedule.ended, schedule.failures) =
             (now, if failures.is_empty() { 0 } else { schedule.failures.saturating_add(1) });
-        self.own_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
+        self.task_health.record(RecurringTask::TakeInventory, &group, failures.into_iter().next(), now);
         self.inventories.insert(group, inventory);
         self.changed = true;
         schedule.failures

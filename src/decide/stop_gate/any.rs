@@ -15,7 +15,7 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
         [] => "the meta group is too small to lose a peer".to_owned(),
         because => because.join(", "),
     });
-    let cut = decision.cut.iter().map(BrokenRoute::words);
+    let broken_routes = decision.broken_routes.iter().map(BrokenRoute::words);
     let alerts = decision.alerts.iter().map(|alert| format!("{} is critical", alert.check));
     let why = |AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum| match &quorum.because[..] {
         [] if *loses_messages && asset.consumer.is_some() => "it would lose its position".to_owned(),
@@ -30,7 +30,7 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),
         open: decision.safety() == Safety::Safe,
-        reasons: decision.unknown.iter().cloned().chain(meta).chain(cut).chain(alerts).collect(),
+        reasons: decision.unknown.iter().cloned().chain(meta).chain(broken_routes).chain(alerts).collect(),
         asset_count: (decision.blocking.len() + decision.changing.len()) as u64,
         assets: blocking.chain(changing).collect(),
     }

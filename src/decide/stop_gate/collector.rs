@@ -139,7 +139,7 @@ impl Polls {
 pub(crate) struct EvidenceCollector {
     stops: Vec<StopRequest>,
     phase: Option<CollectorPhase>,
-    steps: VecDeque<QueuedRequest>,
+    queued: VecDeque<QueuedRequest>,
     polls: Polls,
     first: Option<ClusterView>,
     snapshots: BTreeMap<Name, GroupSnapshots>,
@@ -152,12 +152,12 @@ pub(crate) struct EvidenceCollector {
 
 impl EvidenceCollector {
     pub(crate) fn new(stops: Vec<StopRequest>) -> Self {
-        let (steps, polls, first, snapshots, assets, watcher) = Default::default();
+        let (queued, polls, first, snapshots, assets, watcher) = Default::default();
         let (phase, heartbeats, has_polled_through, repeats) = (Some(CollectorPhase::FirstPoll), 0, false, 0);
         Self {
             stops,
             phase,
-            steps,
+            queued,
             polls,
             first,
             snapshots,
@@ -171,10 +171,10 @@ impl EvidenceCollector {
 
     /// Decides on the next request. This work grows with the number of assets.
     pub(crate) fn advance(&mut self, now: Stamp) {
-        while let Some(phase) = self.phase.filter(|_| self.steps.is_empty()) {
+        while let Some(phase) = self.phase.filter(|_| self.queued.is_empty()) {
             self.phase = match phase {
                 CollectorPhase::FirstPoll => {
-                    self.steps.push_back(QueuedRequest::Epoch(Duration::ZERO));
+                    self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
                     Some(CollectorPhase::SecondPoll)
                 }
                 CollectorPhase::SecondPoll => self.poll_again(),
@@ -191,7 +191,7 @@ impl EvidenceCollector {
 
     /// Returns what to ask now; `None` if the evidence is complete.
     pub(crate) fn request(&mut self, now: Stamp) -> Option<GateRequest<'_>> {
-        Some(match self.steps.pop_front()? {
+        Some(match self.queued.pop_front()? {
             QueuedRequest::WaitUntil(then) => GateRequest::Wait(then),
             QueuedRequest::Pause(pause) => GateRequest::Wait(now.plus(pause)),
             QueuedRequest::Epoch(least) => {
@@ -250,9 +250,9 @@ impl EvidenceCollector {
         let doubtful = if is_unplaced { view.groups.iter().collect() } else { groups.clone() };
         let is_leaving = |peer: &PeerView| peer.answer == Answer::None && has_announced_its_stop(peer);
         if doubtful.into_iter().any(may_miss_a_distant_member) {
-            self.steps.push_back(QueuedRequest::Epoch(DISTANT));
+            self.queued.push_back(QueuedRequest::Epoch(DISTANT));
         } else if groups.iter().any(|group| members(group).any(is_leaving)) {
-            self.steps.push_back(QueuedRequest::Epoch(Duration::ZERO));
+            self.queued.push_back(QueuedRequest::Epoch(Duration::ZERO));
         }
         self.polls.domains = groups.iter().map(|group| group.domain.clone()).collect();
         Some(CollectorPhase::EarlierLists)
@@ -263,7 +263,7 @@ impl EvidenceCollector {
         for group in self.groups_of(&first) {
             let key = || group.key.clone();
             self.snapshots.insert(key(), GroupSnapshots::new(TargetServer::all_of(group), now));
-            self.steps.extend([
+            self.queued.extend([
                 QueuedRequest::Lists(key(), SnapshotRound::Earlier, ListDetail::Configurations),
                 QueuedRequest::Voters(key()),
             ]);
@@ -271,16 +271,16 @@ impl EvidenceCollector {
         }
         self.first = Some(first);
         // A server that cannot be placed may be in a group that only a watcher knows.
-        self.steps.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
+        self.queued.extend(self.snapshots.is_empty().then_some(QueuedRequest::Watcher));
         (!self.snapshots.is_empty()).then_some(CollectorPhase::Health)
     }
 
     fn check_health(&mut self) -> Option<CollectorPhase> {
         // After a failure, the answer about that group is "cannot tell" already.
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
-            self.steps.push_back(QueuedRequest::Health(key.clone()));
+            self.queued.push_back(QueuedRequest::Health(key.clone()));
             let hiding = snapshots.may_hide_a_write_error();
-            self.steps.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
+            self.queued.extend(hiding.map(|target| QueuedRequest::SystemGroups(key.clone(), target.clone())));
         }
         Some(CollectorPhase::LaterLists)
     }
@@ -289,7 +289,7 @@ impl EvidenceCollector {
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
             let detail = replication::doubts(&snapshots.earlier).unwrap_or(ListDetail::Streams);
             let again = snapshots.earlier.began.plus(APART).max(now.plus(GAP_MIN));
-            self.steps.extend([
+            self.queued.extend([
                 QueuedRequest::WaitUntil(again),
                 QueuedRequest::Lists(key.clone(), SnapshotRound::Later, detail),
             ]);
@@ -300,17 +300,17 @@ impl EvidenceCollector {
     fn sample(&mut self) -> Option<CollectorPhase> {
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
             let scope = replication::sample_wanted(&snapshots.earlier, &snapshots.later);
-            self.steps.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
+            self.queued.extend(scope.map(|scope| QueuedRequest::Sample(key.clone(), scope)));
         }
-        Some(if self.steps.is_empty() { CollectorPhase::Explanations } else { CollectorPhase::Samples })
+        Some(if self.queued.is_empty() { CollectorPhase::Explanations } else { CollectorPhase::Samples })
     }
 
     fn explain(&mut self) -> Option<CollectorPhase> {
         for (key, snapshots) in self.snapshots.iter().filter(|(_, snapshots)| snapshots.is_whole()) {
             let streams = snapshots.unexplained();
-            self.steps.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
+            self.queued.extend((!streams.is_empty()).then(|| QueuedRequest::Explain(key.clone(), streams)));
             if snapshots.may_show_a_deletion() {
-                self.steps.extend([
+                self.queued.extend([
                     QueuedRequest::Pause(DELETION),
                     QueuedRequest::Lists(key.clone(), SnapshotRound::Last, ListDetail::Streams),
                 ]);
@@ -330,7 +330,7 @@ impl EvidenceCollector {
             }
         }
         self.polls.is_closing = true;
-        self.steps.extend([QueuedRequest::Watcher, QueuedRequest::Epoch(Duration::ZERO)]);
+        self.queued.extend([QueuedRequest::Watcher, QueuedRequest::Epoch(Duration::ZERO)]);
         Some(CollectorPhase::LastPoll)
     }
 
@@ -362,10 +362,10 @@ impl EvidenceCollector {
             self.heartbeats += 1;
             least = Duration::from_millis(*wait).min(DISTANT / 3);
             let heartbeats = QueuedRequest::Heartbeats(heartbeats.into_iter().collect());
-            self.steps.extend([heartbeats, QueuedRequest::Pause(Duration::from_millis(*wait))]);
+            self.queued.extend([heartbeats, QueuedRequest::Pause(Duration::from_millis(*wait))]);
         } else if !unseen.is_empty() && !self.has_polled_through {
             self.has_polled_through = true;
-            self.steps.push_back(QueuedRequest::PollThroughEach(unseen));
+            self.queued.push_back(QueuedRequest::PollThroughEach(unseen));
         } else if (lacks_one || is_old) && self.repeats < REPEATS_MAX {
             // Waiting longer may find a slow server. A server of another group that has died costs time only once.
             self.repeats += if lacks_one { REPEATS_MAX } else { 1 };
@@ -373,7 +373,7 @@ impl EvidenceCollector {
         } else {
             return None;
         }
-        self.steps.push_back(QueuedRequest::Epoch(least));
+        self.queued.push_back(QueuedRequest::Epoch(least));
         Some(CollectorPhase::LastPoll)
     }
 

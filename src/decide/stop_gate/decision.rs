@@ -28,7 +28,8 @@ pub(crate) struct GateDecision {
     /// The meta groups that were judged.
     pub(crate) meta: Vec<RemainingQuorum>,
     /// The pairs of servers that stay, and do not hear each other.
-    pub(crate) cut: Vec<BrokenRoute>,
+    #[serde(rename = "cut")]
+    pub(crate) broken_routes: Vec<BrokenRoute>,
     /// A running watcher's critical alerts that forbid the stop.
     pub(crate) alerts: Vec<OpenAlert>,
     /// The assets that forbid the stop.
@@ -166,7 +167,7 @@ impl GateDecision {
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        let objects = !self.blocking.is_empty() || !self.alerts.is_empty() || !self.cut.is_empty();
+        let objects = !self.blocking.is_empty() || !self.alerts.is_empty() || !self.broken_routes.is_empty();
         objects || !self.meta.iter().all(RemainingQuorum::holds)
     }
 
@@ -175,8 +176,8 @@ impl GateDecision {
     }
 
     /// Adds a piece of evidence. A topic is as old as its oldest piece, and not checked if any piece is missing.
-    pub(super) fn record(&mut self, what: EvidenceKind, seen: EvidenceStatus) {
-        match seen {
+    pub(super) fn record(&mut self, what: EvidenceKind, status: EvidenceStatus) {
+        match status {
             Ok(asked) => self.checked.push(Checked { what, age_ms: 0, asked }),
             Err(why) => self.not_checked.push(NotChecked { what, why }),
         }
@@ -200,7 +201,7 @@ impl GateDecision {
         self.meta.extend(other.meta);
         self.meta.sort_by_key(|left| (left.group.clone(), left.in_sync));
         self.meta.dedup_by(|better, worst| better.group == worst.group);
-        extend(&mut self.cut, other.cut, BrokenRoute::clone);
+        extend(&mut self.broken_routes, other.broken_routes, BrokenRoute::clone);
         extend(&mut self.alerts, other.alerts, |it| (it.check.clone(), it.group.clone(), it.peer.clone()));
         extend(&mut self.unknown, other.unknown, String::clone);
         extend(&mut self.notes, other.notes, String::clone);

@@ -177,7 +177,9 @@ impl GroupStop<'_> {
             let between = pair.map(PeerView::label);
             match self.evidence.routes.between(pair) {
                 RouteState::Works(asked) => since = since.min(asked),
-                RouteState::Cut => decision.cut.push(BrokenRoute { group: self.last.key.clone(), between }),
+                RouteState::Cut => {
+                    decision.broken_routes.push(BrokenRoute { group: self.last.key.clone(), between })
+                }
                 RouteState::Unanswered => unanswered.push(between.join(" and ")),
                 RouteState::Unseen => unseen.push(between.join(" and ")),
             }

@@ -304,7 +304,7 @@ impl ConsumerProgress {
 }
 
 impl AssetList {
-    fn full(&self) -> ReachedLimits {
+    fn reached_limits(&self) -> ReachedLimits {
         let Some(Limits { max_storage, max_memory }) = self.config else { return ReachedLimits::default() };
         let has_reached = |used: Option<u64>, limit: Option<i64>| {
             used.zip(limit).is_some_and(|(used, limit)| limit > 0 && used >= limit.unsigned_abs())
@@ -338,7 +338,7 @@ impl AssetSnapshot {
         let reporter = ReportingServer {
             run: target.run.clone(),
             totals: (list.streams, list.consumers),
-            full: list.full(),
+            reached_limits: list.reached_limits(),
             led: list.meta_cluster.is_some_and(|meta| meta.leader.is_some()),
             raftz: target.raftz(),
             accounts: Some(list.account_details.iter().map(|account| account.id.clone()).collect()),
@@ -368,8 +368,10 @@ impl AssetSnapshot {
         if config.as_ref().is_none_or(|config| config.retention() != Retention::Limits)
             && !cluster.replicas.is_empty()
         {
-            let readers = &mut self.assets.entry(key.clone()).or_default().readers;
-            consumer_detail.iter().for_each(|it| readers.entry(it.name.clone()).or_default().add(server, it));
+            let consumer_progress = &mut self.assets.entry(key.clone()).or_default().consumer_progress;
+            consumer_detail
+                .iter()
+                .for_each(|it| consumer_progress.entry(it.name.clone()).or_default().add(server, it));
         }
         let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         for Consumer { name, cluster: own, config, delivered, ack_floor, .. } in
@@ -382,11 +384,11 @@ impl AssetSnapshot {
             asset.delivered = Some(asset.delivered.map_or(position, |other| other.min(position)));
             // One that has as many replicas as its stream in memory is lost only with that stream.
             let has_fewer = own.replicas.len() < cluster.replicas.len();
-            asset.config.in_memory |=
+            asset.settings.in_memory |=
                 if is_in_memory { has_fewer } else { config.as_ref().is_some_and(|it| it.mem_storage) };
             let inherits = config.is_some_and(|config| [0, configured].contains(&config.num_replicas));
             if inherits && own.replicas.len() == cluster.replicas.len() {
-                asset.config.replicas = asset.config.replicas.max(configured);
+                asset.settings.replicas = asset.settings.replicas.max(configured);
             }
             asset.add(
                 server,
@@ -401,8 +403,8 @@ impl AssetSnapshot {
         asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
-            asset.config.add(&config, &state, now_ns);
-            asset.config.removes_locally |= target.removes_locally();
+            asset.settings.add(&config, &state, now_ns);
+            asset.settings.removes_locally |= target.removes_locally();
         }
     }
 

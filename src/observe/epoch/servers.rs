@@ -22,7 +22,7 @@ struct PolledServer {
     awaited: bool,
     /// How long it took until the server sent anything.
     delay: Option<Duration>,
-    answered: ReplyStatus,
+    reply_status: ReplyStatus,
 }
 
 /// What arrived from a server.
@@ -132,8 +132,8 @@ impl PolledServers {
             self.silent_listed -= usize::from(asked.listed);
             self.awaited -= usize::from(std::mem::take(&mut asked.awaited));
         }
-        asked.answered.answers = asked.answered.answers.saturating_add(1);
-        &mut asked.answered
+        asked.reply_status.answers = asked.reply_status.answers.saturating_add(1);
+        &mut asked.reply_status
     }
 
     /// Sets the name of the server at this index to the one in its reply.
@@ -189,8 +189,9 @@ impl PolledServers {
         let mut came: Vec<Option<Arc<Reply>>> = came.into_iter().map(Some).collect();
         let mut in_order = Vec::with_capacity(came.len());
         let respondent = |(key, asked)| {
-            let PolledServer { mut name, delay, answered: ReplyStatus { first, unchanged, answers }, .. } =
-                asked;
+            let PolledServer {
+                mut name, delay, reply_status: ReplyStatus { first, unchanged, answers }, ..
+            } = asked;
             let before = in_order.len();
             let mut next = |place: usize| in_order.extend(came.get_mut(place).and_then(Option::take));
             match first.map(|place| several.get(&place).ok_or(place)) {
@@ -298,12 +299,12 @@ impl ReceivedReplies {
     /// instead.
     pub(super) fn take(
         &mut self,
-        answered: &mut ReplyStatus,
+        reply_status: &mut ReplyStatus,
         reply: Arc<Reply>,
     ) -> Option<(Arc<Reply>, &mut Arc<Reply>)> {
         let place = self.came.len();
-        let Some(first) = answered.first else {
-            answered.first = Some(place);
+        let Some(first) = reply_status.first else {
+            reply_status.first = Some(place);
             self.came.push(reply);
             return None;
         };

@@ -78,9 +78,9 @@ impl StreamSequences {
         self.0.get(&key.account)?.get(&key.stream).copied()
     }
 
-    fn set(&mut self, key: &AssetKey, seen: ObservedSequence) {
-        if seen.0 > 0 {
-            self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), seen);
+    fn set(&mut self, key: &AssetKey, observed: ObservedSequence) {
+        if observed.0 > 0 {
+            self.0.entry(key.account.clone()).or_default().insert(key.stream.clone(), observed);
         }
     }
 
@@ -116,12 +116,12 @@ impl StreamSequences {
 
     /// Whether this stream is below its remembered sequence, and it is not decided yet whether that is a loss.
     pub(super) fn are_ahead_of(&self, stream: &JudgedAsset<'_>) -> bool {
-        self.get(stream.key).is_some_and(|seen| seen.0 > stream.sequence)
+        self.get(stream.key).is_some_and(|observed| observed.0 > stream.sequence)
     }
 
     /// Whether a stream was seen with a lower sequence once, so that the next refresh decides.
     pub(super) fn are_in_doubt(&self) -> bool {
-        self.0.values().flat_map(BTreeMap::values).any(|seen| seen.2)
+        self.0.values().flat_map(BTreeMap::values).any(|observed| observed.2)
     }
 }
 

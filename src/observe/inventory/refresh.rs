@@ -46,7 +46,14 @@ impl InventoryRefresh {
             let (run, raftz) = (target.run.clone(), target.raftz());
             (
                 target,
-                ReportingServer { run, totals: (0, 0), led, raftz, full: Default::default(), accounts: None },
+                ReportingServer {
+                    run,
+                    totals: (0, 0),
+                    led,
+                    raftz,
+                    reached_limits: Default::default(),
+                    accounts: None,
+                },
             )
         };
         let listed = group.led && group.authority.as_ref().is_some_and(|leader| leader.complete);

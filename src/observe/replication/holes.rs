@@ -213,17 +213,18 @@ impl Pair<'_> {
 
     /// Whether the counts leave no room for a hole, however far apart the replies were.
     fn is_plainly_whole(&self) -> bool {
-        let (config, (first, _), (_, other)) = (self.lists.before.config, self.earliest(), self.latest());
+        let (settings, (first, _), (_, other)) = (self.lists.before.settings, self.earliest(), self.latest());
         let all = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
             self.counts.len() > 1 && self.counts.iter().all(equal)
         };
         let has_passed = other.front() > first.last;
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
-            !own.has_gaps() && (config.is_expiring || other.front() >= own.front())
+            !own.has_gaps() && (settings.is_expiring || other.front() >= own.front())
         };
         // In a queue, acknowledgements that only the other has applied can make up for a hole.
         let agree = |(own, other): &(ReplicaCounts, ReplicaCounts)| {
-            config.retention == Retention::Limits && (own.last, own.messages) == (other.last, other.messages)
+            settings.retention == Retention::Limits
+                && (own.last, own.messages) == (other.last, other.messages)
         };
         has_passed
             || self.counts.iter().take(2).any(holds_the_rest)
@@ -267,8 +268,9 @@ impl Pair<'_> {
     /// Returns how many messages may have expired on the replica, and not yet on the other.
     fn expired(&self, own: ReplicaCounts, other: ReplicaCounts) -> u64 {
         let Lists { before, apart, .. } = self.lists;
-        let in_front = if before.config.is_expiring { own.front().saturating_sub(other.front()) } else { 0 };
-        let in_a_step = self.counts.get(1).filter(|_| before.config.has_ttls).map_or(0, |(now, _)| {
+        let in_front =
+            if before.settings.is_expiring { own.front().saturating_sub(other.front()) } else { 0 };
+        let in_a_step = self.counts.get(1).filter(|_| before.settings.has_ttls).map_or(0, |(now, _)| {
             let removed = now.removed().saturating_sub(self.earliest().0.removed());
             (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(apart.max(TTL_STEP).as_millis())
         });
@@ -279,7 +281,7 @@ impl Pair<'_> {
     /// the other has not removed its first message in the time that this takes.
     fn lasting_shortfall_in_front(&self) -> Option<u64> {
         let ((own, other), (_, other_now)) = (self.earliest(), self.latest());
-        let lasts = self.lists.before.config.has_ttls
+        let lasts = self.lists.before.settings.has_ttls
             && self.lists.apart > TTL_STEP
             && own.front() > other.front()
             && other_now.front() == other.front();

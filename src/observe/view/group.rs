@@ -69,11 +69,11 @@ pub(super) fn merge_all(
         let group = history.take(&key);
         views.push(merge_one(key, &replies, group, history));
     }
-    let successors = LazyCell::new(|| AnsweringGroups::new(views.iter()));
+    let answering_groups = LazyCell::new(|| AnsweringGroups::new(views.iter()));
     let mut silent = Vec::with_capacity(unheard.len());
     for (key, replies) in unheard {
         let group = history.take(&key);
-        if successors.has_one_of(&group, history) {
+        if answering_groups.has_one_of(&group, history) {
             // Whoever returns to the old group later is new there.
             for peer in group.peers.keys() {
                 history.forget_peer(&ServerKey { peer: *peer, domain: group.domain.clone() }, &key);
@@ -83,7 +83,7 @@ pub(super) fn merge_all(
             silent.push(merge_one(key, &replies, group, history));
         }
     }
-    drop(successors);
+    drop(answering_groups);
     views.append(&mut silent);
     views.sort_by(|a, b| a.key.cmp(&b.key));
     (views, superseded)
@@ -126,7 +126,7 @@ impl<'a> AnsweringGroups<'a> {
 fn moved_away(key: &Name, group: &GroupHistory, unheard: bool, history: &History) -> BTreeSet<PeerId> {
     let elsewhere = |peer: &&PeerId| {
         let server = ServerKey { peer: **peer, domain: group.domain.clone() };
-        history.group_of(&server).is_some_and(|home| home != key)
+        history.group_of(&server).is_some_and(|other| other != key)
     };
     if unheard { group.peers.keys().filter(elsewhere).copied().collect() } else { BTreeSet::new() }
 }

@@ -276,25 +276,25 @@ impl Restarts {
     }
 
     pub(super) fn save(&self, now: Stamp) -> TrackerFields {
-        let (mut saved, age) = (TrackerFields::default(), |at| millis(now.since(at)));
+        let (mut fields, age) = (TrackerFields::default(), |at| millis(now.since(at)));
         let recent = self
             .recent
             .iter()
             .map(|it| (age(it.at), it.peer, it.cost_leader, it.cost_margin, it.run.clone()));
-        saved.put("restarts", recent.collect::<Vec<_>>());
+        fields.put("restarts", recent.collect::<Vec<_>>());
         // Released watchers read `restarts`, so its entries cannot grow.
-        saved.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
+        fields.put("away_ms", self.recent.iter().map(|it| millis(it.away)).collect::<Vec<_>>());
         let silent = self.silent.iter().map(|(peer, it)| (*peer, it.run.clone(), it.led, age(it.missed)));
-        saved.put("silent_runs", silent.collect::<Vec<_>>());
-        saved.put_time("row_ended_ms", self.row_ended, now);
-        saved.put("stopped_runs", self.stopped.clone());
-        saved.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
-        self.announced.save(&mut saved, now);
-        saved
+        fields.put("silent_runs", silent.collect::<Vec<_>>());
+        fields.put_time("row_ended_ms", self.row_ended, now);
+        fields.put("stopped_runs", self.stopped.clone());
+        fields.put("loop", self.last_loop.map(|it| (age(it.since), it.restarts, age(it.until))));
+        self.announced.save(&mut fields, now);
+        fields
     }
 
-    pub(super) fn restore(saved: &TrackerFields, at: HistoryTimes) -> Self {
-        let mut away = saved.get::<Vec<u64>>("away_ms").into_iter();
+    pub(super) fn restore(fields: &TrackerFields, at: HistoryTimes) -> Self {
+        let mut away = fields.get::<Vec<u64>>("away_ms").into_iter();
         let crash = |(age, peer, cost_leader, cost_margin, run)| Crash {
             away: Duration::from_millis(away.next().unwrap_or(0)),
             at: at.ago(age),
@@ -307,24 +307,24 @@ impl Restarts {
         let last =
             |(since, restarts, until)| CrashLoop { since: at.ago(since), restarts, until: at.ago(until) };
         Self {
-            recent: saved.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
-            stopped: Self::stops(saved),
-            announced: Stops::restore(saved, at),
-            last_loop: saved.get::<Option<_>>("loop").map(last),
+            recent: fields.get::<Vec<_>>("restarts").into_iter().take(KEPT_MAX).map(crash).collect(),
+            stopped: Self::stops(fields),
+            announced: Stops::restore(fields, at),
+            last_loop: fields.get::<Option<_>>("loop").map(last),
             earlier: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            row_ended: saved.time("row_ended_ms", at),
-            silent: saved.get::<Vec<_>>("silent_runs").into_iter().take(KEPT_MAX).map(silent).collect(),
+            row_ended: fields.time("row_ended_ms", at),
+            silent: fields.get::<Vec<_>>("silent_runs").into_iter().take(KEPT_MAX).map(silent).collect(),
         }
     }
 
-    pub(super) fn stops(saved: &TrackerFields) -> VecDeque<Name> {
-        saved.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
+    pub(super) fn stops(fields: &TrackerFields) -> VecDeque<Name> {
+        fields.get::<Vec<Name>>("stopped_runs").into_iter().take(KEPT_MAX).collect()
     }
 
     /// Returns the runs that are silent, without the times that change by themselves.
-    pub(super) fn silent_runs(saved: &TrackerFields) -> Vec<Name> {
-        saved
+    pub(super) fn silent_runs(fields: &TrackerFields) -> Vec<Name> {
+        fields
             .get::<Vec<(PeerId, Name, bool, u64)>>("silent_runs")
             .into_iter()
             .map(|(_, run, ..)| run)

@@ -93,7 +93,7 @@ struct GroupOutages {
     /// The last run of each member.
     runs: BTreeMap<PeerId, Name>,
     heard: Option<Stamp>,
-    gap: SilenceReason,
+    silence_reason: SilenceReason,
     last: Option<TotalOutage>,
 }
 
@@ -109,7 +109,7 @@ impl TotalOutages {
         }
         // A group that was only recalled is in no view before it answers.
         let is_recalled = |group: &GroupOutages| {
-            matches!(group.gap, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
+            matches!(group.silence_reason, SilenceReason::WatcherDied | SilenceReason::WatcherStopped)
         };
         if self.0.len() > view.groups.len() {
             self.0.retain(|key, group| is_recalled(group) || view.group(key).is_some());
@@ -132,7 +132,7 @@ impl TotalOutages {
         let Some(group) = self.0.get(group) else { return SavedTotalOutage::default() };
         let age = |at| millis(now.since(at));
         SavedTotalOutage {
-            unheard_ms: group.heard.filter(|_| group.gap != SilenceReason::BetweenEpochs).map(age),
+            unheard_ms: group.heard.filter(|_| group.silence_reason != SilenceReason::BetweenEpochs).map(age),
             total_outage: group
                 .last
                 .as_ref()
@@ -162,7 +162,8 @@ impl TotalOutages {
             group.last = last;
         }
         if is_newer {
-            group.gap = if was_stopped { SilenceReason::WatcherStopped } else { SilenceReason::WatcherDied };
+            group.silence_reason =
+                if was_stopped { SilenceReason::WatcherStopped } else { SilenceReason::WatcherDied };
             (group.runs, group.heard) = (runs, Some(heard));
         }
     }
@@ -173,7 +174,7 @@ impl GroupOutages {
         let answers = |peer: &&PeerView| peer.answer != Answer::None && !peer.server_id.is_empty();
         let answering = || group.peers.iter().filter(answers);
         if answering().next().is_none() {
-            self.gap = match self.gap {
+            self.silence_reason = match self.silence_reason {
                 SilenceReason::BetweenEpochs | SilenceReason::OnlyThisGroup if view.epoch.informative => {
                     SilenceReason::OnlyThisGroup
                 }
@@ -182,7 +183,7 @@ impl GroupOutages {
                 }
                 SilenceReason::NoServerAnswered
                 | SilenceReason::WatcherDied
-                | SilenceReason::WatcherStopped => self.gap,
+                | SilenceReason::WatcherStopped => self.silence_reason,
             };
             return;
         }
@@ -205,21 +206,21 @@ impl GroupOutages {
             self.runs.retain(|id, _| group.peer(*id).is_some());
         }
         self.runs.extend(answering().map(|peer| (peer.id, peer.server_id.clone())));
-        (self.heard, self.gap) = (Some(now), SilenceReason::BetweenEpochs);
+        (self.heard, self.silence_reason) = (Some(now), SilenceReason::BetweenEpochs);
     }
 
     fn possible_total_outage(&self, group: &GroupView, until: Stamp) -> Option<TotalOutage> {
         let since = self.heard?;
         let is_certain = until.since(since) < ROLLING_RESTART_MIN;
         // Two epochs may be days apart if somebody asks by hand.
-        if self.gap == SilenceReason::OnlyThisGroup
-            || (self.gap == SilenceReason::BetweenEpochs && group.led && !is_certain)
+        if self.silence_reason == SilenceReason::OnlyThisGroup
+            || (self.silence_reason == SilenceReason::BetweenEpochs && group.led && !is_certain)
         {
             return None;
         }
         let facts = TotalOutageFacts {
             is_certain,
-            was_watched: self.gap == SilenceReason::NoServerAnswered,
+            was_watched: self.silence_reason == SilenceReason::NoServerAnswered,
             restarted: BTreeSet::new(),
             awaited: self.runs.clone(),
             stage: OutageStage::Possible,

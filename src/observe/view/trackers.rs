@@ -51,24 +51,24 @@ impl Trackers {
     }
 
     pub(super) fn save(&self, now: Stamp) -> TrackerFields {
-        let mut saved = TrackerFields::default();
-        self.announcement.save(&mut saved, now);
-        self.silence.save(&mut saved, now);
-        self.off.save(&mut saved, now);
-        self.peer_list.save(&mut saved);
-        self.contact.save(&mut saved, now);
-        self.flag.save(&mut saved);
-        self.routes.save(&mut saved);
-        saved
+        let mut fields = TrackerFields::default();
+        self.announcement.save(&mut fields, now);
+        self.silence.save(&mut fields, now);
+        self.off.save(&mut fields, now);
+        self.peer_list.save(&mut fields);
+        self.contact.save(&mut fields, now);
+        self.flag.save(&mut fields);
+        self.routes.save(&mut fields);
+        fields
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
-        self.announcement.restore(saved, at);
-        self.silence.restore(saved, at);
-        self.off.restore(saved, at);
-        self.peer_list.restore(saved);
-        self.contact.restore(saved, at);
-        self.flag.restore(saved);
-        self.routes.restore(saved);
+    pub(super) fn restore(&mut self, fields: &TrackerFields, at: HistoryTimes) {
+        self.announcement.restore(fields, at);
+        self.silence.restore(fields, at);
+        self.off.restore(fields, at);
+        self.peer_list.restore(fields);
+        self.contact.restore(fields, at);
+        self.flag.restore(fields);
+        self.routes.restore(fields);
     }
 }

@@ -87,7 +87,7 @@ pub(in crate::present) fn finding(
     let group = assessment.group(&alert.group.as_str().into());
     let is_same = |assessed: &AssessedFinding<'_>| alert.is_about(assessed.finding);
     let own = group.and_then(|group| {
-        Some(FindingReport::new(group.judged().find(is_same)?, group, group.impact(), assessment))
+        Some(FindingReport::new(group.assessed_findings().find(is_same)?, group, group.impact(), assessment))
     });
     let is_settled = |own: &FindingReport| {
         own.status() >= Status::of_incident(alert.state, alert.severity)

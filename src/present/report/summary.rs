@@ -61,8 +61,10 @@ fn headline(assessment: &Assessment<'_>, report: &FindingReport) -> Option<Strin
     let is_reported = |assessed: &AssessedFinding<'_>| {
         assessed.is_about_the_group() && assessed.finding.check == report.check
     };
-    let assessed =
-        group.judged().find(is_reported).filter(|_| report.peer.is_none() && report.held.is_none())?;
+    let assessed = group
+        .assessed_findings()
+        .find(is_reported)
+        .filter(|_| report.peer.is_none() && report.held.is_none())?;
     Some(assessment.group_headline(group, assessed))
 }
 
@@ -74,7 +76,7 @@ fn numbers(assessment: &Assessment<'_>, is_brief: bool) -> Vec<String> {
     }
     let fails = |group: &GroupAssessment<'_>| {
         group
-            .judged()
+            .assessed_findings()
             .any(|assessed| assessed.finding.verdict == Verdict::Fault && assessed.is_about_the_group())
     };
     let numbers = |group: &GroupAssessment<'_>| {

@@ -98,7 +98,7 @@ fn limits_cost_the_least_severe_and_the_old() {
     let warnings = (0..RECORDS_MAX).map(|number| event(&format!("w{number}"), 3, Suspected));
     let mut log = log_of([event("a", 1, Firing), event("a", 2, Resolved)].into_iter().chain(warnings));
     let ask = |since: &str, events, limit| {
-        log.excerpt(&HistoryQuery { since: Some(since.to_owned()), events }, limit, None, at(10)).unwrap()
+        log.reply_to(&HistoryQuery { since: Some(since.to_owned()), events }, limit, None, at(10)).unwrap()
     };
     assert_eq!(ask("9s", false, 1 << 20).incidents.len(), RECORDS_MAX);
     assert_eq!(ask("7s", false, 1 << 20).incidents.len(), RECORDS_MAX - 1);
@@ -223,7 +223,7 @@ fn an_outage_keeps_its_cause_and_not_that_of_its_last_seconds() {
             "while it is open, the last cause holds"
         );
         let query = HistoryQuery { since: None, events: true };
-        let shown = serde_json::json!(stale.excerpt(&query, 1 << 20, None, at(end)).unwrap());
+        let shown = serde_json::json!(stale.reply_to(&query, 1 << 20, None, at(end)).unwrap());
         assert!(shown["incidents"][0]["causes"].is_null());
         assert_eq!(shown["incidents"][0]["events"].as_object().unwrap().len(), 1);
 

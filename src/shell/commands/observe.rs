@@ -162,11 +162,11 @@ pub(super) fn observe_and_then(
         PollDepth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
     let ObservationResult { mut seen, pipeline, connection, .. } = block_on(async {
-        let looked = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
-        if let Some(link) = &looked.link {
-            then(link, &looked.seen.result.step).await;
+        let observation = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
+        if let Some(link) = &observation.link {
+            then(link, &observation.seen.result.step).await;
         }
-        Ok(looked)
+        Ok(observation)
     })?;
     if deadline.is_some() {
         pipeline.conclude(&mut seen.result, SETTLED);

@@ -136,7 +136,7 @@ fn own(
         .ok();
     StatusDocument {
         status: Some(status),
-        more: ExtraStatusFields { assets, history, watchers: roster.watchers() },
+        extra_fields: ExtraStatusFields { assets, history, watchers: roster.watchers() },
         ..StatusDocument::default()
     }
 }

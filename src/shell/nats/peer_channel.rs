@@ -235,19 +235,19 @@ impl PeerReceiver {
 
     async fn receive(
         self,
-        subscribed: Result<PeerSubscriptions, SubscribeError>,
+        subscriptions: Result<PeerSubscriptions, SubscribeError>,
         mut wanted: watch::Receiver<bool>,
     ) {
-        let mut subscribed = subscribed;
+        let mut subscriptions = subscriptions;
         loop {
-            let heard = match &mut subscribed {
-                Ok(subscribed) => tokio::select! {
+            let heard = match &mut subscriptions {
+                Ok(subscriptions) => tokio::select! {
                     biased;
                     changed = wanted.changed() => match changed {
                         Ok(()) => None,
                         Err(_) => return,
                     },
-                    message = subscribed.next() => match message {
+                    message = subscriptions.next() => match message {
                         Some(message) => Some(message),
                         None => return,
                     },
@@ -263,7 +263,7 @@ impl PeerReceiver {
                 // which does no harm.
                 None => {
                     let every = *wanted.borrow_and_update();
-                    subscribed = self.subscribe(every).await;
+                    subscriptions = self.subscribe(every).await;
                 }
             }
         }

@@ -103,10 +103,10 @@ impl<P: Transport> Poller<P> {
         plan: impl Fn(u64, Stamp, Duration) -> Plan,
     ) -> PollResult {
         for _ in 0..MOVES_MAX {
-            let (polled, generation) = (self.next(&plan).await, self.collector.generation());
-            let Some(failover) = &mut self.failover else { return polled };
+            let (result, generation) = (self.next(&plan).await, self.collector.generation());
+            let Some(failover) = &mut self.failover else { return result };
             if !failover.search_now(self.clock.now()).await {
-                return polled;
+                return result;
             }
             let until = self.clock.now().plus(self.config.timeout);
             while self.collector.generation() == generation && !self.clock.now().has_reached(until) {
@@ -123,10 +123,10 @@ impl<P: Transport> Poller<P> {
     }
 
     /// If this epoch fell into a move to another server, waits for that one. Returns whether it is connected.
-    pub(crate) async fn has_moved(&mut self, polled: &PollResult) -> bool {
-        polled.trouble == Some(Trouble::Disconnected)
+    pub(crate) async fn has_moved(&mut self, result: &PollResult) -> bool {
+        result.trouble == Some(Trouble::Disconnected)
             && self.is_moving
-            && self.collector.reconnected(polled.gathered.closed.plus(self.config.timeout)).await
+            && self.collector.reconnected(result.gathered.closed.plus(self.config.timeout)).await
     }
 
     pub(crate) fn failure(&self, trouble: Trouble) -> Failure {

@@ -251,8 +251,8 @@ impl Notice {
     }
 
     /// Creates the notice that no heartbeat has arrived since `last`.
-    pub(super) fn of_quiet(silence: HeartbeatGap, cause: SilenceCause, last: Stamp, now: Stamp) -> Self {
-        Self::about_quiet(silence, State::Firing, cause.headline(), last, now)
+    pub(super) fn of_quiet(gap: HeartbeatGap, cause: SilenceCause, last: Stamp, now: Stamp) -> Self {
+        Self::about_quiet(gap, State::Firing, cause.headline(), last, now)
     }
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.
@@ -289,16 +289,16 @@ impl Notice {
     }
 
     /// Creates the notice that somebody is watching again.
-    pub(super) fn of_return(silence: HeartbeatGap, now: Stamp) -> Self {
-        Self::about_quiet(silence, State::Resolved, "heartbeats of metawatch arrive again", now, now)
+    pub(super) fn of_return(gap: HeartbeatGap, now: Stamp) -> Self {
+        Self::about_quiet(gap, State::Resolved, "heartbeats of metawatch arrive again", now, now)
     }
 
     /// Creates the notice that a system has long been silent while another one is heard.
-    pub(super) fn of_gone(silence: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
+    pub(super) fn of_gone(gap: HeartbeatGap, last: Stamp, now: Stamp) -> Self {
         let lasted = human_duration(now.since(last));
         let summary =
             format!("not watched for {lasted}, probably renamed or removed: another system is watched");
-        Self::about_quiet(silence, State::Resolved, &summary, now, now)
+        Self::about_quiet(gap, State::Resolved, &summary, now, now)
     }
 
     /// Creates a test. It looks like a critical alert about a peer, so that an Alertmanager sends it to the
@@ -326,8 +326,8 @@ impl Notice {
         self.annotations.get("summary").map_or("", String::as_str)
     }
 
-    fn about_quiet(silence: HeartbeatGap, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
-        let HeartbeatGap { system, name, after_ms } = silence;
+    fn about_quiet(gap: HeartbeatGap, state: State, headline: &str, since: Stamp, now: Stamp) -> Self {
+        let HeartbeatGap { system, name, after_ms } = gap;
         let summary = &SummaryParts { system: &name, headline, ..SummaryParts::default() }.line();
         let incident = format!("quiet.{}", system.as_deref().unwrap_or_default());
         let id = format!("{incident}.{}.{after_ms}", state.as_str());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 
-use super::losses::LossKind;
+use super::loss_counters::LossKind;
 pub use crate::base::log::{Level, Line};
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;

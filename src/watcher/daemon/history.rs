@@ -15,7 +15,7 @@ impl Daemon {
         limit: usize,
         now: Stamp,
     ) -> Result<HistoryReply, InvalidTime> {
-        let reply = self.incident_log.excerpt(query, limit, self.pipeline.system(), now)?;
+        let reply = self.incident_log.reply_to(query, limit, self.pipeline.system(), now)?;
         Ok(HistoryReply { interval_ms: Some(millis(self.pipeline.interval())), ..reply })
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Daemon;
 use super::effect::Line;
-use super::losses::LossKind;
+use super::loss_counters::LossKind;
 use crate::base::stamp::Stamp;
 use crate::observe::view::ClusterView;
 use crate::pipeline::{EpochResult, Step};
@@ -126,7 +126,7 @@ impl Daemon {
             complete: self.shown.complete,
             reconnects,
             publishing,
-            losses: LossKind::ALL.map(|kind| (kind.as_str(), self.losses.total(kind))).to_vec(),
+            losses: LossKind::ALL.map(|kind| (kind.as_str(), self.loss_counters.total(kind))).to_vec(),
             seen: self.assessment(now).map(|assessment| Seen::of(&assessment, &self.shown.leaders)),
         }
     }
@@ -164,7 +164,7 @@ impl Daemon {
             sent: outbox.delivered(),
             waiting: outbox.waiting() as u64,
             lost: outbox.dropped(),
-            losses: self.losses.totals(),
+            losses: self.loss_counters.totals(),
             unreplicated: self.coordinator.unreplicated(),
             unsaved: self.persistence.is_failing(),
         }

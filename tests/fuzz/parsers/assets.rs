@@ -105,7 +105,7 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
     let accepted = [
         serde_json::from_slice(input).map(|inventories| pipeline.keeper().adopt(inventories, now)),
         serde_json::from_slice(input).map(|runs| pipeline.history().recall_runs(runs, now)),
-        serde_json::from_slice::<GateReport>(input).map(|report| pipeline.gates.take(report, now)),
+        serde_json::from_slice::<GateReport>(input).map(|report| pipeline.gate_reports.take(report, now)),
         serde_json::from_slice(input).map(|log| incidents(log, now)),
         serde_json::from_slice(input).map(|saved| {
             let receivers = vec![(ReceiverKind::Webhook, "hook".to_owned())];
@@ -133,6 +133,6 @@ pub(super) fn document(_: &[u8], input: &[u8]) -> bool {
 fn incidents(log: IncidentLog, now: Stamp) {
     let mut own = IncidentLog::default();
     own.merge(log);
-    own.excerpt(&HistoryQuery::default(), 4_096, None, now).expect("an excerpt");
+    own.reply_to(&HistoryQuery::default(), 4_096, None, now).expect("an excerpt");
     own.prune(now);
 }

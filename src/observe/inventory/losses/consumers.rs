@@ -99,6 +99,6 @@ impl ConsumersAhead {
 
 /// Returns the highest sequence that a replica has; `None` for a mirror, which fetches the same messages again.
 fn last_sequence(snapshot: &AssetSnapshot, stream: &AssetKey) -> Option<u64> {
-    let stream = snapshot.assets.get(stream).filter(|stream| !stream.config.is_mirror)?;
+    let stream = snapshot.assets.get(stream).filter(|stream| !stream.settings.is_mirror)?;
     stream.replicas.iter().map(|replica| replica.sequence).max()
 }

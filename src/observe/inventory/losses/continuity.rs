@@ -16,7 +16,8 @@ use crate::observe::view::{Answer, GroupView};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProcessContinuity {
-    runs: BTreeMap<PeerId, ServerProcess>,
+    #[serde(rename = "runs")]
+    processes: BTreeMap<PeerId, ServerProcess>,
     /// When one of them last answered.
     seen_ns: i64,
     /// Whether none of them answered in the last epoch.
@@ -36,7 +37,7 @@ struct ServerProcess {
 impl ProcessContinuity {
     /// Begins anew with the servers of a snapshot.
     pub(crate) fn of(snapshot: &AssetSnapshot) -> Self {
-        let runs = snapshot.servers.iter().map(|(peer, server)| {
+        let processes = snapshot.servers.iter().map(|(peer, server)| {
             (
                 *peer,
                 ServerProcess {
@@ -47,7 +48,7 @@ impl ProcessContinuity {
                 },
             )
         });
-        Self { runs: runs.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
+        Self { processes: processes.collect(), seen_ns: snapshot.began.wall_ns(), has_ended: false }
     }
 
     /// Takes in an epoch. Returns whether a server has given up a stream, which is worth saving.
@@ -55,13 +56,13 @@ impl ProcessContinuity {
         let answering = |peer: PeerId, run: &ServerProcess| {
             group.peer(peer).filter(|it| it.answer == Answer::Member && it.server_id == run.id)
         };
-        self.has_ended = self.runs.iter().all(|(peer, run)| answering(*peer, run).is_none());
+        self.has_ended = self.processes.iter().all(|(peer, run)| answering(*peer, run).is_none());
         if self.has_ended {
             return false;
         }
         self.seen_ns = now_ns;
         let mut has_given_up = false;
-        for (peer, run) in &mut self.runs {
+        for (peer, run) in &mut self.processes {
             let Some(peer) = answering(*peer, run) else {
                 run.was_away |= group.led && !group.quorum_gone();
                 continue;
@@ -79,12 +80,12 @@ impl ProcessContinuity {
         let has_stayed = |(peer, run): (&PeerId, &ServerProcess)| {
             snapshot.servers.get(peer).is_some_and(|it| it.run == run.id)
         };
-        self.has_ended && !self.runs.is_empty() && !self.runs.iter().any(has_stayed)
+        self.has_ended && !self.processes.is_empty() && !self.processes.iter().any(has_stayed)
     }
 
     /// Whether one of these servers ran for as long as their stream could be deleted.
     pub(crate) fn has_watched(&self, members: &BTreeSet<PeerId>) -> bool {
-        members.iter().any(|peer| self.runs.get(peer).is_some_and(|run| !run.was_away))
+        members.iter().any(|peer| self.processes.get(peer).is_some_and(|run| !run.was_away))
     }
 
     /// Whether this time came after the last of the processes had ended.
@@ -94,6 +95,6 @@ impl ProcessContinuity {
 
     /// Whether the servers gave up so many streams before they ended. An epoch does not show which ones.
     pub(crate) fn explains(&self, gone: usize) -> bool {
-        self.runs.values().map(|run| run.given_up).max() >= Some(gone as u64)
+        self.processes.values().map(|run| run.given_up).max() >= Some(gone as u64)
     }
 }

@@ -44,10 +44,10 @@ impl Pair<'_> {
     /// Returns what explains this shortfall. `all` has the replica's shortfall against each of the others.
     pub(super) fn explanation(&self, shortfall: u64, all: &[u64]) -> Option<Explanation> {
         // Replicas that have lost nothing are equal, unless a crash has left expired messages on one of them.
-        if self.lists.before.config.has_ttls && among_others(shortfall, all) > shortfall / 4 {
+        if self.lists.before.settings.has_ttls && among_others(shortfall, all) > shortfall / 4 {
             return Some(Explanation::Expired);
         }
-        match self.lists.before.config.retention {
+        match self.lists.before.settings.retention {
             Retention::Limits => self.is_purged(shortfall, all).then_some(Explanation::Purged),
             Retention::Interest | Retention::WorkQueue => {
                 let is_alone = !all.contains(&0);
@@ -61,13 +61,13 @@ impl Pair<'_> {
     /// its own time, so the replicas of an interest stream differ around every reader that only comes and goes.
     pub(super) fn named_readers(&self) -> impl Iterator<Item = (&str, &ConsumerProgress)> {
         let before = self.lists.before;
-        let is_selective = before.config.retention == Retention::Interest
-            && before.readers.values().any(|consumer| consumer.is_established);
-        let readers = before.readers.iter().map(|(name, consumer)| (&**name, consumer));
-        readers.filter(move |(_, consumer)| consumer.is_established || !is_selective)
+        let is_selective = before.settings.retention == Retention::Interest
+            && before.consumer_progress.values().any(|consumer| consumer.is_established);
+        let consumer_progress = before.consumer_progress.iter().map(|(name, consumer)| (&**name, consumer));
+        consumer_progress.filter(move |(_, consumer)| consumer.is_established || !is_selective)
     }
 
-    pub(super) fn readers(&self) -> impl Iterator<Item = &ConsumerProgress> {
+    pub(super) fn consumer_progress(&self) -> impl Iterator<Item = &ConsumerProgress> {
         self.named_readers().map(|(_, consumer)| consumer)
     }
 
@@ -77,7 +77,7 @@ impl Pair<'_> {
     fn has_all_of_interest(&self, shortfall: u64, is_alone: bool) -> bool {
         let (_, other) = self.latest();
         let (mut by_filter, mut has_counted_itself) = (BTreeMap::new(), false);
-        for consumer in self.readers() {
+        for consumer in self.consumer_progress() {
             if consumer.filter.is_none() && consumer.ack_floor < other.front() {
                 return false;
             }
@@ -95,7 +95,7 @@ impl Pair<'_> {
         let lacks_only_subjects = self.counts.iter().any(|(own, other)| other.subjects > own.subjects)
             && self.held_at_most() >= awaited
             && !(is_alone && has_counted_itself);
-        self.lists.before.config.retention == Retention::Interest && (keeps_unwanted || lacks_only_subjects)
+        self.lists.before.settings.retention == Retention::Interest && (keeps_unwanted || lacks_only_subjects)
     }
 
     /// Returns how many messages the replica may have held when the consumers of the first list were counted. Their
@@ -109,26 +109,29 @@ impl Pair<'_> {
 
     /// Whether the other replica keeps messages that are acknowledged. `is_alone` tells that every other one has more.
     fn is_acknowledged(&self, is_alone: bool) -> bool {
-        let (config, readers) = (self.lists.before.config, || self.readers());
+        let (settings, consumer_progress) = (self.lists.before.settings, || self.consumer_progress());
         let ((first, _), (own, other)) = (self.earliest(), self.latest());
-        let is_work_queue = config.retention == Retention::WorkQueue;
-        let gives_up = readers().any(|consumer| consumer.gives_up);
+        let is_work_queue = settings.retention == Retention::WorkQueue;
+        let gives_up = consumer_progress().any(|consumer| consumer.gives_up);
         // The floor of a consumer whose subjects have no messages stays behind. But its leader counts in its own
         // store, and so misses what that lacks.
         let has_nothing = |consumer: &&ConsumerProgress| {
             let is_idle = |(leader, waiting)| waiting == 0 && (leader != self.peer || gives_up);
             consumer.filter.is_some() && consumer.waiting.is_some_and(is_idle)
         };
-        let floors = readers().filter(|consumer| !has_nothing(consumer)).map(|consumer| consumer.ack_floor);
+        let floors =
+            consumer_progress().filter(|consumer| !has_nothing(consumer)).map(|consumer| consumer.ack_floor);
         let floor = floors.min().unwrap_or(u64::MAX);
         // Before 2.11, each server also removes by itself what one consumer has given up above the floor of another.
-        let sweeps_anywhere = gives_up && config.removes_locally;
-        if (other.front() > floor && !sweeps_anywhere) || (is_work_queue && readers().next().is_none()) {
+        let sweeps_anywhere = gives_up && settings.removes_locally;
+        if (other.front() > floor && !sweeps_anywhere)
+            || (is_work_queue && consumer_progress().next().is_none())
+        {
             return false;
         }
         // A work queue also keeps the messages that match the filter of no consumer.
         let floor_covers_all =
-            !is_work_queue || gives_up || readers().any(|consumer| consumer.filter.is_none());
+            !is_work_queue || gives_up || consumer_progress().any(|consumer| consumer.filter.is_none());
         let has_swept = sweeps_anywhere || own.front() > other.front() || floor >= first.last;
         self.holds_what_is_awaited() && (!is_alone || (floor_covers_all && has_swept))
     }
@@ -136,8 +139,9 @@ impl Pair<'_> {
     /// Whether the replica may have as many messages as the consumers wait for.
     fn holds_what_is_awaited(&self) -> bool {
         let before = self.lists.before;
-        let waiting = self.readers().filter_map(|consumer| consumer.waiting).map(|(_, waiting)| waiting);
-        let awaited = match before.config.retention {
+        let waiting =
+            self.consumer_progress().filter_map(|consumer| consumer.waiting).map(|(_, waiting)| waiting);
+        let awaited = match before.settings.retention {
             // No two consumers of a work queue get the same message.
             Retention::WorkQueue => waiting.fold(0, u64::saturating_add),
             Retention::Interest | Retention::Limits => waiting.max().unwrap_or(0),
@@ -155,7 +159,7 @@ impl Pair<'_> {
             && self.counts.iter().any(|(own, other)| own.subjects >= other.subjects.max(1));
         // One rollup of a whole stream can remove any number of messages.
         let parts = if shortfall <= other.messages / 4 { 20 } else { 4 };
-        self.lists.before.config.keeps_revisions
+        self.lists.before.settings.keeps_revisions
             && has_every_key
             && (shortfall <= FEW_REVISIONS || among_others(shortfall, all) > shortfall / parts)
     }

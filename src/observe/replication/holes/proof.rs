@@ -9,12 +9,12 @@ use crate::observe::asset_snapshot::{Asset, ConsumerProgress, Retention};
 impl Pair<'_> {
     /// Whether the messages that the replica has fewer than the other are proved to be of no use.
     pub(super) fn is_proved_harmless(&self) -> bool {
-        let has_all_readers = match self.lists.before.config.retention {
+        let has_all_readers = match self.lists.before.settings.retention {
             // Anybody may still read any message.
             Retention::Limits => false,
             Retention::Interest => true,
             // A work queue keeps the messages that match no filter for a consumer that is yet to come.
-            Retention::WorkQueue => self.readers().any(|consumer| consumer.filter.is_none()),
+            Retention::WorkQueue => self.consumer_progress().any(|consumer| consumer.filter.is_none()),
         };
         let lists = [self.lists.before, self.lists.asset];
         let is_served = |name: &str| lists.iter().any(|list| self.serves(name, list).unwrap_or(false));
@@ -25,12 +25,12 @@ impl Pair<'_> {
 
     /// Whether a list shows that a consumer waits for nothing that the replica could lack.
     fn serves(&self, consumer: &str, list: &Asset) -> Option<bool> {
-        let (progress, own) = (list.readers.get(consumer)?, list.replica(self.peer)?.counts());
+        let (progress, own) = (list.consumer_progress.get(consumer)?, list.replica(self.peer)?.counts());
         let (first, other) = self.earliest();
         let has_passed = progress.finished? >= first.last.max(other.last);
         let has_the_rest = !own.has_gaps() && own.front() <= progress.finished?.saturating_add(1);
         // The floor of a consumer with a filter stays behind while its subjects get no messages.
-        let is_idle = self.lists.before.readers.get(consumer)?.filter.is_some()
+        let is_idle = self.lists.before.consumer_progress.get(consumer)?.filter.is_some()
             && self.witnessed(progress, list).is_some_and(|(waiting, _)| waiting == 0);
         Some(has_passed || has_the_rest || is_idle)
     }
@@ -49,7 +49,7 @@ impl Pair<'_> {
         let own = list.replica(self.peer)?.counts();
         let (mut backlogs, mut finished) = (Vec::<(&str, u64)>::new(), u64::MAX);
         for (name, configured) in self.named_readers() {
-            let consumer = list.readers.get(name)?;
+            let consumer = list.consumer_progress.get(name)?;
             let (waiting, _) = self.witnessed(consumer, list).filter(|(_, last)| *last == own.last)?;
             if waiting == 0 {
                 continue;

@@ -77,14 +77,14 @@ impl Stops {
         other.0.into_iter().for_each(|stop| self.insert(stop));
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
+    pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
         let all = self.0.iter().map(|stop| (millis(now.since(stop.at)), stop.peer, &stop.run, stop.upgraded));
-        saved.put("stops", all.collect::<Vec<_>>());
+        fields.put("stops", all.collect::<Vec<_>>());
     }
 
-    pub(super) fn restore(saved: &TrackerFields, at: HistoryTimes) -> Self {
+    pub(super) fn restore(fields: &TrackerFields, at: HistoryTimes) -> Self {
         let mut stops = Self::default();
-        for (age, peer, run, upgraded) in saved.get::<Vec<_>>("stops").into_iter().take(KEPT_MAX) {
+        for (age, peer, run, upgraded) in fields.get::<Vec<_>>("stops").into_iter().take(KEPT_MAX) {
             stops.insert(Stop { at: at.ago(age), peer, run, upgraded });
         }
         stops

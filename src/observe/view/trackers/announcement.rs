@@ -36,15 +36,15 @@ impl AnnouncementTracker {
         }
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
+    pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
         for (field, kind) in FIELDS {
-            saved.put_time(field, self.made.filter(|(_, own)| *own == kind).map(|(at, _)| at), now);
+            fields.put_time(field, self.made.filter(|(_, own)| *own == kind).map(|(at, _)| at), now);
         }
-        saved.put("lameduck_run", self.lame_duck.as_ref());
+        fields.put("lameduck_run", self.lame_duck.as_ref());
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
-        self.made = FIELDS.into_iter().find_map(|(field, kind)| Some((saved.time(field, at)?, kind)));
-        self.lame_duck = self.made.and(saved.get("lameduck_run"));
+    pub(super) fn restore(&mut self, fields: &TrackerFields, at: HistoryTimes) {
+        self.made = FIELDS.into_iter().find_map(|(field, kind)| Some((fields.time(field, at)?, kind)));
+        self.lame_duck = self.made.and(fields.get("lameduck_run"));
     }
 }

@@ -86,15 +86,15 @@ impl OfflineFlagTracker {
         (symptoms.flag_epochs, symptoms.flag_announced) = self.standing();
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields) {
+    pub(super) fn save(&self, fields: &mut TrackerFields) {
         let (epochs, announced) = self.standing();
-        saved.put("flag_epochs", epochs);
-        saved.put("flag_announced", announced);
+        fields.put("flag_epochs", epochs);
+        fields.put("flag_announced", announced);
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields) {
-        if let Some(epochs @ 1..) = saved.get::<Option<u32>>("flag_epochs") {
-            self.state = State::Set { epochs, announced: saved.get("flag_announced") };
+    pub(super) fn restore(&mut self, fields: &TrackerFields) {
+        if let Some(epochs @ 1..) = fields.get::<Option<u32>>("flag_epochs") {
+            self.state = State::Set { epochs, announced: fields.get("flag_announced") };
         }
     }
 }

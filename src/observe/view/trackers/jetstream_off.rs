@@ -50,15 +50,15 @@ impl JetStreamOff {
         symptoms.out_of_storage = self.full.as_ref().map(|(.., stream)| stream.clone());
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
-        saved.put("full", self.full.as_ref().map(|(at, run, stream)| (millis(now.since(*at)), run, stream)));
-        saved.put("off_since_start", self.since_start);
-        saved.put("off_while_listed", self.was_listed());
+    pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
+        fields.put("full", self.full.as_ref().map(|(at, run, stream)| (millis(now.since(*at)), run, stream)));
+        fields.put("off_since_start", self.since_start);
+        fields.put("off_while_listed", self.was_listed());
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
-        self.full = saved.get::<Option<_>>("full").map(|(age, run, stream)| (at.ago(age), run, stream));
-        self.since_start = saved.get("off_since_start");
-        self.listed_epochs = saved.get::<bool>("off_while_listed").then_some(STANDING_EPOCHS_MIN);
+    pub(super) fn restore(&mut self, fields: &TrackerFields, at: HistoryTimes) {
+        self.full = fields.get::<Option<_>>("full").map(|(age, run, stream)| (at.ago(age), run, stream));
+        self.since_start = fields.get("off_since_start");
+        self.listed_epochs = fields.get::<bool>("off_while_listed").then_some(STANDING_EPOCHS_MIN);
     }
 }

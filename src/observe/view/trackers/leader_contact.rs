@@ -62,11 +62,11 @@ impl LeaderContact {
         (self.none_since, self.behind) = (None, None);
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
-        saved.put_time("no_contact_ms", self.none_since, now);
+    pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
+        fields.put_time("no_contact_ms", self.none_since, now);
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
-        self.none_since = saved.time("no_contact_ms", at);
+    pub(super) fn restore(&mut self, fields: &TrackerFields, at: HistoryTimes) {
+        self.none_since = fields.time("no_contact_ms", at);
     }
 }

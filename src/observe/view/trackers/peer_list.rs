@@ -49,11 +49,11 @@ impl PeerListTracker {
         self.unlisted = None;
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields) {
-        saved.put("said_removed", self.said_removed);
+    pub(super) fn save(&self, fields: &mut TrackerFields) {
+        fields.put("said_removed", self.said_removed);
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields) {
-        self.said_removed = saved.get("said_removed");
+    pub(super) fn restore(&mut self, fields: &TrackerFields) {
+        self.said_removed = fields.get("said_removed");
     }
 }

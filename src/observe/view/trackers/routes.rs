@@ -217,13 +217,13 @@ impl RouteTracker {
         *self = Self { were_held, went_stale, cluster: self.cluster.take(), ..Self::default() };
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields) {
-        saved.put("cluster_by_routes", self.cluster());
-        saved.put("routes_stale", self.went_stale);
+    pub(super) fn save(&self, fields: &mut TrackerFields) {
+        fields.put("cluster_by_routes", self.cluster());
+        fields.put("routes_stale", self.went_stale);
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields) {
-        self.cluster = saved.get("cluster_by_routes");
-        self.went_stale = saved.get("routes_stale");
+    pub(super) fn restore(&mut self, fields: &TrackerFields) {
+        self.cluster = fields.get("cluster_by_routes");
+        self.went_stale = fields.get("routes_stale");
     }
 }

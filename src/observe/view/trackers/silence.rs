@@ -92,24 +92,24 @@ impl SilenceTracker {
         (self.streak, self.down_since) = (None, None);
     }
 
-    pub(super) fn save(&self, saved: &mut TrackerFields, now: Stamp) {
-        saved.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
-        saved.put_time("down_ms", self.down_since, now);
+    pub(super) fn save(&self, fields: &mut TrackerFields, now: Stamp) {
+        fields.put("silent_ms", self.streak.map(|streak| (millis(now.since(streak.since)), streak.epochs)));
+        fields.put_time("down_ms", self.down_since, now);
         // A sign of life in the last epoch has no age: it holds for as long as the document is confirmed.
         for ((holds, age), until) in [(STATSZ, self.statsz_until), (HEARD, self.leader_heard_until)] {
             if self.streak.is_some_and(|streak| until >= Some(streak.until)) {
-                saved.put(holds, true);
+                fields.put(holds, true);
             } else {
-                saved.put_time(age, until, now);
+                fields.put_time(age, until, now);
             }
         }
     }
 
-    pub(super) fn restore(&mut self, saved: &TrackerFields, at: HistoryTimes) {
-        let streak: Option<(u64, u32)> = saved.get("silent_ms");
+    pub(super) fn restore(&mut self, fields: &TrackerFields, at: HistoryTimes) {
+        let streak: Option<(u64, u32)> = fields.get("silent_ms");
         self.streak = streak.map(|(age, epochs)| Streak { since: at.ago(age), until: at.confirmed, epochs });
-        self.down_since = saved.time("down_ms", at);
-        let until = |(holds, age)| saved.get::<bool>(holds).then_some(at.confirmed).or(saved.time(age, at));
+        self.down_since = fields.time("down_ms", at);
+        let until = |(holds, age)| fields.get::<bool>(holds).then_some(at.confirmed).or(fields.time(age, at));
         (self.statsz_until, self.leader_heard_until) = (until(STATSZ), until(HEARD));
     }
 }

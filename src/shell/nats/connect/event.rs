@@ -161,12 +161,14 @@ impl ConnectionMonitor {
                     let to = servers.current().map(url);
                     match found.unsaid {
                         Some(LostConnection {
-                            reason: loss @ DisconnectReason::Returned, server, ..
+                            reason: disconnect @ DisconnectReason::Returned,
+                            server,
+                            ..
                         }) => {
-                            tracing::info!(left = server, to, "{prefix}{}", loss.reason());
+                            tracing::info!(left = server, to, "{prefix}{}", disconnect.reason());
                         }
-                        Some(LostConnection { reason: loss, server, address }) => {
-                            let (reason, what) = (loss.reason(), loss.what());
+                        Some(LostConnection { reason: disconnect, server, address }) => {
+                            let (reason, what) = (disconnect.reason(), disconnect.what());
                             tracing::warn!(server, address, reason, to, "{prefix}{what}, connected again");
                         }
                         None => tracing::info!(to, "{prefix}connected again"),
@@ -271,8 +273,10 @@ impl ConnectionMonitor {
     }
 
     fn log_loss(&self) {
-        if let Some(LostConnection { reason: loss, server, address }) = self.state.servers().take_unsaid() {
-            let (prefix, reason, what) = (self.role.prefix(), loss.reason(), loss.what());
+        if let Some(LostConnection { reason: disconnect, server, address }) =
+            self.state.servers().take_unsaid()
+        {
+            let (prefix, reason, what) = (self.role.prefix(), disconnect.reason(), disconnect.what());
             tracing::warn!(server, address, reason, "{prefix}{what}; reconnecting");
         }
     }

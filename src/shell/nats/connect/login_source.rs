@@ -38,7 +38,7 @@ impl LoginSource {
 
     /// Checks that the login can be used: its files exist and hold what they should.
     pub(super) async fn check(&self) -> Result<(), Failure> {
-        self.keys().await.map(drop)
+        self.login_data().await.map(drop)
     }
 
     /// Adds to a refusal what is odd about the file of a secret. It is no error before: a server may want
@@ -70,7 +70,7 @@ impl LoginSource {
     /// Returns what tells this login from another; a renewed JWT of the same user is the same. It has only 16 bits,
     /// because it is saved, and must not help to guess a password.
     pub(super) async fn checksum(&self) -> String {
-        let LoginData { user, password, token, jwt, pair } = self.keys().await.unwrap_or_default();
+        let LoginData { user, password, token, jwt, pair } = self.login_data().await.unwrap_or_default();
         let parts = [user, password, token, pair.map(|pair| pair.public_key()).or(jwt)];
         let digest = Sha256::digest(parts.map(Option::unwrap_or_default).join("\0"));
         format!("{:02x}{:02x}", digest[0], digest[1])
@@ -78,7 +78,8 @@ impl LoginSource {
 
     /// Answers the nonce of a server.
     pub(super) async fn answer(&self, nonce: &[u8]) -> Result<async_nats::Auth, AuthError> {
-        let LoginData { user, password, token, jwt, pair } = self.keys().await.map_err(AuthError::new)?;
+        let LoginData { user, password, token, jwt, pair } =
+            self.login_data().await.map_err(AuthError::new)?;
         let mut auth = async_nats::Auth::new();
         if let Some(pair) = pair {
             auth.signature = Some(pair.sign(nonce).map_err(|_| AuthError::new("the seed cannot sign"))?);
@@ -89,12 +90,12 @@ impl LoginSource {
         Ok(auth)
     }
 
-    async fn keys(&self) -> Result<LoginData, Failure> {
-        let mut keys = self.login_keys().await?;
+    async fn login_data(&self) -> Result<LoginData, Failure> {
+        let mut login_data = self.login_keys().await?;
         if let Some(token) = &self.token {
-            keys.token = Some(line("the token", token).await?);
+            login_data.token = Some(line("the token", token).await?);
         }
-        Ok(keys)
+        Ok(login_data)
     }
 
     async fn login_keys(&self) -> Result<LoginData, Failure> {
@@ -145,8 +146,8 @@ impl LoginSource {
 
 /// Returns the user of a JWT; `None` for any other login.
 pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
-    let keys = LoginSource::of(auth.clone()).keys().await.ok()?;
-    claims(&keys.jwt?)
+    let login_data = LoginSource::of(auth.clone()).login_data().await.ok()?;
+    claims(&login_data.jwt?)
 }
 
 fn claims(jwt: &str) -> Option<JwtUser> {

@@ -134,7 +134,7 @@ struct EndpointJson<'a> {
     subject: &'a str,
     queue_group: &'static str,
     #[serde(flatten)]
-    numbers: Option<StatsJson>,
+    stats: Option<StatsJson>,
 }
 
 #[derive(Serialize)]
@@ -160,7 +160,7 @@ impl MicroService {
             name: known.name,
             subject: &known.subject,
             queue_group: QUEUE,
-            numbers: (verb == Verb::Stats).then(|| known.numbers()),
+            stats: (verb == Verb::Stats).then(|| known.stats()),
         });
         ServiceReply {
             kind: verb.kind(),
@@ -213,7 +213,7 @@ impl Endpoint {
         }
     }
 
-    fn numbers(&self) -> StatsJson {
+    fn stats(&self) -> StatsJson {
         let stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         StatsJson {
             num_requests: stats.requests,

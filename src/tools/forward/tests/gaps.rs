@@ -18,8 +18,8 @@ impl Stage {
             }
         }
         let now = at(self.now);
-        let excerpt = log.excerpt(&self.forward.query(now), 1 << 20, Some("sys"), now).unwrap();
-        self.forward.catch_up(&excerpt, now);
+        let reply = log.reply_to(&self.forward.query(now), 1 << 20, Some("sys"), now).unwrap();
+        self.forward.catch_up(&reply, now);
         self.post(|_| OK);
     }
 }
@@ -137,8 +137,8 @@ fn a_fresh_update_of_an_incident_that_began_behind_a_cut_wakes_nobody_however_it
         if way == "from the history" {
             let mut log = IncidentLog::default();
             log.take(&Outgoing { subject: String::new(), headers: Vec::new(), event: update.clone() });
-            let excerpt = log.excerpt(&stage.forward.query(at(34)), 1 << 20, Some("sys"), at(34)).unwrap();
-            stage.forward.catch_up(&excerpt, at(34));
+            let reply = log.reply_to(&stage.forward.query(at(34)), 1 << 20, Some("sys"), at(34)).unwrap();
+            stage.forward.catch_up(&reply, at(34));
         } else {
             stage.raw(&json!(update));
         }

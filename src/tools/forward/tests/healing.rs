@@ -69,7 +69,7 @@ impl Stage {
         for event in events {
             log.take(&Outgoing { subject: String::new(), headers: Vec::new(), event: (*event).clone() });
         }
-        log.excerpt(&self.forward.query(now), 1 << 20, Some("sys"), now).unwrap()
+        log.reply_to(&self.forward.query(now), 1 << 20, Some("sys"), now).unwrap()
     }
 }
 

@@ -40,7 +40,7 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
             history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
         }
         let excerpt =
-            json!(history.excerpt(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
+            json!(history.reply_to(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
         let record = &excerpt["incidents"][0];
         assert_eq!(
             [&record["ended"], &record["periods"][0]["ended"]],

@@ -23,7 +23,7 @@ fn report_on(stop: &StopRequest, sequence: u64) -> GateReport {
 pub(super) fn probe(watcher: &mut Watcher, sequence: u64, minutes: usize) -> Vec<Value> {
     let report = report(sequence);
     let mut once = |_| {
-        watcher.pipeline.gates.take(report.clone(), watcher.cluster.now);
+        watcher.pipeline.gate_reports.take(report.clone(), watcher.cluster.now);
         watcher.run(30)
     };
     (0..minutes * 2).flat_map(&mut once).collect()
@@ -46,7 +46,7 @@ fn ten_minutes_of_refusals_are_one_warning_that_names_the_stream_and_ends_with_a
 fn one_ok_or_a_pause_in_the_questions_starts_the_time_again() {
     let mut watcher = Watcher::new(orders());
     let mut events = probe(&mut watcher, 240, 6);
-    watcher.pipeline.gates.take(report(1_000), watcher.cluster.now);
+    watcher.pipeline.gate_reports.take(report(1_000), watcher.cluster.now);
     events.extend(probe(&mut watcher, 240, 6));
     events.extend(watcher.run(120));
     events.extend(probe(&mut watcher, 240, 5));
@@ -63,7 +63,7 @@ fn an_ok_for_a_caller_with_other_flags_neither_delays_the_warning_nor_ends_it() 
     let mut events = Vec::new();
     for _ in 0..13 {
         events.extend(probe(&mut watcher, 240, 1));
-        watcher.pipeline.gates.take(lenient.clone(), watcher.cluster.now);
+        watcher.pipeline.gate_reports.take(lenient.clone(), watcher.cluster.now);
         events.extend(watcher.run(5));
     }
     assert!(events.len() == 1 && events[0]["state"] == "firing", "{events:#?}");

@@ -202,18 +202,22 @@ impl Daemon {
     pub(super) fn count_losses(&mut self, gathered: &EpochData) {
         let counts = gathered.counts;
         let full = u64::from(gathered.ended == Ended::Full);
-        self.losses.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
-        self.losses.add(LossKind::Unreadable, counts.rejected);
-        self.losses.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
-        self.losses.raise(LossKind::Shortened, self.dispatcher.shortened());
-        self.losses.raise(LossKind::Disbelieved, self.coordinator.refused());
-        self.losses.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
+        self.loss_counters.add(LossKind::Replies, counts.dropped + counts.announcements_dropped + full);
+        self.loss_counters.add(LossKind::Unreadable, counts.rejected);
+        self.loss_counters.raise(LossKind::Alerts, self.pipeline.alert_table().overflow());
+        self.loss_counters.raise(LossKind::Shortened, self.dispatcher.shortened());
+        self.loss_counters.raise(LossKind::Disbelieved, self.coordinator.refused());
+        self.loss_counters.raise(LossKind::SavedEntries, self.pipeline.rejected_entries());
     }
 
     /// The number of watcher messages and service requests that were not understood, believed or answered.
     pub(super) fn refused(&self) -> u64 {
-        let outside = self.losses.total(LossKind::PeerMessages) + self.losses.total(LossKind::Requests);
-        self.coordinator.refused().saturating_add(outside).saturating_add(self.losses.malformed_requests)
+        let outside =
+            self.loss_counters.total(LossKind::PeerMessages) + self.loss_counters.total(LossKind::Requests);
+        self.coordinator
+            .refused()
+            .saturating_add(outside)
+            .saturating_add(self.loss_counters.malformed_requests)
     }
 }
 
@@ -227,30 +231,30 @@ mod tests {
 
     #[test]
     fn every_loss_is_counted_and_told_at_its_begin_and_then_once_a_minute() {
-        let mut losses = LossCounters::default();
+        let mut loss_counters = LossCounters::default();
         let mut logged = Vec::new();
         for second in 0..130 {
-            losses.add(LossKind::Requests, 1);
+            loss_counters.add(LossKind::Requests, 1);
             let mut lines = Vec::new();
-            losses.log(at(second), &mut lines);
+            loss_counters.log(at(second), &mut lines);
             logged.extend(lines.into_iter().map(|line| (second, line.text)));
         }
         let seconds: Vec<i64> = logged.iter().map(|(second, _)| *second).collect();
         assert_eq!(seconds, [0, 60, 120]);
         assert!(logged[1].1.ends_with("(60 more, 61 in all)"), "{logged:?}");
-        assert_eq!(losses.totals(), BTreeMap::from([("requests".to_owned(), 130)]));
+        assert_eq!(loss_counters.totals(), BTreeMap::from([("requests".to_owned(), 130)]));
     }
 
     #[test]
     fn totals_only_rise_and_what_is_not_lost_is_not_told() {
-        let mut losses = LossCounters::default();
-        losses.raise(LossKind::Recorded, 0);
-        losses.raise(LossKind::Replies, 5);
-        losses.raise(LossKind::Replies, 3);
-        assert_eq!(losses.totals(), BTreeMap::from([("replies".to_owned(), 5)]));
+        let mut loss_counters = LossCounters::default();
+        loss_counters.raise(LossKind::Recorded, 0);
+        loss_counters.raise(LossKind::Replies, 5);
+        loss_counters.raise(LossKind::Replies, 3);
+        assert_eq!(loss_counters.totals(), BTreeMap::from([("replies".to_owned(), 5)]));
         let mut lines = Vec::new();
-        losses.log(at(0), &mut lines);
-        losses.log(at(600), &mut lines);
+        loss_counters.log(at(0), &mut lines);
+        loss_counters.log(at(600), &mut lines);
         assert_eq!(lines.len(), 1);
     }
 }
