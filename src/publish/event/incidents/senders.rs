@@ -7,7 +7,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::delay::DeliveryDelay;
-use super::silence::FIRST_WITHIN;
 use crate::base::rules::UNSHOWN_MAX;
 use crate::decide::alert::State;
 use crate::publish::event::EventGroup;
@@ -15,6 +14,8 @@ use crate::publish::event::heartbeat::{BLIND_MAX, Heartbeat, Status};
 
 /// The largest number of watchers of one system that are followed.
 const SENDERS_MAX: usize = 32;
+/// Without a heartbeat for this long after the start, nobody seems to watch.
+pub(super) const FIRST_WITHIN: Duration = Duration::from_secs(15);
 /// Heartbeats are overdue after three times their spacing, within these bounds, but not before four times the
 /// spacing that they promise: another watcher may need three spacings to take over.
 const QUIET_MIN: Duration = Duration::from_secs(10);

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::Incidents;
-use super::senders::{self, System};
+use super::senders::{self, FIRST_WITHIN, System};
 use crate::publish::event::heartbeat::BLIND_MAX;
 
-/// Without a heartbeat for this long after the start, nobody seems to watch.
-pub(super) const FIRST_WITHIN: Duration = Duration::from_secs(15);
 /// A caller that checks for overdue heartbeats later than this was suspended or busy ...
 const LATE: Duration = Duration::from_millis(100);
 /// ... and needs this long to receive everything that arrived in the meantime.
