@@ -72,7 +72,8 @@ pub(crate) struct AuxStates {
     unread: BTreeMap<AuxState, Arc<RawValue>>,
     unsaved: BTreeMap<AuxState, Arc<RawValue>>,
     unsent: BTreeMap<AuxState, Arc<RawValue>>,
-    lacking: bool,
+    /// `None` until an active watcher has named its digests: our files may be older than our state.
+    lacking: Option<bool>,
     /// Whether a file was missing or damaged at the start, and no other watcher has sent its auxiliary states since.
     pub(crate) has_lost_file: bool,
 }
@@ -132,7 +133,12 @@ impl AuxStates {
 
     /// Whether the active watcher has an auxiliary state that never arrived here.
     pub(super) fn is_lacking(&self) -> bool {
-        self.lacking
+        self.lacking == Some(true)
+    }
+
+    /// Whether all auxiliary states that the active watcher last named are here.
+    pub(super) fn are_current(&self) -> bool {
+        self.lacking == Some(false)
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -174,7 +180,7 @@ impl AuxStates {
 
     /// Takes in the offers of the active watcher. Auxiliary states of later versions are ignored.
     pub(super) fn receive(&mut self, mut offers: Offers) {
-        (self.lacking, self.has_lost_file) = (false, false);
+        (self.lacking, self.has_lost_file) = (Some(false), false);
         for aux_state in AuxState::ALL {
             let Some(Offer { digest, content }) = offers.aux_states.remove(aux_state.name()) else {
                 continue;
@@ -190,7 +196,7 @@ impl AuxStates {
                         self.restore(aux_state, content);
                     }
                 }
-                None => self.lacking = true,
+                None => self.lacking = Some(true),
             }
         }
     }

@@ -201,7 +201,7 @@ impl Replication {
         now: Stamp,
     ) -> (StateUpdate, bool) {
         let is_held = self.state.version.as_ref() == Some(&chunk.version);
-        if is_held && !self.aux_states.is_lacking() {
+        if is_held && self.aux_states.are_current() {
             return (StateUpdate::Nothing, true);
         }
         match self.from_active.take(sender, chunk, now) {

@@ -106,6 +106,20 @@ fn the_history_outlives_all_watchers() {
 }
 
 #[test]
+fn a_standby_that_restarts_with_the_current_state_and_an_old_history_gets_the_new_one() {
+    let mut trial = Trial::new(4, 2);
+    let standby = 1 - trial.story.active()[0];
+    trial.story.nodes[standby].files.full_until = i64::MAX;
+    trial.outage("s3", true, 4_000);
+    trial.pass(20_000);
+    trial.story.start_again(standby);
+    trial.pass(3_000);
+    trial.kill_active();
+    trial.pass(8_000);
+    trial.keeps_all_promises();
+}
+
+#[test]
 fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
     needs(
         "crash loop",
