@@ -76,8 +76,8 @@ pub struct Incidents {
     systems: BTreeMap<Option<String>, System>,
     /// Whether it was reported that no heartbeat was ever received.
     nobody: bool,
-    /// When a blind watcher was first heard that does not know its system.
-    blind_since: Option<Duration>,
+    /// The system of a blind watcher that does not know its id.
+    unidentified: Option<System>,
     /// No heartbeat is reported as missing before this time.
     caught_up_at: Duration,
     /// How many heartbeats came from systems that are not followed.

@@ -111,6 +111,7 @@ impl Forward {
                 .any(|held| held.is_critical() && deferred.concerns(held.group.as_deref()))
                 && let Some(open) = self.open_incidents.get(incident)
                 && let Some(alert) = self.alerts.get_mut(&open.identity)
+                && alert.incidents.iter().all(|incident| self.ending.contains_key(incident))
             {
                 alert.paused_until = Some(now.plus(LATE_WAIT));
             }

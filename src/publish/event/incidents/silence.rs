@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Incidents;
 use super::senders::{self, FIRST_WITHIN, System};
-use crate::publish::event::heartbeat::BLIND_MAX;
 
 /// A caller that checks for overdue heartbeats later than this was suspended or busy ...
 const LATE: Duration = Duration::from_millis(100);
@@ -28,7 +27,7 @@ impl Incidents {
     pub(crate) fn blind_heartbeat(&mut self, id: &Option<String>, interval: Duration, now: Duration) {
         if id.is_none() && !self.follows(id) {
             // It has an id as soon as it sees servers, and nothing would end the silence of a system without one.
-            self.blind_since.get_or_insert(now);
+            self.unidentified.get_or_insert_with(|| System::new(now, interval)).blind_beat(now);
         } else if self.follows(id) || self.has_room() {
             let system = self.systems.entry(id.clone()).or_insert_with(|| System::new(now, interval));
             system.ids.extend(id.clone());
@@ -55,8 +54,8 @@ impl Incidents {
 
     /// When the first heartbeat is overdue.
     fn first_within(&self) -> Duration {
-        let least = self.blind_since.map_or(FIRST_WITHIN, |since| since.saturating_add(BLIND_MAX));
-        least.max(senders::promised_timeout(self.announced_interval))
+        let overdue_at = self.unidentified.as_ref().map_or(Duration::ZERO, System::quiet_at);
+        overdue_at.max(FIRST_WITHIN).max(senders::promised_timeout(self.announced_interval))
     }
 
     /// Returns the systems whose heartbeats are overdue. Each is reported once, until it is heard again.

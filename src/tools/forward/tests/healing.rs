@@ -166,6 +166,22 @@ fn a_lost_quorum_that_the_other_side_of_a_cut_has_ended_is_not_repeated_at_an_al
 }
 
 #[test]
+fn a_quorum_that_is_lost_again_is_repeated_while_the_end_of_the_first_loss_waits() {
+    let (mut stage, lost, ours) = (watching(), quorum("q", 1, State::Firing), event("a", 2, State::Firing));
+    stage.publish(&lost);
+    stage.pass(20, Some(&seeing(&[1], &[&lost])));
+    stage.pass(4, Some(&seeing(&[3], &[&lost, &ours])));
+    stage.publish(&quorum("q", 2, State::Resolved));
+    let again = quorum("r", 1, State::Firing);
+    stage.publish(&again);
+    stage.posts.clear();
+    stage.pass(14, Some(&seeing(&[1], &[&again, &ours])));
+    let alerts = stage.alerts();
+    let is_repeated = alerts.iter().any(|(at, name, end)| name.starts_with("META_006") && *end == wall(at + 300));
+    assert!(is_repeated, "{alerts:?}");
+}
+
+#[test]
 fn the_pages_of_a_system_that_is_given_up_end_and_return_with_it() {
     let (mut stage, lost) = (watching(), quorum("q", 1, State::Firing));
     stage.forward.rules.keep = Duration::from_secs(MINUTE);
@@ -262,6 +278,18 @@ fn a_watcher_that_has_never_had_an_answer_pages_until_a_server_answers() {
             stage.pass(4, Some(&seeing(groups, &[])));
             stage.assert_open(&[]);
         }
+    }
+}
+
+#[test]
+fn a_watcher_that_has_never_had_an_answer_is_missed_as_soon_as_any_other() {
+    for (system, key) in [(Some("sys"), QUIET), (None, "metawatch.quiet.")] {
+        let mut denied = Heartbeat { system: system.map(String::from), ..seeing(&[], &[]) };
+        (denied.epoch.ended, denied.epoch.heard) = ("denied".to_owned(), 0);
+        let mut stage = with_audiences();
+        stage.pass(20, Some(&denied));
+        stage.pass(50, None);
+        assert_eq!(stage.triggers_of(key), [30], "{system:?}");
     }
 }
 
