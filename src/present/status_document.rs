@@ -89,7 +89,7 @@ impl StatusDocument {
     }
 
     fn own(&self) -> Option<impl Serialize> {
-        self.status.as_ref().map(|base| Extended { base, more: &self.extra_fields })
+        self.status.as_ref().map(|base| Extended { base, extra_fields: &self.extra_fields })
     }
 
     /// Returns what the page shows without scripts.

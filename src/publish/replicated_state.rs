@@ -162,13 +162,13 @@ impl ReplicatedState {
 impl SavedEvent {
     fn of(outgoing: &Outgoing, prefix: &str) -> Option<Self> {
         let subject = outgoing.subject.strip_prefix(prefix)?.strip_prefix('.')?;
-        let event = Extended { base: outgoing.event.clone(), more: outgoing.details() };
+        let event = Extended { base: outgoing.event.clone(), extra_fields: outgoing.details() };
         Some(Self { subject: subject.to_owned(), event })
     }
 
     /// Returns `None` unless the subject is that of the alert itself, so that nothing is published elsewhere.
     fn restore(self, prefix: &str) -> Option<Outgoing> {
-        let Extended { base: event, more: details } = self.event;
+        let Extended { base: event, extra_fields: details } = self.event;
         let tokens: Vec<&str> = self.subject.split('.').collect();
         let [kind, check, _, _, state] = tokens[..] else { return None };
         let safe = |token: &&str| {

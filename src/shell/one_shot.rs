@@ -63,7 +63,7 @@ pub(crate) struct FullObservation {
 
 /// The result of an observation, with what a command needs to go on from it.
 pub(crate) struct ObservationResult {
-    pub(crate) seen: FullObservation,
+    pub(crate) observation: FullObservation,
     pub(crate) pipeline: Pipeline,
     /// For further questions, through the server that the observation ended at.
     pub(crate) connection: ConnectConfig,
@@ -85,9 +85,9 @@ pub(crate) async fn observe_within(
     let mut observer =
         OneShotObserver { watcher_prefix, ..OneShotObserver::new(config, settings, how, deadline) };
     let done = tokio::time::timeout(observer.deadline, observer.take(|_, _| false)).await;
-    let seen = observer.end(done.ok())?;
+    let observation = observer.end(done.ok())?;
     Ok(ObservationResult {
-        seen,
+        observation,
         pipeline: observer.pipeline,
         link: observer.link,
         connection: ConnectConfig {

@@ -16,7 +16,7 @@ pub async fn observe(
 ) -> Result<Observation, Failure> {
     observe_within(config, settings, how, None, None)
         .await
-        .map(|observation| observation.seen.into_observation())
+        .map(|result| result.observation.into_observation())
 }
 
 /// Returns a result from the first epoch alone, if it can.

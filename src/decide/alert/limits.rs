@@ -29,7 +29,7 @@ const GROUPS_MAX: usize = 8_192;
 /// The groups that findings were about.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupShares {
-    seen: BTreeMap<Name, GroupShare>,
+    shares: BTreeMap<Name, GroupShare>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,33 +69,33 @@ impl GroupShares {
         for finding in findings {
             // The findings of one group are adjacent.
             if before.replace(&finding.group) != Some(&finding.group) {
-                self.seen.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
+                self.shares.entry(finding.group.clone()).or_insert(GroupShare::new(now)).last = now;
             }
         }
-        while self.seen.len() > GROUPS_MAX {
-            let youngest = self.seen.iter().max_by_key(|(_, seen)| (seen.first, seen.last));
+        while self.shares.len() > GROUPS_MAX {
+            let youngest = self.shares.iter().max_by_key(|(_, share)| (share.first, share.last));
             let Some(youngest) = youngest.map(|(name, _)| name.clone()) else { break };
-            self.seen.remove(&youngest);
+            self.shares.remove(&youngest);
         }
-        self.seen.values_mut().for_each(|seen| (seen.alerts, seen.minor) = (0, 0));
+        self.shares.values_mut().for_each(|share| (share.alerts, share.minor) = (0, 0));
         for (identity, alert) in alerts {
-            let seen = self.count(&identity.group, now);
-            seen.alerts += 1;
-            seen.minor += usize::from(alert.is_minor());
+            let share = self.count(&identity.group, now);
+            share.alerts += 1;
+            share.minor += usize::from(alert.is_minor());
         }
     }
 
     fn count(&mut self, group: &Name, now: Stamp) -> &mut GroupShare {
-        self.seen.entry(group.clone()).or_insert(GroupShare::new(now))
+        self.shares.entry(group.clone()).or_insert(GroupShare::new(now))
     }
 
     /// Records that an alert about this group is opened, for a condition that has existed `since` then.
     /// Returns the start time to use for the incident. It is later than `since` if an alert was displaced:
     /// the displaced incident has ended for subscribers, so its return must be a new one.
     pub(super) fn opened(&mut self, group: &Name, since: Stamp, now: Stamp) -> Stamp {
-        let seen = self.count(group, now);
-        seen.alerts += 1;
-        seen.displaced.map_or(since, |displaced| displaced.max(since))
+        let share = self.count(group, now);
+        share.alerts += 1;
+        share.displaced.map_or(since, |displaced| displaced.max(since))
     }
 
     /// Records that a transition of an alert about this group is published.
@@ -121,11 +121,11 @@ impl GroupShares {
             .map(|(index, finding)| {
                 let turn = turns.entry(&finding.group).or_default();
                 *turn += 1;
-                let seen = self.seen.get(&finding.group);
-                let is_new = seen.is_none_or(|seen| now.since(seen.first) < KNOWN_AFTER);
-                let served = seen.and_then(|seen| seen.served);
+                let share = self.shares.get(&finding.group);
+                let is_new = share.is_none_or(|share| now.since(share.first) < KNOWN_AFTER);
+                let served = share.and_then(|share| share.served);
                 let is_warning = finding.verdict.is_bad() && !is_critical(finding);
-                ((is_warning, is_new, *turn, served, seen.map(|seen| seen.first)), index)
+                ((is_warning, is_new, *turn, served, share.map(|share| share.first)), index)
             })
             .collect();
         order.sort_unstable();
@@ -143,20 +143,20 @@ impl GroupShares {
         now: Stamp,
     ) -> Option<Identity> {
         let own = *self.count(group, now);
-        let only_minor = !critical || self.seen.values().any(|seen| seen.minor > 0);
-        let size = |seen: &GroupShare| if only_minor { seen.minor } else { seen.alerts };
-        let (largest, seen) =
-            self.seen.iter_mut().max_by_key(|(_, seen)| (size(seen), seen.first.steady_ns()))?;
-        let is_younger = size(seen) > size(&own) && seen.first.steady_ns() > own.first.steady_ns();
-        if !(size(seen) > size(&own) + 1 || is_younger || (critical && only_minor)) {
+        let only_minor = !critical || self.shares.values().any(|share| share.minor > 0);
+        let size = |share: &GroupShare| if only_minor { share.minor } else { share.alerts };
+        let (largest, share) =
+            self.shares.iter_mut().max_by_key(|(_, share)| (size(share), share.first.steady_ns()))?;
+        let is_younger = size(share) > size(&own) && share.first.steady_ns() > own.first.steady_ns();
+        if !(size(share) > size(&own) + 1 || is_younger || (critical && only_minor)) {
             return None;
         }
         let of_largest = alerts.iter().filter(|(identity, _)| identity.group == *largest);
         let (identity, _) = of_largest
             .filter(|(_, alert)| !only_minor || alert.is_minor())
             .max_by_key(|(identity, alert)| (!alert.is_open(), alert.since, identity.peer, identity.check))?;
-        (seen.alerts, seen.minor) = (seen.alerts.saturating_sub(1), seen.minor.saturating_sub(1));
-        seen.displaced = Some(now);
+        (share.alerts, share.minor) = (share.alerts.saturating_sub(1), share.minor.saturating_sub(1));
+        share.displaced = Some(now);
         Some(identity.clone())
     }
 }

@@ -380,7 +380,7 @@ impl MergeContext<'_> {
         for id in ids {
             let (row, reply) = heard(id);
             let server = servers(id);
-            let seen = Sighting {
+            let sighting = Sighting {
                 id,
                 answer: if reply.is_some() { Answer::Member } else { self.answer_of(group, id) },
                 gathered: self.gathered,
@@ -396,7 +396,7 @@ impl MergeContext<'_> {
                 leader_hears_majority,
             };
             let evidence =
-                PeerEvidence { seen, reply_index: self.reply_index, history: self.history, server };
+                PeerEvidence { sighting, reply_index: self.reply_index, history: self.history, server };
             peers.push(evidence.merge(opinions, group.peers.entry(id).or_default()));
         }
         peers

@@ -15,7 +15,7 @@ use crate::observe::wire::{AdvisoryKind, Statsz, answers_in_lame_duck_mode};
 
 /// All evidence about one peer in this epoch.
 pub(super) struct PeerEvidence<'a> {
-    pub(super) seen: Sighting<'a>,
+    pub(super) sighting: Sighting<'a>,
     pub(super) reply_index: &'a ReplyIndex<'a>,
     pub(super) history: &'a History,
     /// What is remembered of it as a server.
@@ -25,7 +25,7 @@ pub(super) struct PeerEvidence<'a> {
 impl PeerEvidence<'_> {
     /// Combines the evidence of this epoch with what is remembered of the peer.
     pub(super) fn merge(&self, opinions: &Opinions<'_>, peer: &mut PeerHistory) -> PeerView {
-        let Sighting { id, answer, group, row, reply, member, gathered, .. } = self.seen;
+        let Sighting { id, answer, group, row, reply, member, gathered, .. } = self.sighting;
         let (contact, symptoms) = match self.contact_if_healthy().filter(|_| peer.trackers.is_default()) {
             Some(contact) => {
                 debug_assert_eq!(self.examine(peer), (contact, Rare::default()));
@@ -43,7 +43,7 @@ impl PeerEvidence<'_> {
             id,
             name: peer.name.clone().or_else(|| self.server.map(|server| server.name.clone())),
             cluster: self.cluster(&peer.trackers),
-            server_id: self.seen.run.cloned().unwrap_or_default(),
+            server_id: self.sighting.run.cloned().unwrap_or_default(),
             leader: group.authority.as_ref().is_some_and(|authority| authority.peer == id),
             member,
             outsider: reply.is_some_and(|(reply, _)| group.outsiders.contains(&reply.server.name)),
@@ -72,7 +72,7 @@ impl PeerEvidence<'_> {
     /// Returns the leader's contact to a peer that needs no examination, like nearly all: it answers as a
     /// member, it leads or is current, and nothing else arrived about it.
     fn contact_if_healthy(&self) -> Option<Contact> {
-        let Sighting { id, group, row, reply, moved, .. } = self.seen;
+        let Sighting { id, group, row, reply, moved, .. } = self.sighting;
         let contact = match row {
             Some(row) if row.current && !row.offline => Contact::Fresh,
             None if group.authority.as_ref()?.peer == id => Contact::Unknown,
@@ -84,7 +84,7 @@ impl PeerEvidence<'_> {
 
     /// Updates the trackers, and returns what they show. A tracker that needs another one comes after it.
     fn examine(&self, peer: &mut PeerHistory) -> (Contact, Rare<Symptoms>) {
-        let seen @ Sighting { id, answer, group, gathered, .. } = &self.seen;
+        let sighting @ Sighting { id, answer, group, gathered, .. } = &self.sighting;
         let (mut trackers, mut shown) = (peer.trackers.take(), Symptoms::default());
         let (was_away, was_silent) = (trackers.is_away(), trackers.silence.streak().is_some());
         self.deliver_reports(&mut trackers);
@@ -92,24 +92,24 @@ impl PeerEvidence<'_> {
         let statsz = self.reply_index.own_statsz(*id, &group.domain, &cluster);
         shown.answers_statsz = gathered.asked_statsz && statsz.is_some();
         if *answer != Answer::None || shown.answers_statsz {
-            let server = seen.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
+            let server = sighting.reply.map(|(reply, _)| &reply.server).or(statsz.map(|own| &own.server));
             // A version that falls silent in lame duck mode refutes its announcement with any answer.
-            let is_flagged = seen.row.is_some_and(|row| row.offline);
+            let is_flagged = sighting.row.is_some_and(|row| row.offline);
             let server = server.filter(|own| is_flagged || answers_in_lame_duck_mode(own.version.as_str()));
             trackers.announcement.on_answer(gathered.opened, server.map(|server| &server.id));
         }
         shown.announced = trackers.announcement.get();
         let last_heard = self.server.map(|server| server.last_heard);
-        shown.flagged = trackers.flag.update(seen, last_heard, shown.announced.is_some());
-        trackers.silence.update(seen, shown.answers_statsz, trackers.flag.is_set());
-        let is_on_again = trackers.off.update(seen, || was_away || self.is_another_run());
+        shown.flagged = trackers.flag.update(sighting, last_heard, shown.announced.is_some());
+        trackers.silence.update(sighting, shown.answers_statsz, trackers.flag.is_set());
+        let is_on_again = trackers.off.update(sighting, || was_away || self.is_another_run());
         if is_on_again {
             trackers.contact.on_jetstream_back();
         }
         let is_back = is_on_again || (was_silent && *answer != Answer::None);
         peer.back_since =
-            is_back.then_some(gathered.opened).or(peer.back_since.filter(|_| !seen.is_missed()));
-        let contact = trackers.contact.update(seen, &trackers.silence);
+            is_back.then_some(gathered.opened).or(peer.back_since.filter(|_| !sighting.is_missed()));
+        let contact = trackers.contact.update(sighting, &trackers.silence);
         if *answer != Answer::None {
             trackers.routes.on_answer();
         } else if trackers.silence.streak().is_some() && gathered.asked_statsz && !cluster.is_empty() {
@@ -118,14 +118,14 @@ impl PeerEvidence<'_> {
         // A leader in its cluster that holds no route to it cannot have heard it, whatever its list shows.
         let route = group.authority.as_ref().and_then(|leader| shown.routes.get(&leader.name));
         let in_contact = contact == Contact::Fresh && route != Some(&Route::Lost);
-        shown.leader_still_hears = in_contact && trackers.silence.on_contact(seen);
-        trackers.peer_list.update(seen);
+        shown.leader_still_hears = in_contact && trackers.silence.on_contact(sighting);
+        trackers.peer_list.update(sighting);
 
         trackers.flag.show(&mut shown);
         trackers.silence.show(&mut shown);
         trackers.off.show(&mut shown);
-        trackers.contact.show(seen, &mut shown);
-        trackers.routes.show(seen, &mut shown);
+        trackers.contact.show(sighting, &mut shown);
+        trackers.routes.show(sighting, &mut shown);
         trackers.peer_list.show(&mut shown);
         peer.trackers = trackers.into();
         (contact, shown.into())
@@ -133,9 +133,9 @@ impl PeerEvidence<'_> {
 
     /// Hands the trackers what was reported under the peer's name.
     fn deliver_reports(&self, trackers: &mut Trackers) {
-        let Sighting { id, answer, group, row, gathered, .. } = self.seen;
+        let Sighting { id, answer, group, row, gathered, .. } = self.sighting;
         for (at, stop) in self.reply_index.announcements_of(id) {
-            let is_own = self.seen.has_sent(&stop.server.domain, &stop.server.id);
+            let is_own = self.sighting.has_sent(&stop.server.domain, &stop.server.id);
             trackers.flag.on_stop(*at, is_own);
             if is_own {
                 trackers.announcement.on_stop(*at, stop.kind, &stop.server.id);
@@ -149,7 +149,7 @@ impl PeerEvidence<'_> {
         }
         for (at, report) in self.reply_index.advisories_of(id) {
             match &report.kind {
-                _ if !self.seen.has_sent(&report.domain, &report.id) => {}
+                _ if !self.sighting.has_sent(&report.domain, &report.id) => {}
                 AdvisoryKind::OutOfStorage { stream } => {
                     trackers.off.on_full_storage(*at, &report.id, stream)
                 }
@@ -168,7 +168,7 @@ impl PeerEvidence<'_> {
     /// Finds out who holds a connection to a silent peer. Routes only connect servers of one cluster. If none
     /// of those answers, it counts whether other clusters hold a gateway connection to that cluster.
     fn deliver_routes(&self, cluster: &Name, trackers: &mut Trackers, shown: &mut Symptoms) {
-        let Sighting { id, group, gathered, .. } = self.seen;
+        let Sighting { id, group, gathered, .. } = self.sighting;
         // An unreadable connection may be the one.
         let reported = |by: &Statsz, held: bool, whole: bool| {
             (held || whole).then(|| (by.server.name.clone(), if held { Route::Held } else { Route::Lost }))
@@ -192,7 +192,7 @@ impl PeerEvidence<'_> {
         routes.sort_by_key(|(_, route)| *route == Route::Lost);
         match routes.first() {
             Some((_, Route::Lost)) if !shown.answers_statsz => {
-                trackers.routes.on_lost(&self.seen, &trackers.silence)
+                trackers.routes.on_lost(&self.sighting, &trackers.silence)
             }
             Some(_) => trackers.routes.on_held(shown.answers_statsz, &trackers.silence),
             None => {}
@@ -203,7 +203,7 @@ impl PeerEvidence<'_> {
 
     /// Returns the cluster from which it last answered, otherwise the one whose servers hold routes to it.
     fn cluster(&self, trackers: &Trackers) -> Name {
-        let ours = &self.seen.group.clusters;
+        let ours = &self.sighting.group.clusters;
         // A server that never answered as a member may be a server outside the group with the same name.
         let known = self.server.filter(|own| own.member || ours.contains(&own.cluster) || ours.is_empty());
         known.map(|own| &own.cluster).or_else(|| trackers.routes.cluster()).cloned().unwrap_or_default()
@@ -211,7 +211,7 @@ impl PeerEvidence<'_> {
 
     /// Whether the run that answers is not the one that was a member.
     fn is_another_run(&self) -> bool {
-        let key = ServerKey { domain: self.seen.group.domain.clone(), peer: self.seen.id };
+        let key = ServerKey { domain: self.sighting.group.domain.clone(), peer: self.sighting.id };
         self.server.is_some_and(|server| !server.member_run.is_empty() && server.member_run != server.id)
             || self.reply_index.is_off_without_domain(&key, self.history)
     }

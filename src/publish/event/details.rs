@@ -71,13 +71,13 @@ pub(crate) struct Extended<B, M> {
     #[serde(flatten)]
     pub(crate) base: B,
     #[serde(flatten)]
-    pub(crate) more: M,
+    pub(crate) extra_fields: M,
 }
 
 impl Outgoing {
     /// Returns the payload: the fields of the event, and those that only its JSON has, such as `rule`.
     pub fn document(&self) -> impl Serialize + '_ {
-        Extended { base: &self.event, more: self.details() }
+        Extended { base: &self.event, extra_fields: self.details() }
     }
 
     /// Prepares an event with its details for this subject.

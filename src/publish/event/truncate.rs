@@ -25,7 +25,7 @@ impl Outgoing {
 
 /// Cuts lists until the payload has at most `limit` bytes, first those of the details.
 fn cut_to(event: &mut AlertEvent, details: &mut Details, limit: usize) {
-    while bytes(&Extended { base: &*event, more: &*details }) > limit {
+    while bytes(&Extended { base: &*event, extra_fields: &*details }) > limit {
         let Some(list) = details.cut().or_else(|| cut(event)) else { return };
         *event.left_out.entry(list.to_owned()).or_default() += 1;
     }

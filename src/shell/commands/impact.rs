@@ -60,8 +60,12 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
     };
     let list = block_on(async {
         let how = ObserveUntil::UntilSettled { progress: &mut progress };
-        let ObservationResult { seen: FullObservation { mut result, alerts, .. }, connection, link, .. } =
-            one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
+        let ObservationResult {
+            observation: FullObservation { mut result, alerts, .. },
+            connection,
+            link,
+            ..
+        } = one_shot::observe_within(&config, settings, how, None, Some(&flags.prefix)).await?;
         selection::select_groups(&mut result, &flags.group)?;
         let step = result.step;
         if is_too_large(&step.view) {

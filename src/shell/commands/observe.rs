@@ -161,19 +161,19 @@ pub(super) fn observe_and_then(
         PollDepth::Once => (ObserveUntil::Once, None),
         PollDepth::Verdict(deadline) => (ObserveUntil::UntilSettled { progress: &mut progress }, deadline),
     };
-    let ObservationResult { mut seen, pipeline, connection, .. } = block_on(async {
-        let observation = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
-        if let Some(link) = &observation.link {
-            then(link, &observation.seen.result.step).await;
+    let ObservationResult { mut observation, pipeline, connection, .. } = block_on(async {
+        let result = one_shot::observe_within(&config, settings, how, deadline, Some(prefix)).await?;
+        if let Some(link) = &result.link {
+            then(link, &result.observation.result.step).await;
         }
-        Ok(observation)
+        Ok(result)
     })?;
     if deadline.is_some() {
-        pipeline.conclude(&mut seen.result, SETTLED);
+        pipeline.conclude(&mut observation.result, SETTLED);
     }
     // The process ends soon, and then the system frees this memory at once.
     std::mem::forget(pipeline);
-    Ok((seen, Some(connection)))
+    Ok((observation, Some(connection)))
 }
 
 /// A look ends with the first good epoch, so its alerts do, too.

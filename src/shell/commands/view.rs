@@ -58,7 +58,7 @@ pub(super) fn run(args: &ViewArgs, invocation: &Invocation<'_>, out: &mut Out) -
         }
         ViewFormat::Json => {
             let base = table::document(&assessment, report, shown);
-            let document = json::document(&Extended { base, more: &assets }, out.is_terminal())?;
+            let document = json::document(&Extended { base, extra_fields: &assets }, out.is_terminal())?;
             out.write(&document)
         }
     }

@@ -380,7 +380,7 @@ impl PeerSender {
         };
         message.sent_ns = self.clock.now().steady_ns();
         message.server = self.client.server_info().server_name.chars().take(SERVER_MAX / 4).collect();
-        match serde_json::to_vec(&Extended { base: &message, more: self.roster.greeting(&message) }) {
+        match serde_json::to_vec(&Extended { base: &message, extra_fields: self.roster.greeting(&message) }) {
             Ok(bytes) => {
                 let sent = self.client.publish(subject.clone(), bytes.into()).await;
                 sent.is_ok().then_some(message.sent_ns)

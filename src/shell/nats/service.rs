@@ -209,7 +209,7 @@ impl Requests {
         alerts: &AlertTable,
     ) -> bool {
         let answer = match (asked.kind, last) {
-            _ if self.stands_by => refusal(503, STANDS_BY),
+            _ if self.stands_by => service_error(503, STANDS_BY),
             (kind @ (EndpointKind::View | EndpointKind::Alerts), Some(last)) => {
                 self.answer(kind, last, epochs, alerts)
             }
@@ -217,7 +217,7 @@ impl Requests {
                 self.waiting.push(asked);
                 return true;
             }
-            _ => refusal(429, BUSY),
+            _ => service_error(429, BUSY),
         };
         asked.respond(answer);
         false
@@ -253,7 +253,7 @@ impl Requests {
             EndpointKind::View => {
                 let assessment = Assessment::new(result, alerts);
                 let base = table::document(&assessment, table::problems(&assessment), Shown::All);
-                written(&Extended { base, more: assets() })
+                written(&Extended { base, extra_fields: assets() })
             }
             EndpointKind::Alerts => written(&overview(result, alerts)),
             EndpointKind::Check => {
@@ -262,7 +262,7 @@ impl Requests {
                 written(&Report { check, assets })
             }
             EndpointKind::History | EndpointKind::Impact | EndpointKind::OkToStop => {
-                refusal(501, "this watcher does not offer that")
+                service_error(501, "this watcher does not offer that")
             }
         };
         self.answered.entry(kind).or_insert_with(written).clone()
@@ -273,7 +273,7 @@ impl Requests {
     pub fn stand_by(&mut self, stands_by: bool) {
         self.stands_by = stands_by;
         if stands_by {
-            self.waiting.drain(..).for_each(|asked| asked.respond(refusal(503, STANDS_BY)));
+            self.waiting.drain(..).for_each(|asked| asked.respond(service_error(503, STANDS_BY)));
         }
     }
 
@@ -447,11 +447,11 @@ impl EndpointTask {
                     rounds.push(ServiceQuestion::ok_to_stop(&message.payload), asked)
                 }
                 _ if !may_carry(&message.payload) => {
-                    asked.respond(refusal(400, "a request must be empty or a small JSON object"));
+                    asked.respond(service_error(400, "a request must be empty or a small JSON object"));
                 }
                 _ => {
                     if let Err(error) = self.ask.try_send(asked) {
-                        error.into_inner().respond(refusal(429, BUSY));
+                        error.into_inner().respond(service_error(429, BUSY));
                     }
                 }
             }
@@ -464,13 +464,16 @@ impl Request {
         let answer = answer.and_then(|body| match body.len() {
             size if size > self.limit => {
                 let (limit, smaller) = (self.limit, self.kind.smaller());
-                refusal(507, &format!("the answer has {size} bytes, and max_payload is {limit}: {smaller}"))
+                service_error(
+                    507,
+                    &format!("the answer has {size} bytes, and max_payload is {limit}: {smaller}"),
+                )
             }
             _ => Ok(body),
         });
         let span = self.pending.span.clone();
         let _request = span.enter();
-        let mut counter = answer.as_ref().err().map(|refusal| match refusal.code {
+        let mut counter = answer.as_ref().err().map(|error| match error.code {
             400 | 403 | 404 => &self.refused.malformed,
             _ => &self.refused.failed,
         });
@@ -484,7 +487,7 @@ impl Request {
     }
 }
 
-fn refusal(code: u16, why: &str) -> Result<Bytes, ServiceError> {
+fn service_error(code: u16, why: &str) -> Result<Bytes, ServiceError> {
     Err(ServiceError { code, why: why.to_owned() })
 }
 
@@ -500,7 +503,11 @@ fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a>
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {
         base: ActiveIncident::of(alert),
-        more: if index < LIST_MAX { explain(&assessment, alert) } else { AlertExplanation::default() },
+        extra_fields: if index < LIST_MAX {
+            explain(&assessment, alert)
+        } else {
+            AlertExplanation::default()
+        },
     };
     AlertsReply {
         v: 1,

@@ -396,7 +396,8 @@ impl Replication {
         self.sent(to_all);
         let Some(version) = self.state.version.clone() else { return Ok(Vec::new()) };
         self.state.history = self.history.take();
-        let chunks = split_state(&Extended { base: &self.state, more: offers }, &version, overhead, limit);
+        let chunks =
+            split_state(&Extended { base: &self.state, extra_fields: offers }, &version, overhead, limit);
         self.history = self.state.history.take();
         let chunks = chunks?;
         if to_all {

@@ -132,7 +132,7 @@ impl Election {
         limit: usize,
     ) -> Result<Vec<PeerMessage>, TooLarge> {
         let Some(version) = &state.version else { return Ok(Vec::new()) };
-        let whole = Extended { base: state, more: self.replication.aux_states.all() };
+        let whole = Extended { base: state, extra_fields: self.replication.aux_states.all() };
         let chunks = super::chunk::split_state(&whole, version, overhead, limit)?;
         Ok(with_chunks(message, Audience::Electors, chunks))
     }

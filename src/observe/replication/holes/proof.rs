@@ -9,7 +9,7 @@ use crate::observe::asset_snapshot::{Asset, ConsumerProgress, Retention};
 impl Pair<'_> {
     /// Whether the messages that the replica has fewer than the other are proved to be of no use.
     pub(super) fn is_proved_harmless(&self) -> bool {
-        let has_all_readers = match self.lists.before.settings.retention {
+        let has_all_consumers = match self.lists.before.settings.retention {
             // Anybody may still read any message.
             Retention::Limits => false,
             Retention::Interest => true,
@@ -18,7 +18,7 @@ impl Pair<'_> {
         };
         let lists = [self.lists.before, self.lists.asset];
         let is_served = |name: &str| lists.iter().any(|list| self.serves(name, list).unwrap_or(false));
-        has_all_readers
+        has_all_consumers
             && (self.named_readers().all(|(name, _)| is_served(name))
                 || lists.iter().any(|list| self.holds_just_the_backlog(list).unwrap_or(false)))
     }

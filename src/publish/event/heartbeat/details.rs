@@ -38,14 +38,14 @@ impl ListDetails {
             active: Vec<Extended<ActiveIncident, EntryDetails>>,
         }
         let entries = serde_json::from_slice(payload).map(|list: List| list.active).unwrap_or_default();
-        Self(entries.into_iter().map(|entry| (entry.base.incident, entry.more)).collect())
+        Self(entries.into_iter().map(|entry| (entry.base.incident, entry.extra_fields)).collect())
     }
 
     /// Returns the JSON of a heartbeat with these details.
     pub(crate) fn document(&self, heartbeat: &Heartbeat) -> serde_json::Result<Box<RawValue>> {
         let with_details = |entry: &ActiveIncident| Extended {
             base: entry.clone(),
-            more: self.0.get(&entry.incident).cloned().unwrap_or_default(),
+            extra_fields: self.0.get(&entry.incident).cloned().unwrap_or_default(),
         };
         let list = serde_json::to_string(&heartbeat.active.iter().map(with_details).collect::<Vec<_>>())?;
         let rest = serde_json::to_string(&Heartbeat { active: Vec::new(), ..heartbeat.clone() })?;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::{BUSY, EndpointKind, Request, Requests, refusal, written};
+use super::{BUSY, EndpointKind, Request, Requests, service_error, written};
 use crate::publish::history::HistoryQuery;
 use crate::watcher::daemon::Daemon;
 
@@ -35,12 +35,12 @@ impl Requests {
         let before = if self.histories.0 == second { self.histories.1 } else { 0 };
         self.histories = (second, before + 1);
         let answer = match query {
-            _ if before >= REPLIES_A_SECOND => refusal(429, BUSY),
+            _ if before >= REPLIES_A_SECOND => service_error(429, BUSY),
             Ok(query) => match daemon.history(&query, asked.limit, now) {
                 Ok(excerpt) => written(&excerpt),
-                Err(error) => refusal(400, &format!("since: {error}")),
+                Err(error) => service_error(400, &format!("since: {error}")),
             },
-            Err(_) => refusal(400, r#"write the request like {"since":"24h"}"#),
+            Err(_) => service_error(400, r#"write the request like {"since":"24h"}"#),
         };
         asked.respond(answer);
         None

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::micro::ServiceError;
-use super::{BODY_MAX, refusal, written};
+use super::{BODY_MAX, service_error, written};
 use crate::base::name::shortened;
 use crate::decide::impact::{AssetFilter, AssetReports};
 use crate::decide::stop_gate::StopRequest;
@@ -73,13 +73,13 @@ pub(super) fn impact(
     names: bool,
 ) -> Result<Bytes, ServiceError> {
     if reports.is_empty() {
-        return refusal(503, "no member of a meta group has listed its streams; ask again");
+        return service_error(503, "no member of a meta group has listed its streams; ask again");
     }
     // An empty list for a mistyped name would be an all-clear.
     if *filter != AssetFilter::default() && !reports.values().any(|report| report.holds(filter)) {
         let why =
             "no such account or stream is known: check the spelling, or send {} for all that is affected";
-        return refusal(404, why);
+        return service_error(404, why);
     }
     answer(&ImpactList::new(view, reports).only(filter), names)
 }
@@ -123,7 +123,7 @@ mod tests {
             (r#"{"servers":["s2"],"keep-messages":true}"#, "`keep_messages`"),
             (&long, "more than 1024 bytes"),
         ] {
-            let refused = ServiceQuestion::ok_to_stop(body.as_bytes()).expect_err("a refusal");
+            let refused = ServiceQuestion::ok_to_stop(body.as_bytes()).expect_err("an error");
             let is_clear = refused.why.contains(why) && refused.why.ends_with(r#"like {"servers":["s2"]}"#);
             assert!(refused.code == 400 && is_clear, "{body}: {refused:?}");
         }

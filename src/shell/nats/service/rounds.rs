@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::micro::ServiceError;
 use super::question::{self, ServiceQuestion};
-use super::{BUSY, Request, STANDS_BY, refusal};
+use super::{BUSY, Request, STANDS_BY, service_error};
 use crate::base::stamp::Stamp;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Verdict};
@@ -63,14 +63,14 @@ impl RequestQueue {
         let refused = match question {
             Err(malformed) => Err(malformed),
             Ok(_) if self.options.every.is_none() => {
-                refusal(501, "this watcher lists no streams (--inventory off): run the command instead")
+                service_error(501, "this watcher lists no streams (--inventory off): run the command instead")
             }
             Ok(question) if question.names_assets() && !self.options.names => {
-                refusal(403, "this watcher hides accounts and streams (--no-asset-names): name none")
+                service_error(403, "this watcher hides accounts and streams (--no-asset-names): name none")
             }
             Ok(question) => {
                 let Err(full) = self.waiting.try_send((question, asked)) else { return };
-                return full.into_inner().1.respond(refusal(429, BUSY));
+                return full.into_inner().1.respond(service_error(429, BUSY));
             }
         };
         asked.respond(refused);
@@ -130,9 +130,10 @@ impl Worker {
             let asking = self.clock.now();
             match epoch {
                 Some(epoch) => self.round(batch, epoch).await,
-                None => {
-                    batch.into_values().flatten().for_each(|asked| asked.respond(refusal(503, STANDS_BY)))
-                }
+                None => batch
+                    .into_values()
+                    .flatten()
+                    .for_each(|asked| asked.respond(service_error(503, STANDS_BY))),
             }
             sleep(self.clock.now().since(asking).max(REST_MIN)).await;
         }
@@ -195,7 +196,7 @@ impl Worker {
                 ServiceQuestion::Impact(_) if is_too_large(&view) => {
                     let why =
                         format!("an inventory covers {PEERS_MAX} peers: run `metawatch impact --group`");
-                    refusal(501, &why)
+                    service_error(501, &why)
                 }
                 ServiceQuestion::Impact(selection) => question::impact(selection, &view, &reports, names),
                 ServiceQuestion::OkToStop(stop) => {

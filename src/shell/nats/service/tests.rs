@@ -44,7 +44,7 @@ fn the_service_tells_who_it_is_what_it_offers_and_how_often_it_was_asked() {
     assert_eq!((&offered["name"], &offered["subject"]), (&"view".into(), &"ops.watch.view".into()));
     assert_eq!((&offered["queue_group"], &offered["num_requests"]), (&"q".into(), &Value::Null));
     endpoint.count(&Ok(Bytes::new()), Duration::from_micros(3));
-    endpoint.count(&refusal(429, "busy"), Duration::from_micros(1));
+    endpoint.count(&service_error(429, "busy"), Duration::from_micros(1));
     let stats = said(&micro, Verb::Stats);
     let counted = &stats["endpoints"][0];
     assert_eq!((&counted["num_requests"], &counted["num_errors"]), (&2.into(), &1.into()));

@@ -177,7 +177,8 @@ fn a_quorum_that_is_lost_again_is_repeated_while_the_end_of_the_first_loss_waits
     stage.posts.clear();
     stage.pass(14, Some(&seeing(&[1], &[&again, &ours])));
     let alerts = stage.alerts();
-    let is_repeated = alerts.iter().any(|(at, name, end)| name.starts_with("META_006") && *end == wall(at + 300));
+    let is_repeated =
+        alerts.iter().any(|(at, name, end)| name.starts_with("META_006") && *end == wall(at + 300));
     assert!(is_repeated, "{alerts:?}");
 }
 
