@@ -20,6 +20,8 @@ const LOOP_MIN: usize = 3;
 pub(crate) const LOOP_WINDOW: Duration = Duration::from_secs(300);
 /// At most this many restarts and announced stops are remembered.
 const KEPT_MAX: usize = 32;
+/// A saved run is taken for the current one this long. A watcher confirms its file twice in that time.
+const SAME_RUN_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restarts {
@@ -28,8 +30,8 @@ pub(crate) struct Restarts {
     stopped: VecDeque<Name>,
     pub(crate) announced: Stops,
     last_loop: Option<CrashLoop>,
-    /// The last runs that an earlier watcher heard, and whether they led, until their servers answer.
-    earlier: BTreeMap<PeerId, (Name, bool)>,
+    /// The last runs that an earlier watcher heard, until their servers answer.
+    earlier: BTreeMap<PeerId, EarlierRun>,
     /// The runs that fell silent without an announcement. They have crashed if another run answers, even if the watcher
     /// has restarted by then.
     silent: BTreeMap<PeerId, SilentRun>,
@@ -37,6 +39,14 @@ pub(crate) struct Restarts {
     leaders: BTreeMap<PeerId, Name>,
     /// When a leader last outlived its term. The leaders that crashed before and after it are not in a row.
     row_ended: Option<Stamp>,
+}
+
+#[derive(Clone, Debug)]
+struct EarlierRun {
+    run: Name,
+    led: bool,
+    /// When the watcher that saved it last saw the servers.
+    confirmed: Stamp,
 }
 
 #[derive(Clone, Debug)]
@@ -156,11 +166,7 @@ impl Restarts {
             let led = !group.quorum_gone() && has_led_since(group, peer.id, leader, peer.last_heard);
             self.track_silence(peer, led, now);
             if peer.symptoms.flag_announced {
-                // Without a reply the flag is an old one, and the recalled run may have begun since.
-                let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
-                let run = earlier.map_or(peer.server_id.clone(), |(run, _)| run);
-                let ago_ns = peer.row.as_ref().map_or(0, |row| row.active_ns.max(0));
-                self.on_stop(Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now), peer.id, &run);
+                self.on_flagged_stop(group, peer, now);
             }
             // A supervisor waits longer and longer before the next start, Kubernetes for up to 5 minutes.
             let waits =
@@ -190,10 +196,12 @@ impl Restarts {
             (Some(new), earlier) => {
                 let led = || has_led_since(group, peer.id, leader, Some(new.last_heard));
                 let led = silent.map_or_else(led, |silent| silent.led);
-                (new.after.clone(), led || earlier.is_some_and(|(_, led)| led))
+                (new.after.clone(), led || earlier.is_some_and(|earlier| earlier.led))
             }
             // Any other server may have announced its stop, and come back, while no watcher listened.
-            (None, Some((run, led))) if run != peer.server_id && (is_ours || peer.back_since.is_some()) => {
+            (None, Some(EarlierRun { run, led, .. }))
+                if run != peer.server_id && (is_ours || peer.back_since.is_some()) =>
+            {
                 (run, led)
             }
             (None, _) => match silent {
@@ -206,6 +214,17 @@ impl Restarts {
             let away = new.map_or(Duration::ZERO, |new| now.since(new.last_heard));
             self.on_crash(Crash { away, at: now, peer: peer.id, run, cost_leader, cost_margin });
         }
+    }
+
+    /// The leader's list shows that a silent peer has announced its stop, but not which run has.
+    fn on_flagged_stop(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {
+        let ago_ns = peer.row.as_ref().map_or(0, |row| row.active_ns.max(0));
+        let at = Stamp::at_wall(now.wall_ns().saturating_sub(ago_ns), now);
+        // Without a reply the flag is an old one, and the recalled run may have begun since.
+        let earlier = (group.answering > 0).then(|| self.earlier.remove(&peer.id)).flatten();
+        // An older run may have crashed. Blaming it would take that crash back, and count this stop twice.
+        let earlier = earlier.filter(|earlier| at.since(earlier.confirmed) <= SAME_RUN_WITHIN);
+        self.on_stop(at, peer.id, earlier.as_ref().map_or(&peer.server_id, |earlier| &earlier.run));
     }
 
     fn track_leader(&mut self, group: &GroupView, peer: &PeerView, now: Stamp) {
@@ -247,8 +266,8 @@ impl Restarts {
     }
 
     /// Takes in the run that an earlier watcher last heard.
-    pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, leads: bool) {
-        self.earlier.insert(peer, (run, leads));
+    pub(super) fn expect_run(&mut self, peer: PeerId, run: Name, led: bool, confirmed: Stamp) {
+        self.earlier.insert(peer, EarlierRun { run, led, confirmed });
     }
 
     fn on_crash(&mut self, crash: Crash) {

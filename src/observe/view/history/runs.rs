@@ -196,7 +196,12 @@ impl History {
         };
         group.restarts.add(Restarts::restore(&runs.restarts, times), times.now);
         for (peer, member) in runs.members.iter().filter(|_| counts_crashes) {
-            group.restarts.expect_run(*peer, member.facts().0.clone(), runs.leader == Some(*peer));
+            group.restarts.expect_run(
+                *peer,
+                member.facts().0.clone(),
+                runs.leader == Some(*peer),
+                times.confirmed,
+            );
         }
         self.stores.recall(key, runs.members);
     }

@@ -120,6 +120,30 @@ fn a_standby_that_restarts_with_the_current_state_and_an_old_history_gets_the_ne
 }
 
 #[test]
+fn a_watcher_that_returns_with_an_old_file_during_a_stop_takes_no_crash_back() {
+    let mut trial = Trial::new(4, 2);
+    trial.story.nodes[1].running = false;
+    trial.pass(4_000);
+    trial.outage("s3", false, 16_000);
+    trial.pass(16_000);
+    trial.down("s3", true);
+    trial.pass(4_000);
+    trial.story.nodes[0].frozen = true;
+    trial.story.start_again(1);
+    trial.pass(6_000);
+    trial.story.nodes[0].frozen = false;
+    trial.pass(6_000);
+    trial.up();
+    trial.story.nodes[1].running = false;
+    for _ in 0..2 {
+        trial.pass(16_000);
+        trial.outage("s3", false, 16_000);
+    }
+    trial.settle();
+    assert_eq!(super::promises::crash_loop(&trial), Ok(()), "{}", trial.report());
+}
+
+#[test]
 fn a_watcher_that_dies_with_its_server_sees_the_crash_loop() {
     needs(
         "crash loop",
