@@ -28,15 +28,7 @@ async fn two_regions(is_leaf: bool) -> Cluster {
     }
     let cluster = Cluster::start(layout.version(tested_version().as_deref())).await.unwrap();
     Application(connect(&cluster.url("e1"), "app").await).create(&assets(&[(3, 1)]), "file").await.unwrap();
-    // A server counts another one from its first heartbeat on.
-    let admin = connect(&cluster.url("s1"), "admin").await;
-    let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", admin.server_info().server_id);
-    eventually(async || {
-        let reply = admin.request(subject.clone(), "".into()).await.unwrap();
-        let reply: Value = serde_json::from_slice(&reply.payload).unwrap();
-        (reply["statsz"]["active_servers"] == 6, reply)
-    })
-    .await;
+    cluster.wait_until_counted("s1", 6).await.unwrap();
     allowed(&cluster.url("s1"), ADMIN, "--any").await;
     cluster
 }

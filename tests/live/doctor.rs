@@ -36,11 +36,14 @@ static OWN: [&str; 6] =
 
 /// Returns the JSON output of `metawatch doctor`, with its exit code.
 async fn examine(cluster: &Cluster, server: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
+    examine_at(cluster, &format!("{},{}", cluster.url(server), cluster.urls()), user, more).await
+}
+
+async fn examine_at(cluster: &Cluster, urls: &str, user: &str, more: &[&str]) -> (Option<i32>, Value) {
     let state = cluster.folder().join("nobody.state");
     let mut command = Command::new(BINARY);
     command
-        .args(["doctor", "--format", "json", "--interval", "1s", "--server"])
-        .arg(format!("{},{}", cluster.url(server), cluster.urls()))
+        .args(["doctor", "--format", "json", "--interval", "1s", "--server", urls])
         .args(["--user", user, "--password", user, "--inbox-prefix", "_METAWATCH"])
         .args(more)
         .env_clear()
@@ -357,7 +360,10 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
         ],
         "{report:#}"
     );
-    let (_, report) = examine(&cluster, "leaf1", "admin", &[]).await;
+    // A leaf link brings no heartbeat, so a new leaf node counts too few servers, and a poll can end without the rest.
+    cluster.wait_until_counted("leaf1", 4).await.unwrap();
+    // A later address would overtake a leaf node that is slow to answer.
+    let (_, report) = examine_at(&cluster, &cluster.url("leaf1"), "admin", &[]).await;
     assert!(says(&report, "account", "note", "leaf1 is a leaf node"), "{report:#}");
     assert!(says(&report, "versions", "ok", "on 4 servers"), "{report:#}");
     drop(cluster);

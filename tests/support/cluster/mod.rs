@@ -456,6 +456,22 @@ impl Cluster {
         }
     }
 
+    /// Waits until the server `by` counts this many servers. It counts another one from its next heartbeat on.
+    pub async fn wait_until_counted(&self, by: &str, count: u64) -> io::Result<()> {
+        let options = async_nats::ConnectOptions::with_user_and_password("admin".into(), "admin".into());
+        let client = options.connect(self.url(by)).await.map_err(io::Error::other)?;
+        let subject = format!("$SYS.REQ.SERVER.{}.STATSZ", client.server_info().server_id);
+        let deadline = Instant::now() + LONG;
+        while Instant::now() < deadline {
+            let reply = client.request(subject.clone(), "".into()).await.map_err(io::Error::other)?;
+            if serde_json::from_slice::<Value>(&reply.payload)?["statsz"]["active_servers"] == count {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Err(self.too_long(&format!("{by} does not count {count} servers")))
+    }
+
     /// Returns all replies to this request that arrive within a short time.
     async fn ask(client: async_nats::Client, request: &'static str) -> io::Result<Vec<Value>> {
         let inbox = client.new_inbox();
