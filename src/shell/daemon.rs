@@ -450,16 +450,16 @@ impl Driver {
         news.iter().filter_map(link_news).collect()
     }
 
-    /// Returns what all parts have lost since the start, as one total for each kind. `seen` is what the
+    /// Returns what all parts have lost since the start, as one total for each kind. `in_epochs` is what the
     /// epochs lost.
-    fn lost(&self, seen: Vec<(LossKind, u64)>) -> Vec<(LossKind, u64)> {
+    fn lost(&self, in_epochs: Vec<(LossKind, u64)>) -> Vec<(LossKind, u64)> {
         let unsynced = self.writer.as_ref().map_or(0, StateWriter::unsynced);
         let own = [
             (LossKind::PeerMessages, self.peers.refused()),
             (LossKind::Requests, self.requests.failed()),
             (LossKind::Unsynced, unsynced),
         ];
-        let parts = own.into_iter().chain(self.publisher.lost()).chain(seen);
+        let parts = own.into_iter().chain(self.publisher.lost()).chain(in_epochs);
         let mut totals = BTreeMap::<LossKind, u64>::new();
         for (kind, total) in parts {
             let sum = totals.entry(kind).or_default();

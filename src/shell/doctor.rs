@@ -66,11 +66,11 @@ pub(crate) async fn examine_users(
     let mut subscriptions = WatcherSubscriptions::listen(&link.client, prefix).await;
     let mut watching = Probe::new(link, clock).await;
     let info = user_info(&mut watching).await;
-    let seen = examination.watching(&mut watching, info.as_ref(), clock).await;
+    let visibility = examination.watching(&mut watching, info.as_ref(), clock).await;
     let mut users = UserInfos::from_iter(info.clone().map(|info| (Connection::Watching, info)));
     match &options.alerts {
         // Findings in another account would not matter.
-        None if seen == Visibility::WrongAccount => {}
+        None if visibility == Visibility::WrongAccount => {}
         None => examination.alerts(Connection::Watching, &mut watching, info.as_ref()).await,
         Some(own) => match connect(own, Retry::Once).await {
             Err(failure) => {
@@ -87,13 +87,13 @@ pub(crate) async fn examine_users(
             }
         },
     }
-    if seen == Visibility::WrongAccount {
+    if visibility == Visibility::WrongAccount {
         (examination.tell)(forwarders::outside("with this login, forward would run"));
     } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
         (examination.tell)(item);
     }
     (examination.tell)(state::item(&options.state).await);
-    if seen == Visibility::WrongAccount {
+    if visibility == Visibility::WrongAccount {
         return Ok(ExaminationResult { users, system: None });
     }
     let timeout = (options.settings.rules.interval * 2 + QUIET).clamp(LISTEN[0], LISTEN[1]);
@@ -104,7 +104,7 @@ pub(crate) async fn examine_users(
         (examination.tell)(item.next("check the leaf links and gateways between this server and that group"));
     }
     (examination.tell)(
-        subscriptions.watchers.judge(seen == Visibility::WithOthers, env!("CARGO_PKG_VERSION")),
+        subscriptions.watchers.judge(visibility == Visibility::WithOthers, env!("CARGO_PKG_VERSION")),
     );
     Ok(ExaminationResult { users, system: subscriptions.system })
 }
@@ -180,7 +180,7 @@ impl Examination<'_> {
         let asked = try_requests(probe, &rights, &server_id).await;
         let none = Answers::default();
         let jsz = asked.get(PING_JSZ).unwrap_or(&none);
-        let step = seen(self.options, jsz, clock);
+        let step = evaluate(self.options, jsz, clock);
         let to_one = asked.iter().filter(|(subject, _)| !subject.contains(".PING."));
         let facts = AccountFacts {
             name: info.map(|info| info.account.as_str()).filter(|name| !name.is_empty()),
@@ -296,7 +296,7 @@ async fn try_requests<'a>(
 }
 
 /// Evaluates the replies of the servers as one epoch.
-fn seen(options: &RunOptions, answers: &Answers, clock: Clock) -> Step {
+fn evaluate(options: &RunOptions, answers: &Answers, clock: Clock) -> Step {
     let mut pipeline = Pipeline::new(options.settings.clone());
     let opened = answers.asked.unwrap_or_else(|| clock.now());
     let plan = pipeline.plan(1, opened, Duration::from_secs(5));

@@ -37,7 +37,7 @@ pub async fn observe_unless<T>(
     };
     let done = observer.take(is_enough).await;
     result.map_or_else(
-        || observer.end(Some(done)).map(|seen| Continue(seen.into_observation())),
+        || observer.end(Some(done)).map(|observation| Continue(observation.into_observation())),
         |result| Ok(Break(result)),
     )
 }

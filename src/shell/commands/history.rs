@@ -54,18 +54,18 @@ fn since(text: &str) -> Result<String, InvalidTime> {
 
 pub(super) fn run(args: HistoryArgs, invocation: &Invocation<'_>, out: &mut Out) -> Result<u8, Failure> {
     let HistoryArgs { since, format, prefix } = args;
-    let excerpt = block_on(ask(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
-    if excerpt.left_out > 0 {
-        let count = excerpt.left_out;
+    let reply = block_on(ask(&invocation.config()?, &prefix, &HistoryQuery { since, events: false }))?;
+    if reply.left_out > 0 {
+        let count = reply.left_out;
         report::warn(&format!("the {count} least severe incidents do not fit into the reply: use --since"));
     }
     let text = match format {
-        LineFormat::Json => json::document(&excerpt, out.is_terminal())?,
-        LineFormat::Text if excerpt.incidents.is_empty() && excerpt.left_out == 0 => {
+        LineFormat::Json => json::document(&reply, out.is_terminal())?,
+        LineFormat::Text if reply.incidents.is_empty() && reply.left_out == 0 => {
             "no incident is recorded\n".to_owned()
         }
-        LineFormat::Text if out.is_terminal() => folded(&outages(&excerpt.incidents), out.columns()),
-        LineFormat::Text => outages(&excerpt.incidents),
+        LineFormat::Text if out.is_terminal() => folded(&outages(&reply.incidents), out.columns()),
+        LineFormat::Text => outages(&reply.incidents),
     };
     out.write(&text).map(|()| 0)
 }
@@ -78,7 +78,7 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
         let request = async_nats::Request::new().payload(body.clone()).timeout(Some(config.timeout));
         why = match link.client.send_request(subject.clone(), request).await {
             Ok(reply) => match serde_json::from_slice(&reply.payload) {
-                Ok(excerpt) => return Ok(excerpt),
+                Ok(reply) => return Ok(reply),
                 Err(_) => {
                     match reply.headers.as_ref().and_then(|headers| headers.get("Nats-Service-Error")) {
                         Some(error) => printable(error.as_str()).into_owned(),

@@ -57,7 +57,7 @@ impl AssetFlags {
 /// Asks what is affected and what still catches up, in the time that is `left`. What is broken on running servers
 /// becomes a finding, so that no verdict is OK above a stream that is down.
 pub(super) fn assets(
-    seen: &mut FullObservation,
+    observation: &mut FullObservation,
     flags: &AssetFlags,
     connection: Option<&ConnectConfig>,
     left: impl Fn() -> Option<Duration>,
@@ -68,7 +68,8 @@ pub(super) fn assets(
     else {
         return Ok(Default::default());
     };
-    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } = &mut seen.result;
+    let EpochResult { step: Step { view, findings, checks, .. }, check_results, .. } =
+        &mut observation.result;
     let is_chosen = checks.iter().any(|check| check.code == ASSETS_BROKEN.code);
     let broken = |group: &GroupView, inventories: &Inventories| {
         let inventory = inventories.get(&group.key).filter(|_| is_chosen)?;
@@ -89,7 +90,7 @@ pub(super) fn assets(
         findings.insert(findings.partition_point(|it| it.group <= fault.group), fault.finding.clone());
         Arc::make_mut(check_results).insert(fault);
     }
-    let reports = impact::reports(&inventories, view, findings, &seen.alerts, true);
+    let reports = impact::reports(&inventories, view, findings, &observation.alerts, true);
     Ok((AssetOverview::new(&reports, view), inventories))
 }
 
@@ -148,7 +149,7 @@ pub(super) fn observe_and_then(
 ) -> Result<(FullObservation, Option<ConnectConfig>), Failure> {
     if let Some(path) = path {
         let settings = ending_at_once(one_shot_settings(flags, monitor(invocation.name(), "file")));
-        return offline::read(path, settings, &mut report::warn).map(|seen| (seen, None));
+        return offline::read(path, settings, &mut report::warn).map(|observation| (observation, None));
     }
     let config = invocation.config()?;
     let settings = ending_at_once(one_shot_settings(flags, monitor(config.name.clone(), instance())));

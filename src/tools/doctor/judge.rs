@@ -194,7 +194,7 @@ pub fn groups(step: &Step) -> Vec<Item> {
         );
         return vec![Item::new("group", outcome, text)];
     }
-    groups.iter().map(|seen| group(seen, step)).collect()
+    groups.iter().map(|view| group(view, step)).collect()
 }
 
 fn answer(servers: usize) -> String {

@@ -74,12 +74,13 @@ impl Forward {
     ) -> Vec<Line> {
         let identity =
             |forward: &Self| forward.open_incidents.get(&last.incident).map(|open| open.identity.clone());
-        let seen = identity(self);
+        let announced = identity(self);
         let mut lines: Vec<Line> =
             earlier.into_iter().flat_map(|(notice, before)| self.fan_out(notice, before, now)).collect();
-        let unseen = identity(self).filter(|identity| last.is_belated && seen.as_ref() != Some(identity));
+        let unannounced =
+            identity(self).filter(|identity| last.is_belated && announced.as_ref() != Some(identity));
         lines.extend(self.fan_out(last, before, now));
-        if let Some(identity) = unseen {
+        if let Some(identity) = unannounced {
             self.tell_belatedly(&identity, now);
         }
         lines

@@ -49,17 +49,17 @@ impl OfflineFlagTracker {
     }
 
     /// Returns whether the peer counts as flagged. `stops`: it has announced its stop.
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>, last_heard: Option<Stamp>, stops: bool) -> bool {
-        let (now, is_mute) = (seen.gathered.closed, seen.answer == Answer::None);
+    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, last_heard: Option<Stamp>, stops: bool) -> bool {
+        let (now, is_mute) = (sighting.gathered.closed, sighting.answer == Answer::None);
         self.namesake_stopped = self.namesake_stopped.filter(|at| now.since(*at) <= NAMESAKE_FLAG_MAX);
         let (epochs, mut announced) = self.standing();
         let may_be_well =
-            seen.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
-        match seen.row.filter(|row| row.offline) {
+            sighting.answer == Answer::Member || (epochs < STANDING_EPOCHS_MIN && is_mute && !stops);
+        match sighting.row.filter(|row| row.offline) {
             // A flag outlives its row while the list lacks the peer without an agreed removal.
-            _ if seen.is_removed_in_vain() && self.is_set() && is_mute => {}
+            _ if sighting.is_removed_in_vain() && self.is_set() && is_mute => {}
             None => {
-                if seen.group.authority.is_some() {
+                if sighting.group.authority.is_some() {
                     self.state = State::Clear;
                 } else if let State::Set { announced, .. } = &mut self.state {
                     // A peer that answers has been started again, unless it is still stopping.
@@ -73,7 +73,7 @@ impl OfflineFlagTracker {
                 return !is_mute;
             }
             Some(row) if !self.is_set() => {
-                let ago = last_heard.map(|at| now.since(at)).or(contact_in_term(row, seen.group.led_for));
+                let ago = last_heard.map(|at| now.since(at)).or(contact_in_term(row, sighting.group.led_for));
                 announced = row.name.is_some() && ago.is_some_and(|ago| ago <= ANNOUNCED_FLAG_MAX);
             }
             Some(_) => {}

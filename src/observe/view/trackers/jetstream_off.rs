@@ -31,18 +31,19 @@ impl JetStreamOff {
     }
 
     /// Returns whether its JetStream has just come back. `restarted`: this is not the run that was a member.
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>, restarted: impl Fn() -> bool) -> bool {
-        self.since_start = seen.answer == Answer::Disabled && (self.since_start || restarted());
+    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, restarted: impl Fn() -> bool) -> bool {
+        self.since_start = sighting.answer == Answer::Disabled && (self.since_start || restarted());
         self.full.take_if(|(at, run, _)| {
             // Another run may have its JetStream off for another reason.
-            (seen.answer != Answer::None && seen.run.is_some_and(|now| now != run))
-                || (seen.answer == Answer::Member && seen.gathered.opened.since(*at) > STORAGE_SAID_MAX)
+            (sighting.answer != Answer::None && sighting.run.is_some_and(|now| now != run))
+                || (sighting.answer == Answer::Member
+                    && sighting.gathered.opened.since(*at) > STORAGE_SAID_MAX)
         });
-        if matches!(seen.answer, Answer::Disabled | Answer::Standalone) {
+        if matches!(sighting.answer, Answer::Disabled | Answer::Standalone) {
             let epochs = self.listed_epochs.get_or_insert(0);
-            *epochs = epochs.saturating_add(seen.row.is_some().into());
+            *epochs = epochs.saturating_add(sighting.row.is_some().into());
         }
-        seen.answer == Answer::Member && self.listed_epochs.take().is_some()
+        sighting.answer == Answer::Member && self.listed_epochs.take().is_some()
     }
 
     pub(crate) fn show(&self, symptoms: &mut Symptoms) {

@@ -23,9 +23,9 @@ impl LeaderContact {
         self.none_since = None;
     }
 
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>, silence: &SilenceTracker) -> Contact {
-        let Sighting { gathered, rules, group, answer, .. } = *seen;
-        let Some(row) = seen.row else {
+    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, silence: &SilenceTracker) -> Contact {
+        let Sighting { gathered, rules, group, answer, .. } = *sighting;
+        let Some(row) = sighting.row else {
             let behind = self.behind.filter(|_| answer == Answer::None);
             *self = Self { none_since: None, lost: self.lost && answer != Answer::Member, behind };
             return Contact::Unknown;
@@ -53,9 +53,10 @@ impl LeaderContact {
         Contact::Away(away)
     }
 
-    pub(crate) fn show(&self, seen: &Sighting<'_>, symptoms: &mut Symptoms) {
-        symptoms.behind = self.behind.zip(seen.row).map(|((streak, first), row)| (streak, first, row.lag));
-        symptoms.contact_lost_earlier = seen.group.authority.is_none() && self.lost;
+    pub(crate) fn show(&self, sighting: &Sighting<'_>, symptoms: &mut Symptoms) {
+        symptoms.behind =
+            self.behind.zip(sighting.row).map(|((streak, first), row)| (streak, first, row.lag));
+        symptoms.contact_lost_earlier = sighting.group.authority.is_none() && self.lost;
     }
 
     pub(super) fn after_gap(&mut self) {

@@ -21,20 +21,22 @@ impl PeerListTracker {
         self.said_removed = true;
     }
 
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>) {
-        self.said_removed &= seen.answer != Answer::Member || seen.row.is_none();
+    pub(crate) fn update(&mut self, sighting: &Sighting<'_>) {
+        self.said_removed &= sighting.answer != Answer::Member || sighting.row.is_none();
         // A server that was removed while it ran answers with JetStream off. A server whose answer cannot be
         // read may be in any state.
-        let may_be_gone = seen.reply.is_none() && seen.answer != Answer::Unreadable;
-        let leader = seen.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
-        let lacks_it =
-            leader.is_some_and(|id| id != seen.id) && seen.row.is_none() && !seen.is_removed_in_vain();
-        let is_proven = seen.gathered.proves_absence() && seen.leader_hears_majority;
-        let absent = seen.moved || (lacks_it && may_be_gone && is_proven);
+        let may_be_gone = sighting.reply.is_none() && sighting.answer != Answer::Unreadable;
+        let leader =
+            sighting.group.authority.as_ref().filter(|leader| leader.complete).map(|leader| leader.peer);
+        let lacks_it = leader.is_some_and(|id| id != sighting.id)
+            && sighting.row.is_none()
+            && !sighting.is_removed_in_vain();
+        let is_proven = sighting.gathered.proves_absence() && sighting.leader_hears_majority;
+        let absent = sighting.moved || (lacks_it && may_be_gone && is_proven);
         self.absent_epochs = if absent { self.absent_epochs.saturating_add(1) } else { 0 };
         if leader.is_some() {
-            let follows = seen.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
-            self.unlisted = (lacks_it && follows).then(|| Streak::again(self.unlisted, seen.gathered));
+            let follows = sighting.reply.is_some_and(|(_, meta)| meta.leader_id == leader);
+            self.unlisted = (lacks_it && follows).then(|| Streak::again(self.unlisted, sighting.gathered));
         }
     }
 

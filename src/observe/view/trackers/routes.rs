@@ -142,18 +142,18 @@ impl RouteTracker {
     }
 
     /// No server that answers holds a connection to the peer.
-    pub(crate) fn on_lost(&mut self, seen: &Sighting<'_>, silence: &SilenceTracker) {
+    pub(crate) fn on_lost(&mut self, sighting: &Sighting<'_>, silence: &SilenceTracker) {
         if let Some(streak) = silence.streak().filter(|_| self.were_held && self.closed_epochs == 0) {
             // The fault began before the first request that it swallowed.
-            let lasted = seen.gathered.closed.since(streak.since) + seen.rules.interval * 2;
+            let lasted = sighting.gathered.closed.since(streak.since) + sighting.rules.interval * 2;
             self.outlived_pings = lasted >= ROUTE_TIMEOUT_MIN;
         }
         self.closed_epochs = self.closed_epochs.saturating_add(1);
-        self.our_side.on_lost(seen.gathered, silence);
-        if seen.may_be_cut_off {
+        self.our_side.on_lost(sighting.gathered, silence);
+        if sighting.may_be_cut_off {
             return;
         }
-        self.state.on_lost(seen.gathered, silence);
+        self.state.on_lost(sighting.gathered, silence);
         if self.state.is_lasting() {
             // Connections that were held earlier in this silence show nothing any more.
             (self.were_held, self.were_lost) = (false, true);
@@ -199,10 +199,10 @@ impl RouteTracker {
         }
     }
 
-    pub(crate) fn show(&self, seen: &Sighting<'_>, symptoms: &mut Symptoms) {
+    pub(crate) fn show(&self, sighting: &Sighting<'_>, symptoms: &mut Symptoms) {
         symptoms.disconnected_epochs = self.lost().map_or(0, |(_, epochs)| epochs);
         (symptoms.routes_held, symptoms.routes_closed) = (self.were_held, self.were_lost);
-        let lately = |at| seen.gathered.opened.since(at) <= HEARD_LATELY;
+        let lately = |at| sighting.gathered.opened.since(at) <= HEARD_LATELY;
         for TrafficCounter { server, since, until, grew, .. } in self.received.values() {
             if *grew && lately(*since) {
                 symptoms.still_receive.insert(server.clone());

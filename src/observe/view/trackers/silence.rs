@@ -36,15 +36,15 @@ impl SilenceTracker {
         self.statsz_until.max(self.leader_heard_until)
     }
 
-    pub(crate) fn update(&mut self, seen: &Sighting<'_>, answers_statsz: bool, flagged: bool) {
-        let EpochData { connected_to, heard, opened, closed, .. } = *seen.gathered;
-        let answers = seen.answer != Answer::None;
+    pub(crate) fn update(&mut self, sighting: &Sighting<'_>, answers_statsz: bool, flagged: bool) {
+        let EpochData { connected_to, heard, opened, closed, .. } = *sighting.gathered;
+        let answers = sighting.answer != Answer::None;
         if answers {
             *self = Self { down_since: self.down_since, ..Self::default() };
-        } else if seen.is_missed() {
+        } else if sighting.is_missed() {
             let goes_on = !std::mem::take(&mut self.interrupted);
-            self.streak = Some(Streak::again(self.streak.filter(|_| goes_on), seen.gathered));
-        } else if heard == 0 && connected_to != Some(seen.id) {
+            self.streak = Some(Streak::again(self.streak.filter(|_| goes_on), sighting.gathered));
+        } else if heard == 0 && connected_to != Some(sighting.id) {
             self.interrupted = self.streak.is_some_and(|streak| opened.since(streak.until) > SILENCE_MIN);
         }
         self.statsz_until = self.streak.and(answers_statsz.then_some(closed).or(self.statsz_until));
@@ -52,14 +52,14 @@ impl SilenceTracker {
         // any if a recording does not name it. After a longer gap than a move to another server takes, the
         // peer may have been well in between.
         let gap = self.streak.zip(self.stalled_since).map(|(streak, since)| streak.since.since(since));
-        let is_ours = connected_to.is_none_or(|own| own == seen.id);
-        if gap.is_some_and(|gap| gap > seen.rules.gap_max() + SILENCE_MIN) {
+        let is_ours = connected_to.is_none_or(|own| own == sighting.id);
+        if gap.is_some_and(|gap| gap > sighting.rules.gap_max() + SILENCE_MIN) {
             self.stalled_since = None;
-        } else if !answers && heard == 0 && seen.gathered.proves_absence() && is_ours {
+        } else if !answers && heard == 0 && sighting.gathered.proves_absence() && is_ours {
             self.stalled_since.get_or_insert(opened);
         }
         // A server whose answer cannot be read is not down.
-        if matches!(seen.answer, Answer::Member | Answer::Unreadable) && !flagged {
+        if matches!(sighting.answer, Answer::Member | Answer::Unreadable) && !flagged {
             self.down_since = None;
         } else if answers || flagged || self.streak.is_some() {
             self.down_since.get_or_insert(opened);
@@ -67,13 +67,13 @@ impl SilenceTracker {
     }
 
     /// The leader's contact to the peer is fresh. Returns whether it is later than the peer's last answer.
-    pub(crate) fn on_contact(&mut self, seen: &Sighting<'_>) -> bool {
+    pub(crate) fn on_contact(&mut self, sighting: &Sighting<'_>) -> bool {
         // A peer that was only hidden from us at first may have failed since. Its silence cannot confirm when,
         // so it gets a little more time than others.
-        let limit = seen.rules.lost_contact_silent + HEARD_LATELY;
-        let row = seen.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
-        let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, seen.gathered));
-        self.leader_heard_until = heard.then_some(seen.gathered.closed).or(self.leader_heard_until);
+        let limit = sighting.rules.lost_contact_silent + HEARD_LATELY;
+        let row = sighting.row.filter(|row| row.last_contact().is_some_and(|ago| ago <= limit));
+        let heard = row.is_some_and(|row| leader_still_hears(row, self.streak, sighting.gathered));
+        self.leader_heard_until = heard.then_some(sighting.gathered.closed).or(self.leader_heard_until);
         heard
     }
 

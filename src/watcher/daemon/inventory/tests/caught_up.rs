@@ -39,9 +39,9 @@ fn one_more_end_says_that_the_replicas_have_caught_up() {
             let (public, details) = (serde_json::from_value(event.clone()), serde_json::from_value(event));
             history.take(&Outgoing::new(String::new(), public.unwrap(), details.unwrap()));
         }
-        let excerpt =
+        let reply =
             json!(history.reply_to(&HistoryQuery::default(), 1 << 20, None, watcher.cluster.now).unwrap());
-        let record = &excerpt["incidents"][0];
+        let record = &reply["incidents"][0];
         assert_eq!(
             [&record["ended"], &record["periods"][0]["ended"]],
             [&ended; 2],
