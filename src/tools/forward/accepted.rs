@@ -84,6 +84,15 @@ impl AcceptedPosts {
         self.0.insert(delivery.lane.clone(), post);
     }
 
+    /// Records a post that was accepted, and was marked as already over. Such an end closes nothing but uses up its key,
+    /// which a watcher that goes back to an older state gives to the true end.
+    pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
+        if delivery.is_end {
+            let last = self.0.entry(delivery.lane.clone()).or_default();
+            last.seq = last.seq.max(delivery.seq);
+        }
+    }
+
     /// Whether our last post may have undone another forwarder's post of this delivery, whose key the receiver then
     /// knows.
     pub(super) fn needs_own_key(&self, delivery: &Delivery) -> bool {

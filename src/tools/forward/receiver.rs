@@ -131,6 +131,7 @@ impl Receiver {
         let meaning = answer.meaning();
         let is_repeated = |delivery: &Delivery| {
             if self.is_already_over {
+                self.accepted.record_already_over(delivery);
                 return false;
             }
             // Only a program looks at the keys.

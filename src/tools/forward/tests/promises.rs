@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::cuts::{PAGER, with_audiences};
 use super::*;
 use crate::publish::event::heartbeat::{EntryDetails, ListDetails};
+use crate::tools::forward::notice::Notice;
 
 pub(super) fn quorum(incident: &str, seq: u64, state: State) -> AlertEvent {
     AlertEvent { check: "META_006".to_owned(), peer: None, ..event(incident, seq, state) }
@@ -295,6 +296,31 @@ fn an_end_with_a_new_beginning_behind_it_closes_no_page() {
         stage.post(|_| OK);
         assert_eq!(stage.keys(), keys);
         assert_eq!(stage.over, over);
+    }
+}
+
+#[test]
+fn an_end_has_a_second_key_if_its_id_was_used_for_an_end_that_closed_nothing() {
+    // Without a beginning of ours, the page is open through another forwarder.
+    for has_posted_beginning in [true, false] {
+        let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+        let open = event("a", 1, State::Firing);
+        let end = AlertEvent { timestamp: wall(60), ..event("a", 2, State::Resolved) };
+        let notice = |event: &AlertEvent| Notice::of_event(event, &json!(event).to_string(), at(0));
+        let post = |stage: &mut Stage, events: &[&AlertEvent]| {
+            events.iter().for_each(|event| stage.forward.receivers[0].enqueue(&notice(event), at(0)));
+            stage.post(|_| OK);
+        };
+        if has_posted_beginning {
+            post(&mut stage, &[&open]);
+        }
+        stage.posts.clear();
+        // After a cut, a watcher goes back to the state of the other side, and then ends the incident again.
+        post(&mut stage, &[&end, &open]);
+        post(&mut stage, &[&end]);
+        let own_key = format!("a.2.{}", at(0).wall_ns() / 1_000_000);
+        assert_eq!(stage.keys(), ["a.2", "a.1", "a.2", &own_key]);
+        assert_eq!(stage.over, ["a.2"]);
     }
 }
 

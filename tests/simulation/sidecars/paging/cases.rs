@@ -77,3 +77,15 @@ fn an_alertmanager_that_has_restarted_gets_the_open_pages_again() {
         [Fault::ServerCrashes(1).during(0, 35_000), Fault::AlertmanagerRestarts.during(8_000, 10_000)],
     );
 }
+
+/// The third watcher ends the lost quorum, takes over the older state of the first, and ends it again with the same id.
+#[test]
+#[ignore = "slow: tests/run runs it"]
+fn a_lost_quorum_that_is_resolved_twice_ends_at_a_webhook() {
+    let second =
+        cut_off(1, 700, 47_200).chain([Fault::ForwarderDies(1, StateFile::Kept).during(700, 23_900)]);
+    let first = [(700, 11_600), (14_400, 34_800), (37_200, 59_800)]
+        .into_iter()
+        .flat_map(|(from, to)| cut_off(0, from, to).chain([Fault::CutFromReceivers(0).during(from, to)]));
+    keeps_the_promises_in(Setup::new(30_619, 3, 15).with_quick_reminders(), second.chain(first));
+}
