@@ -23,6 +23,7 @@ fn the_page_about_missing_heartbeats_ends_although_a_leaf_cluster_stays_dark() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn the_pages_of_a_replaced_host_end_although_a_leaf_cluster_stays_dark() {
     let faults =
         [Fault::LeafIsDark(0).during(0, NEVER), Fault::HostDies(0, StateFile::Lost).during(35_000, 45_000)];
@@ -30,6 +31,7 @@ fn the_pages_of_a_replaced_host_end_although_a_leaf_cluster_stays_dark() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_quorum_that_was_lost_in_a_maintenance_window_pages_a_minute_after_it() {
     keeps_the_promises_in(
         SITE,
@@ -92,6 +94,7 @@ fn the_pages_of_a_system_that_has_a_new_id_end_when_the_old_one_is_given_up() {
 }
 
 #[test]
+#[ignore = "slow: tests/run runs it"]
 fn a_forwarder_that_starts_does_not_page_for_a_quorum_that_is_back() {
     let faults = [
         Fault::ServerCrashes(2).during(0, 40_000),
