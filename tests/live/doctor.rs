@@ -360,7 +360,7 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
         ],
         "{report:#}"
     );
-    // A leaf link brings no heartbeat, so a new leaf node counts too few servers, and a poll can end without the rest.
+    // A new leaf node counts too few servers until their next heartbeats, and `doctor` relies on that count.
     cluster.wait_until_counted("leaf1", 4).await.unwrap();
     // A later address would overtake a leaf node that is slow to answer.
     let (_, report) = examine_at(&cluster, &cluster.url("leaf1"), "admin", &[]).await;

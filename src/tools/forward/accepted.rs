@@ -84,8 +84,8 @@ impl AcceptedPosts {
         self.0.insert(delivery.lane.clone(), post);
     }
 
-    /// Records a post that was accepted, and was marked as already over. Such an end closes nothing but uses up its key,
-    /// which a watcher that goes back to an older state gives to the true end.
+    /// Records a post that was accepted, and was marked as already over. Such an end closes no page, but the webhook
+    /// now knows its key. A watcher that goes back to an older state gives the same key to the true end.
     pub(super) fn record_already_over(&mut self, delivery: &Delivery) {
         if delivery.is_end {
             let last = self.0.entry(delivery.lane.clone()).or_default();

@@ -74,13 +74,12 @@ impl Forward {
     ) -> Vec<Line> {
         let identity =
             |forward: &Self| forward.open_incidents.get(&last.incident).map(|open| open.identity.clone());
-        let announced = identity(self);
+        let posted = identity(self);
         let mut lines: Vec<Line> =
             earlier.into_iter().flat_map(|(notice, before)| self.fan_out(notice, before, now)).collect();
-        let unannounced =
-            identity(self).filter(|identity| last.is_belated && announced.as_ref() != Some(identity));
+        let unposted = identity(self).filter(|identity| last.is_belated && posted.as_ref() != Some(identity));
         lines.extend(self.fan_out(last, before, now));
-        if let Some(identity) = unannounced {
+        if let Some(identity) = unposted {
             self.tell_belatedly(&identity, now);
         }
         lines
