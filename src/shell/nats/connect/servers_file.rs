@@ -193,15 +193,18 @@ mod tests {
 
     #[tokio::test]
     async fn released_addresses_keep_their_cluster_login_and_date() {
-        let content = || read(&crate::support::path("releases/61dccd4/run.state.servers")).unwrap();
-        let Content { given, advertised, saved_at, .. } = content();
-        let saved_at = Stamp::new(0, parse_wall_ns(&saved_at.unwrap()).unwrap());
-        let auth = Auth::Password { user: "admin".into(), password: "admin".into() };
-        let admin = LoginSource { auth, token: None }.checksum().await;
-        let known = content().usable(&given, &admin, saved_at.plus(RENEWED_EVERY)).unwrap();
-        assert_eq!((known.cluster.as_deref(), known.addresses.len()), (Some("c1"), 2));
-        assert_eq!(urls(&known.addresses), advertised);
-        assert!(content().usable(&given, &login("other").checksum().await, saved_at).is_err());
-        assert!(content().usable(&given, &admin, saved_at.plus(2 * VALID_FOR)).is_err());
+        for release in ["61dccd4", "fa4bd9a"] {
+            let content =
+                || read(&crate::support::path(&format!("releases/{release}/run.state.servers"))).unwrap();
+            let Content { given, advertised, saved_at, .. } = content();
+            let saved_at = Stamp::new(0, parse_wall_ns(&saved_at.unwrap()).unwrap());
+            let auth = Auth::Password { user: "admin".into(), password: "admin".into() };
+            let admin = LoginSource { auth, token: None }.checksum().await;
+            let known = content().usable(&given, &admin, saved_at.plus(RENEWED_EVERY)).unwrap();
+            assert_eq!((known.cluster.as_deref(), known.addresses.len()), (Some("c1"), 2));
+            assert_eq!(urls(&known.addresses), advertised);
+            assert!(content().usable(&given, &login("other").checksum().await, saved_at).is_err());
+            assert!(content().usable(&given, &admin, saved_at.plus(2 * VALID_FOR)).is_err());
+        }
     }
 }
