@@ -10,7 +10,8 @@
 # give the addresses of several servers.
 #
 #   WAIT=600              how many seconds each step may take
-#   STRICT=1              refuse servers that hold streams or consumers of one or two replicas
+#   STRICT=1              refuse servers that hold streams or consumers of one or two replicas,
+#                         or more messages of a stream than every other replica
 #   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream or consumer in memory, which is lost
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #

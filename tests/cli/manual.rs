@@ -54,7 +54,7 @@ fn every_link_leads_somewhere_and_every_page_is_linked() {
 #[test]
 fn every_entry_that_a_page_names_can_be_printed() {
     let named =
-        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|all-down|differing|edit|evacuate|interest|lost-store|rebuild|rejoin|remove|restart|scale-down|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
+        Regex::new(r"metawatch explain ((?:\w+_\d+|Metawatch\w+|all-down|differing|edit|evacuate|interest|leftovers|lost-store|rebuild|rejoin|remove|restart|scale-down|scale|stale-voters)(?: [a-z_]+`)?)").unwrap();
     let text: String = pages().iter().map(|page| fs::read_to_string(page).unwrap()).collect();
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {
@@ -86,6 +86,16 @@ fn explain_prints_an_entry_or_one_cause_of_it() {
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
     // A page may name the cause of any alert.
     check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
+}
+
+/// The gate says OK although replicas differ, so its exit code alone does not protect the fullest copy.
+#[test]
+fn recipes_that_discard_a_copy_stop_for_differing_replicas() {
+    for entry in ["evacuate", "rebuild", "remove", "scale-down", "stale-voters"] {
+        let printed = check(&["explain", entry], "", 0, &[], &[]).out;
+        let text = printed.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains("differ, stop here") && text.contains("explain differing"), "{printed}");
+    }
 }
 
 #[test]
