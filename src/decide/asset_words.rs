@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::base::name::{PeerId, join_some, printable, shortened, thousands};
-use crate::observe::replication::{AssetCondition, ReplicaState};
+use crate::observe::replication::{AssetCondition, Difference, ReplicaState};
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", thousands(count), if count == 1 { "" } else { "s" })
@@ -83,4 +83,17 @@ pub(super) fn condition_in_words(
     parts.sort();
     parts.extend(membership_in_words(members, condition.unassigned, condition.stale_voters));
     leader.into_iter().chain(parts).reduce(|all, part| all + "; " + &part)
+}
+
+/// Returns a clause about a stream whose replicas differ, with what that can mean.
+pub(crate) fn difference_in_words(difference: Difference) -> String {
+    let (messages, meaning) = match difference {
+        Difference::InQueue(messages) => (messages, "one may keep what no consumer waits for"),
+        Difference::UnderLimits(messages) => (messages, "one may keep what was purged or has expired"),
+        Difference::Unclear => return "its counts change too fast to rule out a small hole".to_owned(),
+    };
+    format!(
+        "its replicas differ by {}; {meaning}, or another has a hole that the counts cannot prove",
+        counted(messages, "message")
+    )
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. The servers that stay hear each other, can store messages, and keep a quorum in sync for the meta group and
 //!    for each asset of three or more replicas.
-//! 2. None of them lacks data that a stopping server holds.
+//! 2. As far as counts can show, none of them lacks data that a stopping server holds.
 //! 3. They all answered at most 2 s before the OK, in every meta group.
 //! 4. No running watcher objects.
 //!
@@ -45,7 +45,8 @@ pub(crate) struct StopRequest {
     pub(crate) any: bool,
     /// The key of their meta group. Without one, a name means every server that has it.
     pub(crate) group: Option<String>,
-    /// Whether assets of one or two replicas block, too.
+    /// Whether assets of one or two replicas block too, and the stop of a replica that has more messages than all
+    /// that stay.
     pub(crate) strict: bool,
     /// Whether a stream or a consumer in memory blocks if all its replicas would stop.
     pub(crate) keep_messages: bool,

@@ -19,6 +19,7 @@ pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
 pub(crate) use health_plan::HealthPlan;
 pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
 pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
+pub(super) use sample::StreamSample;
 pub(crate) use sample::{Sample, SampleScope};
 
 use crate::base::name::{Name, PeerId, printable};
@@ -103,30 +104,15 @@ pub(crate) struct Asset {
     /// When a stream was created, and when it was listed, by the clocks of the servers.
     pub(super) created_ns: i64,
     pub(super) listed_ns: i64,
-    /// The consumers of a replicated queue by name, the ephemeral ones too. A list without configurations has those of
-    /// every replicated stream.
-    pub(super) consumer_progress: BTreeMap<Arc<str>, ConsumerProgress>,
+    /// The consumers of a replicated queue, and the filters of those that have some, separated by spaces.
+    pub(super) backlogs: Backlogs,
+    pub(super) consumer_filters: BTreeMap<Arc<str>, Box<str>>,
     /// What the samples after the snapshot show of a stream.
-    pub(super) samples: Vec<sample::SampledCounts>,
+    pub(super) samples: Vec<StreamSample>,
 }
 
-/// What a consumer tells about the messages that its queue must keep.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ConsumerProgress {
-    /// The highest of its replicas, as a sequence of the stream. If it gives messages up: the last one delivered.
-    /// Before its first acknowledgement: where it was told to start.
-    pub(super) ack_floor: u64,
-    /// The sequence of the stream up to which it needs no message any more, by its replica that is furthest behind.
-    pub(super) finished: Option<u64>,
-    /// Its leader, and how many messages that has yet to deliver or to see acknowledged.
-    pub(super) waiting: Option<(PeerId, u64)>,
-    /// Its filter subjects; `None` if it takes every message.
-    pub(super) filter: Option<Box<str>>,
-    /// Whether messages may have exhausted its `max_deliver`.
-    pub(super) gives_up: bool,
-    /// Whether it is durable, or has acknowledged a message.
-    pub(super) is_established: bool,
-}
+/// How many messages the leader of each consumer has yet to deliver or to see acknowledged. Ephemeral consumers count.
+pub(super) type Backlogs = BTreeMap<Arc<str>, u64>;
 
 /// When a stream gives up a message. The last two are called queues here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,10 +135,12 @@ pub(super) struct StreamSettings {
     /// Whether messages can have their own time to live.
     pub(super) has_ttls: bool,
     pub(super) retention: Retention,
-    /// Whether a server removes acknowledged messages by itself, and not through the Raft log of the stream.
-    pub(super) removes_locally: bool,
-    /// Whether a rollup can remove several messages of a subject, as the purge of a key does.
-    pub(super) keeps_revisions: bool,
+    /// Whether it keeps only so many messages of each subject, as a KV bucket does.
+    pub(super) limits_each_subject: bool,
+    /// Whether a crash can bring back the messages that a rollup has removed, without a limit for each subject.
+    pub(super) may_undo_rollups: bool,
+    /// Whether the servers keep it for their MQTT clients.
+    pub(super) is_mqtt: bool,
 }
 
 /// What one server reports about its own replica.

@@ -19,8 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use condition::AssetCondition;
 pub use condition::Availability;
-pub(crate) use holes::{Explanation, HoleDoubt, sample_wanted};
-use holes::{Holes, Lists};
+pub(crate) use holes::{Comparison, Difference, sample_wanted};
 
 use super::asset_snapshot::{
     Asset, AssetKey, AssetSnapshot, ListDetail, RaftzSupport, Replica, ReplicaFault, StreamSettings,
@@ -78,7 +77,8 @@ pub(crate) struct JudgedReplica {
     pub(crate) sequence: u64,
     /// How many messages it lacks, if it is behind or has holes.
     pub(crate) lacks: u64,
-    pub(crate) doubt: Option<HoleDoubt>,
+    /// Whether it leads or keeps up with the leader, as a replica with holes can.
+    pub(crate) keeps_up: bool,
 }
 
 /// Why an asset cannot be judged yet.
@@ -112,12 +112,7 @@ pub(crate) struct JudgedAsset<'a> {
     /// The highest sequence of its replicas, and the one that each must have reached.
     pub(crate) sequence: u64,
     pub(crate) target: u64,
-    /// Why its replicas differ in their numbers of messages, where that is not taken for a hole.
-    pub(crate) explanation: Option<Explanation>,
-    /// Whether another list could show a hole, or that there is none.
-    is_unsettled: bool,
-    /// Whether that list must have the consumers.
-    wants_consumers: bool,
+    pub(crate) comparison: Comparison,
     pub(crate) is_mirror: bool,
     /// Whether another stream mirrors it, or takes it as a source.
     pub(crate) is_origin: bool,
@@ -133,7 +128,7 @@ pub(crate) struct JudgedAsset<'a> {
 pub(crate) fn doubts(snapshot: &AssetSnapshot) -> Option<ListDetail> {
     let doubtful = judge(snapshot, snapshot).filter(JudgedAsset::is_doubtful);
     doubtful
-        .map(|asset| if asset.wants_consumers { ListDetail::Consumers } else { ListDetail::Streams })
+        .map(|asset| if asset.key.consumer.is_some() { ListDetail::Consumers } else { ListDetail::Streams })
         .max()
 }
 
@@ -200,7 +195,9 @@ impl JudgedAsset<'_> {
     }
 
     fn is_doubtful(&self) -> bool {
-        self.is_stuck || self.is_unsettled || self.members(ReplicaState::is_flaw).next().is_some()
+        self.is_stuck
+            || self.comparison.is_unsettled()
+            || self.members(ReplicaState::is_flaw).next().is_some()
     }
 }
 
@@ -223,15 +220,9 @@ impl<'a> Evidence<'a> {
         let target = highest(before, settings).min(sequence);
         let is_replicated = members.len().max(settings.replicas) > 1;
         let leader = leader_of(asset, is_replicated);
-        let (mut replicas, mut explanation, mut is_unsettled) = (BTreeMap::new(), None, false);
-        let mut wants_consumers = key.consumer.is_some();
-        for peer in members.iter().copied() {
-            let holes = Lists::new(before, asset, earlier, latest).holes(peer);
-            wants_consumers |= holes.wants_consumers;
-            replicas.insert(peer, self.replica(peer, leader, target, holes, is_replicated));
-            (explanation, is_unsettled) =
-                (explanation.max(holes.explanation), is_unsettled || holes.is_unsettled);
-        }
+        let comparison = Comparison::of(before, asset, latest.began.since(earlier.began));
+        let judge = |peer| (peer, self.replica(peer, leader, target, comparison.hole(peer), is_replicated));
+        let replicas: BTreeMap<PeerId, JudgedReplica> = members.iter().copied().map(judge).collect();
         let counted = earlier.voters.get(&key.account);
         let size = counted.zip(before.raft_group.as_ref()).and_then(|(groups, name)| groups.get(name));
         let voters = members.len().max(size.copied().unwrap_or(0));
@@ -257,9 +248,7 @@ impl<'a> Evidence<'a> {
             change: self.change(members.len(), leader),
             sequence,
             target,
-            explanation,
-            is_unsettled,
-            wants_consumers,
+            comparison,
             is_mirror: settings.is_mirror,
             is_origin: earlier.is_origin(key),
             in_memory: settings.in_memory,
@@ -274,16 +263,19 @@ impl<'a> Evidence<'a> {
         peer: PeerId,
         leader: Option<&Replica>,
         target: u64,
-        holes: Holes,
+        hole: Option<u64>,
         is_replicated: bool,
     ) -> JudgedReplica {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, lacks: 0, doubt: None };
+            return JudgedReplica { state, sequence: 0, lacks: 0, keeps_up: false };
         };
         let fault = self.fault(peer);
-        let (state, lacks) = match leader {
+        let keeps_up = leader.is_some_and(|leader| {
+            leader.server == peer || (leader.sequence >= target && self.follows(own, leader))
+        });
+        let (state, lacks) = match hole {
             _ if fault == Some(ReplicaFault::Stopped) => (ReplicaState::Stopped, 0),
             _ if fault.is_some() => (ReplicaState::WriteFailed, 0),
             _ if is_replicated && !own.has_raft_node => (ReplicaState::NoRaftNode, 0),
@@ -292,13 +284,10 @@ impl<'a> Evidence<'a> {
                 let stored = self.asset.replicas.iter().map(|replica| replica.messages).max().unwrap_or(0);
                 (ReplicaState::Behind, (target - own.sequence).min(stored))
             }
-            _ if holes.lacks > 0 => (ReplicaState::Holes, holes.lacks),
-            None => (ReplicaState::Leaderless, 0),
-            Some(leader) if leader.server == peer => (ReplicaState::InSync, 0),
-            Some(leader) if leader.sequence >= target && self.follows(own, leader) => {
-                (ReplicaState::InSync, 0)
-            }
-            Some(_) => (ReplicaState::Lagging, 0),
+            Some(lacks) => (ReplicaState::Holes, lacks),
+            None if leader.is_none() => (ReplicaState::Leaderless, 0),
+            None if keeps_up => (ReplicaState::InSync, 0),
+            None => (ReplicaState::Lagging, 0),
         };
         // Holes outlast a full server, so they stay in sight.
         let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
@@ -306,7 +295,7 @@ impl<'a> Evidence<'a> {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
             lacks,
-            doubt: holes.doubt,
+            keeps_up: keeps_up && !self.is_full(peer),
         }
     }
 

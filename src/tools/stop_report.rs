@@ -129,8 +129,8 @@ impl<'a> StopReport<'a> {
                           --ignore ACCOUNT/STREAM.";
             lines.push(format!("\n{way_on}"));
         } else if changing.iter().any(|entry| entry.may_have_holes) {
-            let way_on = "Let the consumers catch up, and ask again. If the replicas still differ, see\n\
-                          `metawatch explain differing`, or accept the risk: --ignore ACCOUNT/STREAM.";
+            let way_on = "Before you discard the replica that has the most messages, see\n\
+                          `metawatch explain differing`.";
             lines.push(format!("\n{way_on}"));
         }
         lines.extend(self.checked());
@@ -161,9 +161,15 @@ impl<'a> StopReport<'a> {
             let name = labelled(&it.asset, (self.decision.meta.len() > 1).then_some(&it.group));
             format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
         });
+        let more = (diverged.len() > NAMED_MAX).then(|| {
+            format!(
+                "and {} more streams whose replicas differ; --format json lists all",
+                thousands((diverged.len() - NAMED_MAX) as u64)
+            )
+        });
         [
             ("Not checked", not_checked.collect()),
-            ("Notes", notes.iter().cloned().chain(differences).collect()),
+            ("Notes", notes.iter().cloned().chain(differences).chain(more).collect()),
         ]
     }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::seeds;
 use crate::base::name::PeerId;
 use crate::decide::stop_gate::fixture::{answer, gather};
-use crate::decide::stop_gate::{GateRequest, Safety, StopRequest};
+use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
 use crate::observe::asset_snapshot::fixture::FakeCluster;
 use crate::support::{Random, say};
 
@@ -52,15 +52,20 @@ struct Queue {
 enum Outcome {
     Allowed,
     RefusedForAHole,
-    CannotTellWithAHole,
-    RefusedWithoutAHole,
-    CannotTellWithoutAHole,
-    /// The manual states this false OK: unwanted messages make up for the hole.
+    /// With `--strict`, the stopping replica has more messages than both others.
+    FullestKept,
+    /// The manual states these four kinds of hole that pass. A consumer's leader lacks the messages too.
+    HoleOnALeader,
+    /// Messages that no consumer waits for make up for the hole.
     HoleMadeUpFor,
-    /// The manual states this one too: the hole is smaller than the traffic between two replies.
+    /// No count includes the messages: they have no consumer yet, or its filter overlaps that of a larger backlog.
+    HoleOutsideTheBacklogs,
+    /// The hole is smaller than the traffic between two replies.
     HoleWithinTraffic,
     FalseOk,
-    NotAllowedAlthoughEqual,
+    WholeReplicaBlamed,
+    NotAllowedWithoutReason,
+    DifferenceNotNamed,
 }
 
 fn up_to(random: &mut Random, limit: u64) -> u64 {
@@ -184,10 +189,14 @@ impl Queue {
         );
     }
 
-    fn ask_gate(&self, random: &mut Random) -> Safety {
+    fn ask_gate(&self, strict: bool, random: &mut Random) -> GateDecision {
         let mut world = FakeCluster::new(3, &[("S", &[1, 2, 3])]);
-        let stop =
-            StopRequest { servers: vec!["s1".to_owned()], keep_messages: true, ..StopRequest::default() };
+        let stop = StopRequest {
+            servers: vec!["s1".to_owned()],
+            keep_messages: true,
+            strict,
+            ..StopRequest::default()
+        };
         let mut ms = 0;
         let evidence = gather(&mut world, &stop, |world, request| {
             world.changes.clear();
@@ -200,48 +209,84 @@ impl Queue {
             }
             answer(world, request);
         });
-        evidence.decision(&stop).safety()
+        evidence.decision(&stop)
     }
 
-    /// An OK is false if a replica that stays lacks an awaited message which the stopping one has. That is stricter
-    /// than asking for one copy, because either replica that stays can be elected.
-    fn judge(&self, safety: Safety) -> Outcome {
-        let lacked = |server: usize| self.holes[server].difference(&self.holes[STOPPING]).count();
-        let of_ok = |server: usize| {
-            let fewer = self.stored(STOPPING).len().saturating_sub(self.stored(server).len());
-            match lacked(server) {
-                0 => Outcome::Allowed,
-                lacked if fewer == 0 || self.leftovers[server].len() == lacked => Outcome::HoleMadeUpFor,
-                _ if fewer <= self.skew => Outcome::HoleWithinTraffic,
-                _ => Outcome::FalseOk,
-            }
+    /// Returns the stated reason why the hole of a replica can pass.
+    fn unseen_hole(&self, server: usize) -> Outcome {
+        let hole = &self.holes[server];
+        let backlog = |consumer: &Consumer| {
+            (consumer.ack_floor + 1..=self.last)
+                .filter(|seq| self.matches(consumer, *seq))
+                .collect::<Vec<_>>()
         };
-        let has_hole = self.holes.iter().any(|hole| !hole.is_empty());
-        match (safety, has_hole) {
-            (Safety::Safe, _) => of_ok(1).max(of_ok(2)),
-            _ if (1..3).all(|server| self.stored(server) == self.stored(STOPPING)) => {
-                Outcome::NotAllowedAlthoughEqual
+        let on_leader = |consumer: &Consumer| {
+            backlog(consumer).into_iter().filter(|seq| self.holes[consumer.leader].contains(seq)).count()
+        };
+        let sizes = self.consumers.iter().map(|consumer| backlog(consumer).len());
+        let are_apart = self.consumers.iter().any(|consumer| consumer.topic == Some(1));
+        let counted = if are_apart { sizes.sum() } else { sizes.max().unwrap_or(0) };
+        let uncounted = (1..=self.last).filter(|seq| self.is_awaited(*seq)).count() - counted;
+        // Each reason hides so many messages, and together they must cover the hole.
+        let reasons = [
+            (self.consumers.iter().map(on_leader).sum(), Outcome::HoleOnALeader),
+            (self.leftovers[server].len(), Outcome::HoleMadeUpFor),
+            (uncounted, Outcome::HoleOutsideTheBacklogs),
+            (self.skew, Outcome::HoleWithinTraffic),
+        ];
+        let is_fullest =
+            (0..3).all(|other| self.stored(other).len() <= self.stored(server).len() + self.skew);
+        let is_hidden = is_fullest || reasons.iter().map(|(hidden, _)| hidden).sum::<usize>() >= hole.len();
+        reasons.into_iter().max().filter(|_| is_hidden).map_or(Outcome::FalseOk, |(_, reason)| reason)
+    }
+
+    /// An OK passes a hole if a replica that stays lacks an awaited message which the stopping one has. That is stricter
+    /// than asking for one copy, because either replica that stays can be elected.
+    fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
+        // The queue while the samples are taken.
+        let queue = self.after(self.rate * 3 / 2);
+        let is_whole = |server: usize| self.holes[server].is_empty();
+        let fewer = |server: usize| self.stored(STOPPING).len().saturating_sub(self.stored(server).len());
+        let lacking = || (1..3).filter(|server| !self.holes[*server].is_subset(&self.holes[STOPPING]));
+        let reasons = || decision.blocking.iter().flat_map(|it| &it.quorum.because);
+        let is_blamed =
+            |server: usize| reasons().any(|why| why.starts_with(&format!("s{} lacks", server + 1)));
+        match decision.safety() {
+            _ if (1..3).any(|server| is_whole(server) && is_blamed(server)) => Outcome::WholeReplicaBlamed,
+            Safety::Unsafe if (1..3).any(is_blamed) => Outcome::RefusedForAHole,
+            Safety::Unknown if strict && (1..3).all(|server| fewer(server) > 0) => Outcome::FullestKept,
+            Safety::Unsafe | Safety::Unknown => Outcome::NotAllowedWithoutReason,
+            Safety::Safe if strict && (1..3).all(|server| fewer(server) > self.skew) => Outcome::FalseOk,
+            // A replica with a hole may stop if a whole one stays.
+            Safety::Safe if !is_whole(STOPPING) && (1..3).any(is_whole) => Outcome::Allowed,
+            Safety::Safe
+                if decision.diverged.is_empty() && (1..3).any(|server| fewer(server) > self.skew) =>
+            {
+                Outcome::DifferenceNotNamed
             }
-            (Safety::Unsafe, true) => Outcome::RefusedForAHole,
-            (Safety::Unsafe, false) => Outcome::RefusedWithoutAHole,
-            (Safety::Unknown, true) => Outcome::CannotTellWithAHole,
-            (Safety::Unknown, false) => Outcome::CannotTellWithoutAHole,
+            Safety::Safe => {
+                lacking().map(|server| queue.unseen_hole(server)).max().unwrap_or(Outcome::Allowed)
+            }
         }
     }
 }
 
 #[test]
-fn no_ok_gives_up_an_awaited_message_and_equal_replicas_get_one() {
-    let (mut counts, mut wrong) = (BTreeMap::new(), Vec::new());
-    for seed in seeds(30, 600) {
-        let mut random = Random::new(seed);
-        let queue = Queue::random(&mut random);
-        let outcome = queue.judge(queue.ask_gate(&mut random));
-        *counts.entry(outcome).or_insert(0) += 1;
-        wrong
-            .extend((outcome >= Outcome::FalseOk).then(|| format!("seed {seed}: {outcome:?} for {queue:?}")));
+fn the_gate_blames_no_whole_replica_and_passes_only_holes_of_the_stated_kinds() {
+    let mut wrong = Vec::new();
+    for strict in [false, true] {
+        let mut counts = BTreeMap::new();
+        for seed in seeds(15, 600) {
+            let mut random = Random::new(seed);
+            let queue = Queue::random(&mut random);
+            let outcome = queue.judge(strict, &queue.ask_gate(strict, &mut random));
+            *counts.entry(outcome).or_insert(0) += 1;
+            if outcome >= Outcome::FalseOk {
+                wrong.push(format!("seed {seed}, strict {strict}: {outcome:?} for {queue:?}"));
+            }
+        }
+        say(&format!("strict {strict}: {counts:?}"));
     }
-    say(&format!("{counts:?}"));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -265,7 +310,7 @@ fn a_growing_backlog_does_not_excuse_the_holes_of_two_new_replicas() {
     for rate in [10, 100, 1_000] {
         let holes = [BTreeSet::new(), (300..405).collect(), (300..405).collect()];
         assert_eq!(
-            Queue { holes, ..orders(&[0], 906, rate, 0) }.ask_gate(&mut Random::new(0)),
+            Queue { holes, ..orders(&[0], 906, rate, 0) }.ask_gate(false, &mut Random::new(0)).safety(),
             Safety::Unsafe,
             "{rate}"
         );
@@ -273,7 +318,7 @@ fn a_growing_backlog_does_not_excuse_the_holes_of_two_new_replicas() {
 }
 
 #[test]
-fn the_leader_of_a_consumer_is_no_witness_for_its_own_replica() {
+fn a_hole_on_the_leader_of_a_consumer_shows_once_a_whole_replica_leads() {
     let unwanted: BTreeSet<u64> = [1, 3, 5].into();
     let queue = |leader, hole: &[u64]| Queue {
         has_numbered_subjects: false,
@@ -283,6 +328,6 @@ fn the_leader_of_a_consumer_is_no_witness_for_its_own_replica() {
     };
     let hole = [10, 12, 14, 16, 18];
     let answers = [queue(1, &hole), queue(1, &[]), queue(0, &hole), queue(0, &[])]
-        .map(|queue| queue.ask_gate(&mut Random::new(0)));
-    assert_eq!(answers, [Safety::Unknown, Safety::Unknown, Safety::Unsafe, Safety::Safe]);
+        .map(|queue| queue.ask_gate(false, &mut Random::new(0)).safety());
+    assert_eq!(answers, [Safety::Safe, Safety::Safe, Safety::Unsafe, Safety::Safe]);
 }

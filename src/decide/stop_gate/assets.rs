@@ -8,13 +8,11 @@ use super::snapshots::GroupSnapshots;
 use super::{REPLICATED, StopRequest};
 use crate::base::name::{PeerId, printable};
 use crate::decide::asset_words::{
-    counted, membership_in_words, replica_in_words, unchecked_in_words, with_error,
+    counted, difference_in_words, membership_in_words, replica_in_words, unchecked_in_words, with_error,
 };
 use crate::decide::impact::AffectedAsset;
 use crate::observe::asset_snapshot::{RaftzSupport, UnlistedStreamHealth};
-use crate::observe::replication::{
-    self, Change, HoleDoubt, JudgedAsset, JudgedReplica, ReplicaState, quorum,
-};
+use crate::observe::replication::{self, Change, JudgedAsset, JudgedReplica, ReplicaState, quorum};
 use crate::observe::view::GroupView;
 
 /// A new stream whose replicas that stay lack more messages than this is being filled, as from a backup or by a mirror.
@@ -58,12 +56,15 @@ impl AssetDecision {
             let is_ignored = stop.ignore.iter().any(|text| snapshots.is_named(asset.key, text));
             let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
-            if let Some(explanation) = asset.explanation.filter(|_| counts) {
+            let list = remaining.list(stop);
+            let hole = || remaining.hole_that_stays(evidence).filter(|_| list.is_none());
+            let difference = || hole().or_else(|| asset.comparison.difference.map(difference_in_words));
+            if let Some(difference) = counts.then(difference).flatten() {
                 let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
-                asset.reason = Some(explanation.words().to_owned());
+                asset.reason = Some(difference);
                 decision.diverged.push(DivergedStream { asset, group: quorum.group });
             }
-            let list = match remaining.list(stop) {
+            let list = match list {
                 Some(DecisionList::Blocking | DecisionList::Changing) if is_ignored => &mut decision.ignored,
                 Some(DecisionList::Blocking) => &mut decision.blocking,
                 Some(DecisionList::Changing) => &mut decision.changing,
@@ -101,11 +102,6 @@ impl AssetDecision {
     }
 }
 
-/// Whether nothing speaks against a replica but a suspected hole.
-fn is_suspected(replica: &JudgedReplica) -> bool {
-    replica.state == ReplicaState::InSync && replica.doubt.is_some()
-}
-
 /// An asset without the servers that stop.
 struct RemainingReplicas<'a> {
     asset: &'a JudgedAsset<'a>,
@@ -121,6 +117,10 @@ struct RemainingReplicas<'a> {
     /// Whether only replicas stop that cannot store messages, and nothing else is wrong. A restart is their cure,
     /// and of several one must be the first.
     is_a_repair: bool,
+    /// Whether only replicas with holes stop, while a whole one and a voting quorum stay. That allows their rebuild.
+    stops_only_holes: bool,
+    /// A stopping server that lastingly has more messages than every replica that stays in sync.
+    fullest: Option<PeerId>,
 }
 
 impl<'a> RemainingReplicas<'a> {
@@ -155,26 +155,35 @@ impl<'a> RemainingReplicas<'a> {
         let is_a_repair = !going.is_empty()
             && going.iter().all(|(_, own)| cannot_store(own))
             && staying.iter().all(|(_, own)| cannot_store(own) || is_whole(own));
+        let in_sync = || staying.iter().filter(|(_, own)| own.state == ReplicaState::InSync);
+        let (has_one_in_sync, needed) = (in_sync().next().is_some(), quorum(size.max(asset.voters)));
+        let voting = staying.iter().filter(|(_, own)| {
+            own.keeps_up && [ReplicaState::InSync, ReplicaState::Holes].contains(&own.state)
+        });
+        let stops_only_holes = has_one_in_sync
+            && voting.count() >= needed
+            && going.iter().all(|(_, own)| own.state == ReplicaState::Holes);
+        let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
+            has_one_in_sync && in_sync().all(|(peer, _)| asset.comparison.shortfall(*peer, *other).is_some())
+        });
         Self {
             asset,
             is_touched: !going.is_empty(),
             size,
-            in_sync: states().filter(|state| *state == ReplicaState::InSync).count(),
-            needed: quorum(size.max(asset.voters)),
+            in_sync: in_sync().count(),
+            needed,
             loses_messages: asset.in_memory && is_at_stake && holds_some && !has_copy,
             takes_the_only_whole,
             is_a_repair,
+            stops_only_holes,
+            fullest,
             staying,
         }
     }
 
     fn list(&self, stop: &StopRequest) -> Option<DecisionList> {
-        let list = self.list_by_states(stop);
-        let suspected = self.staying.iter().filter(|(_, own)| is_suspected(own)).count();
-        // Of one or two replicas no quorum is asked, but a whole one must stay.
-        let needed = if self.size >= REPLICATED { self.needed } else { 1 };
-        let is_in_doubt = self.is_touched && suspected > 0 && self.in_sync - suspected < needed;
-        if is_in_doubt && list != Some(DecisionList::Blocking) { Some(DecisionList::Changing) } else { list }
+        let may_discard_messages = stop.strict && self.fullest.is_some();
+        self.list_by_states(stop).or(may_discard_messages.then_some(DecisionList::Changing))
     }
 
     fn list_by_states(&self, stop: &StopRequest) -> Option<DecisionList> {
@@ -191,7 +200,7 @@ impl<'a> RemainingReplicas<'a> {
         };
         if size >= REPLICATED && !is_changing {
             let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
-            return (self.in_sync < self.needed).then_some(if may_go {
+            return (self.in_sync < self.needed && !self.stops_only_holes).then_some(if may_go {
                 DecisionList::Interrupted
             } else {
                 DecisionList::Blocking
@@ -212,6 +221,12 @@ impl<'a> RemainingReplicas<'a> {
         })
     }
 
+    /// Returns a sentence about a replica with a hole that stays while a whole one stops, as five replicas allow.
+    fn hole_that_stays(&self, evidence: AssetEvidence<'_>) -> Option<String> {
+        let (peer, own) = self.staying.iter().find(|(_, own)| own.state == ReplicaState::Holes)?;
+        (!self.stops_only_holes).then(|| self.why(evidence, *peer, own))
+    }
+
     fn is_being_filled(&self) -> bool {
         let most = self.staying.iter().map(|(_, own)| own.sequence).max().unwrap_or(0);
         self.asset.sequence.saturating_sub(most) > NEW_BACKLOG_MAX
@@ -220,8 +235,10 @@ impl<'a> RemainingReplicas<'a> {
     fn describe(&self, evidence: AssetEvidence<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
-        let flawed =
-            self.staying.iter().filter(|(_, own)| own.state != ReplicaState::InSync || is_suspected(own));
+        let flawed = self
+            .staying
+            .iter()
+            .filter(|(_, own)| own.state != ReplicaState::InSync || self.fullest.is_some());
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = membership_in_words(members, size - members, asset.voters - members);
         let because = because.into_iter().chain(membership).collect();
@@ -230,7 +247,7 @@ impl<'a> RemainingReplicas<'a> {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
             loses_messages,
-            may_have_holes: self.staying.iter().any(|(_, own)| is_suspected(own)),
+            may_have_holes: self.fullest.is_some(),
             broken: replication::AssetCondition::of(asset).is_broken()
                 || asset.members(|state| state == ReplicaState::Full).next().is_some(),
         }
@@ -247,15 +264,14 @@ impl<'a> RemainingReplicas<'a> {
                 .cannot_write(peer)
                 .or_else(|| evidence.group.peer(peer).map(absence))
                 .unwrap_or(words),
-            (ReplicaState::InSync, _) => match own.doubt {
-                Some(HoleDoubt::Unproved(fewer)) => format!(
-                    "{name} has {} fewer than another replica, and the counts cannot show whether that matters",
-                    counted(fewer, "message")
-                ),
-                Some(HoleDoubt::Blurred) | None => {
-                    format!("{name} may lack messages, but the counts change too fast to tell")
-                }
-            },
+            (ReplicaState::InSync, _) => self.fullest.map_or(words, |other| {
+                let fewer = self.asset.comparison.shortfall(peer, other).unwrap_or(0);
+                format!(
+                    "{name} has {} fewer than {}",
+                    counted(fewer, "message"),
+                    evidence.group.label_of(other)
+                )
+            }),
             (ReplicaState::Behind, _) => {
                 format!("{name} is at sequence {} of {}", own.sequence, self.asset.target)
             }

@@ -36,7 +36,8 @@ pub(crate) struct GateDecision {
     pub(crate) blocking: Vec<AssetQuorum>,
     /// The assets that are unavailable during the stop and do not block, as with one or two replicas.
     pub(crate) interrupted: Vec<AssetQuorum>,
-    /// The assets on these servers that cannot be judged, because their members change, or their counts too fast.
+    /// The assets on these servers that cannot be judged, because their members change. With `strict`, also the
+    /// streams whose fullest replica would stop.
     pub(crate) changing: Vec<AssetQuorum>,
     /// What could not be seen, and keeps the answer from being OK.
     pub(crate) unknown: Vec<String>,
@@ -50,7 +51,7 @@ pub(crate) struct GateDecision {
     /// The evidence that the answer rests on, and the evidence that it lacks. No topic is in both lists.
     pub(crate) checked: Vec<Checked>,
     pub(crate) not_checked: Vec<NotChecked>,
-    /// The streams on these servers whose replicas differ for a harmless reason.
+    /// The streams on these servers whose replicas differ, without a hole that forbids the stop.
     #[serde(rename = "differing")]
     pub(crate) diverged: Vec<DivergedStream>,
     /// Remarks that do not change the answer.
@@ -79,7 +80,7 @@ pub(crate) struct AssetQuorum {
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
     pub(crate) broken: bool,
-    /// Whether a replica that stays has fewer messages than another one, and may or may not need them.
+    /// Whether every replica that stays in sync has fewer messages than a stopping one, and may or may not need them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_have_holes: bool,
 }

@@ -192,7 +192,9 @@ impl FakeCluster {
     pub(crate) fn sample(&self, scope: &SampleScope, targets: &[TargetServer]) -> Sample {
         let mut sample = Sample::default();
         for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
-            sample.add(target, self.list(target));
+            for (_, detail) in scope.requests() {
+                sample.add(target, detail, self.list(target));
+            }
         }
         sample
     }

@@ -11,8 +11,9 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{
-    Asset, AssetKey, AssetSnapshot, ConsumerProgress, ListedReplica, ReachedLimits, Replica, ReplicaCounts,
-    ReportingServer, Retention, StreamSettings, TargetServer, UnlistedStreamHealth,
+    Asset, AssetKey, AssetSnapshot, Backlogs, ListDetail, ListedReplica, ReachedLimits, Replica,
+    ReplicaCounts, ReportingServer, Retention, StreamSample, StreamSettings, TargetServer,
+    UnlistedStreamHealth,
 };
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::base::stamp::parse_wall_ns;
@@ -145,8 +146,6 @@ struct Consumer {
     num_pending: u64,
     #[serde(default)]
     num_ack_pending: u64,
-    #[serde(default)]
-    num_redelivered: u64,
 }
 
 #[derive(Deserialize)]
@@ -159,8 +158,6 @@ struct ConsumerConfig {
     num_replicas: usize,
     #[serde(default)]
     inactive_threshold: i64,
-    #[serde(default)]
-    max_deliver: i64,
     filter_subject: Option<Box<str>>,
     filter_subjects: Option<Vec<String>>,
     #[serde(default)]
@@ -237,17 +234,26 @@ impl ApiReply<Gateways> {
 }
 
 impl AssetListReply {
-    /// Returns the counts of the listed streams that have other replicas.
-    pub(super) fn into_counts(self) -> Result<Vec<(AssetKey, ReplicaCounts)>, String> {
-        let of_account = |Account { id, stream_detail, .. }| {
+    /// Adds what a server lists of the streams that have other replicas to their samples.
+    pub(super) fn add_to(
+        self,
+        samples: &mut BTreeMap<AssetKey, StreamSample>,
+        server: PeerId,
+        detail: ListDetail,
+    ) -> Result<(), String> {
+        for Account { id, stream_detail, .. } in self.into_data()?.account_details {
             let replicated = stream_detail.into_iter().filter(|stream| !stream.cluster.replicas.is_empty());
-            replicated.map(move |Stream { name, state, .. }| {
+            for Stream { name, state, consumer_detail, .. } in replicated {
                 let State { first_seq: first, last_seq: last, messages, num_subjects: subjects, .. } = state;
                 let key = AssetKey { account: id.clone(), stream: name, consumer: None };
-                (key, ReplicaCounts { first, last, messages, subjects })
-            })
-        };
-        Ok(self.into_data()?.account_details.into_iter().flat_map(of_account).collect())
+                let sample = samples.entry(key).or_default();
+                sample.replicas.insert(server, ReplicaCounts { first, last, messages, subjects });
+                if detail >= ListDetail::Consumers {
+                    add_backlogs(sample.backlogs.get_or_insert_default(), server, &consumer_detail);
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -266,39 +272,18 @@ impl ConsumerConfig {
     fn is_meant_to_last(&self) -> bool {
         self.durable_name.is_some() || self.inactive_threshold > EPHEMERAL_MAX_NS
     }
+
+    fn filters(&self) -> Option<Box<str>> {
+        self.filter_subject.clone().or_else(|| Some(self.filter_subjects.as_ref()?.join(" ").into()))
+    }
 }
 
-impl ConsumerProgress {
-    fn add(&mut self, server: PeerId, consumer: &Consumer) {
-        self.ack_floor = self.ack_floor.max(consumer.ack_floor.stream_seq);
-        // A message that was given up can hold the floor back, although nothing waits.
-        let own = if consumer.num_ack_pending == 0 && consumer.num_pending == 0 {
-            consumer.delivered.stream_seq
-        } else {
-            0
-        };
-        let own = own.max(consumer.ack_floor.stream_seq);
-        self.finished = Some(self.finished.map_or(own, |other| other.min(own)));
-        self.is_established |= consumer.ack_floor.stream_seq > 0
-            || consumer.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
+/// Adds the consumers that a server lists. Only a consumer's leader counts the pending messages.
+fn add_backlogs(backlogs: &mut Backlogs, server: PeerId, consumers: &[Consumer]) {
+    for consumer in consumers {
+        let backlog = backlogs.entry(consumer.name.clone()).or_default();
         if consumer.cluster.leader.as_deref().map(PeerId::of_server) == Some(server) {
-            self.waiting = Some((server, consumer.num_pending.saturating_add(consumer.num_ack_pending)));
-        }
-        if let Some(config) = &consumer.config {
-            let several = config.filter_subjects.as_ref().map(|subjects| subjects.join(" ").into());
-            self.filter = config.filter_subject.clone().or(several);
-            // Its floor stays 0 until the first acknowledgement, however late in the stream it has started.
-            if consumer.ack_floor.stream_seq == 0 && config.deliver_policy.as_str() != "all" {
-                let Position { consumer_seq, stream_seq } = consumer.delivered;
-                self.ack_floor = self.ack_floor.max(stream_seq.saturating_sub(consumer_seq));
-            }
-            // With one delivery, a leader reports no redeliveries.
-            self.gives_up |=
-                config.max_deliver == 1 || (config.max_deliver > 1 && consumer.num_redelivered > 0);
-        }
-        // A message that was given up can hold the floor back for good, and servers remove those above it too.
-        if self.gives_up {
-            self.ack_floor = self.ack_floor.max(consumer.delivered.stream_seq);
+            *backlog = consumer.num_pending.saturating_add(consumer.num_ack_pending);
         }
     }
 }
@@ -365,13 +350,13 @@ impl AssetSnapshot {
                 self.origins.insert((external.is_none().then(|| key.account.clone()), name.clone()));
             }
         }
-        if config.as_ref().is_none_or(|config| config.retention() != Retention::Limits)
+        if config.as_ref().is_some_and(|config| config.retention() != Retention::Limits)
             && !cluster.replicas.is_empty()
         {
-            let consumer_progress = &mut self.assets.entry(key.clone()).or_default().consumer_progress;
-            consumer_detail
-                .iter()
-                .for_each(|it| consumer_progress.entry(it.name.clone()).or_default().add(server, it));
+            let queue = self.assets.entry(key.clone()).or_default();
+            add_backlogs(&mut queue.backlogs, server, &consumer_detail);
+            let filters = |it: &Consumer| Some((it.name.clone(), it.config.as_ref()?.filters()?));
+            queue.consumer_filters.extend(consumer_detail.iter().filter_map(filters));
         }
         let durable = |it: &Consumer| it.config.as_ref().is_none_or(ConsumerConfig::is_meant_to_last);
         for Consumer { name, cluster: own, config, delivered, ack_floor, .. } in
@@ -397,6 +382,7 @@ impl AssetSnapshot {
                 delivered.consumer_seq.saturating_add(ack_floor.consumer_seq),
             );
         }
+        let is_mqtt = key.stream.starts_with("$MQTT_");
         let asset = self.assets.entry(key).or_default();
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
         asset.add(server, cluster, &state, work);
@@ -404,7 +390,9 @@ impl AssetSnapshot {
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
             asset.settings.add(&config, &state, now_ns);
-            asset.settings.removes_locally |= target.removes_locally();
+            asset.settings.is_mqtt = is_mqtt;
+            asset.settings.may_undo_rollups |=
+                config.allow_rollup_hdrs && !asset.settings.limits_each_subject && target.undoes_rollups();
         }
     }
 
@@ -459,7 +447,7 @@ impl StreamSettings {
             || (config.max_age > 0 && state.messages > 0 && age_ns() > config.max_age - EXPIRY_MARGIN_NS);
         self.has_ttls |= config.allow_msg_ttl;
         self.retention = config.retention();
-        self.keeps_revisions |= config.allow_rollup_hdrs && config.max_msgs_per_subject != 1;
+        self.limits_each_subject = config.max_msgs_per_subject > 0;
     }
 }
 

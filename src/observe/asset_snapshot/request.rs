@@ -81,8 +81,8 @@ impl TargetServer {
         }
     }
 
-    /// Whether it removes acknowledged messages by itself. Since 2.11, the leader of the stream proposes that.
-    pub(super) fn removes_locally(&self) -> bool {
+    /// Whether a crash undoes its rollups in any stream.
+    pub(super) fn undoes_rollups(&self) -> bool {
         self.version.is_some_and(|version| version < (2, 11, 0))
     }
 
@@ -104,10 +104,13 @@ impl TargetServer {
     }
 
     /// Returns the payload for a sample of the streams of one account, or of all.
-    pub(crate) fn sample_request(&self, account: Option<&str>) -> String {
+    pub(crate) fn sample_request(&self, account: Option<&str>, detail: ListDetail) -> String {
+        let consumer = detail >= ListDetail::Consumers;
         match account {
-            Some(account) => self.addressed(json!({"account": account, "streams": true})),
-            None => self.list_request(ListDetail::Streams),
+            Some(account) => {
+                self.addressed(json!({"account": account, "streams": true, "consumer": consumer}))
+            }
+            None => self.list_request(detail),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::base::stamp::{Stamp, between};
 use crate::observe::asset_snapshot::{
     AccountNames, AssetKey, AssetSnapshot, RaftzSupport, ReportingServer, TargetServer, UnlistedStreamHealth,
 };
-use crate::observe::replication::{self, AssetCondition, Change, Explanation, JudgedAsset, ReplicaState};
+use crate::observe::replication::{self, AssetCondition, Change, JudgedAsset, ReplicaState};
 use crate::observe::view::GroupView;
 
 /// An order to refresh the inventory of one group. It owns its input, so that another thread can do the work.
@@ -231,7 +231,7 @@ impl<'a> InventoryBuilder<'a> {
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
         // Lists that show nothing either way do not show that a hole is gone.
         let holed = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
-        for (peer, state) in holed.filter(|_| asset.explanation == Some(Explanation::Traffic)) {
+        for (peer, state) in holed.filter(|_| asset.comparison.is_unsettled()) {
             if asset.replicas.contains_key(peer) {
                 condition.flaws.entry(*peer).or_insert(*state);
             }

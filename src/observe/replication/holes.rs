@@ -1,32 +1,28 @@
-//! Whether a replica of a stream lacks messages that another one has.
+//! Whether a replica of a stream has a hole: it lastingly has fewer messages than another replica, and less than the
+//! stream is known to [`need`]. Any other lasting difference is only named.
 //!
-//! Servers only give counts, and those of a busy stream change between two replies. So two replicas are compared
-//! in the two snapshots and, where that settles nothing, in further samples: a hole has the same size in most of
-//! them, and traffic does not. A lasting difference is harmless only if the counts prove that ([`proof`]). One that
-//! merely has a likely [`Explanation`] raises no alert, and allows no stop that depends on it. Any other is a hole.
+//! Servers only give counts, and those of a busy stream change between two replies. So where the two snapshots settle
+//! nothing, the replicas are compared in samples, most of which must agree.
 
-mod explanation;
-mod proof;
+mod need;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub(crate) use explanation::Explanation;
-
 use crate::base::name::PeerId;
-use crate::observe::asset_snapshot::{Asset, AssetSnapshot, ReplicaCounts, Retention, SampleScope};
+use crate::observe::asset_snapshot::{
+    Asset, AssetSnapshot, ListDetail, ReplicaCounts, Retention, SampleScope, StreamSample,
+};
 
 /// The most samples that are taken.
-const SAMPLES_MAX: usize = 10;
-/// How many more lists must show a replica whole than short. In a busy queue, about 3 in 100 lists hide a small
-/// hole, and `--wait` keeps trying until one call misses it.
+const SAMPLES_MAX: usize = 12;
+/// How many more samples must speak against a hole than for it. In a busy queue, about 3 in 100 hide a small hole,
+/// and `--wait` keeps trying until one call misses it.
 const WHOLE_LEAD: usize = 3;
-/// How many more lists must show the same hole than none. About 1 in 10 shows one in a healthy, busy queue.
-const HOLE_LEAD: usize = 5;
-/// In so many lists a replica must have fewer messages than the other has in any, to be suspected of a hole.
-/// In a stream that grows or drains, one or two lists are like that.
-const LOW_LISTS_MIN: usize = 3;
+/// How many samples must show a hole. About 1 in 10 shows a difference in a healthy, busy queue.
+const HOLE_SAMPLES_MIN: usize = 5;
 /// A server removes the messages whose own time to live is over at most four times a second.
 const TTL_STEP: Duration = Duration::from_millis(300);
 
@@ -38,277 +34,240 @@ pub(crate) fn sample_wanted(earlier: &AssetSnapshot, later: &AssetSnapshot) -> O
     let mut scope = SampleScope::default();
     for (key, asset) in later.assets.iter().filter(|(key, _)| key.consumer.is_none()) {
         let Some(before) = earlier.assets.get(key) else { continue };
-        let lists = Lists::new(before, asset, earlier, later);
-        let servers = || asset.replicas.iter().map(|replica| replica.server);
-        if servers().any(|server| lists.holes(server).is_unsettled) {
-            scope.servers.extend(servers());
-            scope.accounts.insert(key.account.clone());
+        if let Some(detail) = Comparison::of(before, asset, later.began.since(earlier.began)).next_sample {
+            scope.add(&key.account, asset.replicas.iter().map(|replica| replica.server), detail);
         }
     }
-    (!scope.accounts.is_empty()).then_some(scope)
+    (!scope.servers.is_empty()).then_some(scope)
 }
 
-/// What one replica lacks.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Holes {
-    /// How many messages another replica has beyond its own, without an explanation.
-    pub(super) lacks: u64,
-    /// Why a difference from another replica is not taken for a hole.
-    pub(super) explanation: Option<Explanation>,
-    /// Whether another list could change this.
-    pub(super) is_unsettled: bool,
-    /// Whether the positions of the consumers in a later list could prove a difference harmless.
-    pub(super) wants_consumers: bool,
-    pub(super) doubt: Option<HoleDoubt>,
+/// How the replicas of one stream differ.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Comparison {
+    /// What the first replica of each pair lastingly has fewer than the second.
+    shortfalls: BTreeMap<(PeerId, PeerId), Shortfall>,
+    /// What another sample must list, if one could change the result.
+    next_sample: Option<ListDetail>,
+    pub(crate) difference: Option<Difference>,
 }
 
-/// Why a replica is neither known to be whole, nor to have a hole.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HoleDoubt {
-    /// The lists point to a hole, but traffic keeps them from showing its size.
-    Blurred,
-    /// It has so many messages fewer than another replica, for a reason that is likely but not proved.
-    Unproved(u64),
+#[derive(Clone, Copy, Debug)]
+struct Shortfall {
+    messages: u64,
+    is_hole: bool,
 }
 
-/// All lists of one stream.
-#[derive(Clone, Copy)]
-pub(super) struct Lists<'a> {
-    before: &'a Asset,
-    asset: &'a Asset,
-    /// The time between the two snapshots.
-    apart: Duration,
-}
-
-/// Two replicas: one that may lack messages, and one that may have them.
-struct Pair<'a> {
-    lists: Lists<'a>,
-    peer: PeerId,
-    other: PeerId,
-    /// The counts of both in each list that has both, the earliest first. There is at least one.
-    counts: Vec<(ReplicaCounts, ReplicaCounts)>,
-}
-
-/// What one list shows of a [`Pair`].
-#[derive(Clone, Copy)]
-enum Shown {
-    Whole,
-    /// The replica lacks at least so many messages.
-    Short(u64),
-    /// It has at least so many more than the other.
-    Long(u64),
-    /// The messages that only one of the two has been sent could hide a hole.
+/// A difference between replicas that proves no hole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Difference {
+    /// A replica of a queue has so many messages fewer, but as many as the consumers wait for.
+    InQueue(u64),
+    /// A replica of another stream has so many messages fewer, which may have been purged or have expired.
+    UnderLimits(u64),
+    /// The samples disagree.
     Unclear,
 }
 
-impl<'a> Lists<'a> {
-    /// `asset` and `later` may be `before` and `earlier` again.
-    pub(super) fn new(
-        before: &'a Asset,
-        asset: &'a Asset,
-        earlier: &AssetSnapshot,
-        later: &AssetSnapshot,
-    ) -> Self {
-        Self { before, asset, apart: later.began.since(earlier.began) }
+impl Comparison {
+    /// Compares each replica with each other one. `asset` was listed `apart` after `before`, or is `before` again.
+    pub(super) fn of(before: &Asset, asset: &Asset, apart: Duration) -> Self {
+        let servers = || asset.replicas.iter().map(|replica| replica.server);
+        let pairs = servers()
+            .flat_map(|peer| servers().filter_map(move |other| Pair::new(before, asset, apart, peer, other)));
+        let (mut shortfalls, mut unsettled) = (BTreeMap::new(), Vec::new());
+        for pair in pairs.filter(|pair| !pair.is_plainly_whole()) {
+            let (votes, is_settled) = pair.votes();
+            shortfalls.extend(votes.shortfall().map(|shortfall| ((pair.peer, pair.other), shortfall)));
+            let wants_consumers = before.settings.retention != Retention::Limits && !votes.fewer.is_empty();
+            let detail = if wants_consumers { ListDetail::Consumers } else { ListDetail::Streams };
+            unsettled.extend((!is_settled).then_some((pair.peer, pair.other, detail)));
+        }
+        // The replica that has more never shows as equal, and needs no samples of its own.
+        unsettled.retain(|(peer, other, _)| !shortfalls.contains_key(&(*other, *peer)));
+        let next_sample = unsettled.into_iter().map(|(.., detail)| detail).max();
+        let largest = shortfalls.values().filter(|it| !it.is_hole).map(|it| it.messages).max();
+        let difference = match before.settings.retention {
+            Retention::Interest | Retention::WorkQueue => largest.map(Difference::InQueue),
+            Retention::Limits => largest.map(Difference::UnderLimits),
+        };
+        let is_unclear = next_sample.is_some() && !asset.samples.is_empty();
+        Self { shortfalls, next_sample, difference: difference.or(is_unclear.then_some(Difference::Unclear)) }
     }
 
-    /// Compares the replica on this server with each of the others.
-    pub(super) fn holes(self, peer: PeerId) -> Holes {
-        let others = self.asset.replicas.iter().filter(|other| other.server != peer);
-        let pairs: Vec<Pair<'_>> = others.filter_map(|other| self.pair(peer, other.server)).collect();
-        let shortfalls: Vec<(u64, bool)> = pairs.iter().map(Pair::shortfall).collect();
-        let mut holes = Holes::default();
-        let all: Vec<u64> = shortfalls.iter().map(|(shortfall, _)| *shortfall).collect();
-        for (pair, (shortfall, is_settled)) in pairs.iter().zip(shortfalls) {
-            if let Some(fewer) = pair.lasting_shortfall_in_front() {
-                holes.explanation = Some(Explanation::Expired);
-                holes.doubt = holes.doubt.max(Some(HoleDoubt::Unproved(fewer)));
-            }
-            if is_settled && shortfall == 0 {
-                continue;
-            }
-            if pair.is_proved_harmless() {
-                holes.explanation =
-                    holes.explanation.max((shortfall > 0).then_some(Explanation::Acknowledged));
-                continue;
-            }
-            if !is_settled {
-                let largest = pair.largest_hole();
-                holes.is_unsettled = true;
-                holes.wants_consumers |=
-                    largest > 0 && pair.explanation(largest, &all) == Some(Explanation::Acknowledged);
-                holes.doubt = holes.doubt.max(pair.stays_lower().then_some(HoleDoubt::Blurred));
-            }
-            match pair.explanation(shortfall, &all) {
-                _ if shortfall == 0 => {}
-                Some(explanation) => {
-                    holes.explanation = Some(explanation);
-                    holes.doubt = holes.doubt.max(Some(HoleDoubt::Unproved(shortfall)));
-                }
-                None => holes.lacks = holes.lacks.max(shortfall),
-            }
-        }
-        if holes.is_unsettled && holes.lacks == 0 && !self.asset.samples.is_empty() {
-            holes.explanation = Some(Explanation::Traffic);
-        }
-        holes
+    /// Returns how many messages the replica on this server lacks, if it has a hole.
+    pub(super) fn hole(&self, peer: PeerId) -> Option<u64> {
+        let holes = self.shortfalls.iter().filter(|((own, _), it)| *own == peer && it.is_hole);
+        holes.map(|(_, it)| it.messages).max()
     }
 
-    /// Returns `None` if either is not in both snapshots, or if the other one is still catching up.
-    fn pair(self, peer: PeerId, other: PeerId) -> Option<Pair<'a>> {
-        let listed = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
-        let (then, now) = (listed(self.before)?, listed(self.asset)?);
-        let sampled = self.asset.samples.iter().filter_map(|moment| {
-            let of = |wanted| moment.iter().find(|(peer, _)| *peer == wanted).map(|(_, counts)| *counts);
-            of(peer).zip(of(other))
-        });
-        let second = (!std::ptr::eq(self.before, self.asset)).then_some(now);
-        let counts = [then].into_iter().chain(second).chain(sampled).collect();
-        (now.1.last >= then.0.last).then_some(Pair { lists: self, peer, other, counts })
+    /// Returns how many messages the replica on `peer` lastingly has fewer than that on `other`.
+    pub(crate) fn shortfall(&self, peer: PeerId, other: PeerId) -> Option<u64> {
+        self.shortfalls.get(&(peer, other)).map(|it| it.messages)
+    }
+
+    /// Whether more samples could still show a hole, or that there is none.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.next_sample.is_some()
     }
 }
 
-impl Pair<'_> {
-    fn earliest(&self) -> (ReplicaCounts, ReplicaCounts) {
-        self.counts[0]
+/// What the samples show of a [`Pair`]. A sample in which traffic could hide a hole counts only in `samples`.
+#[derive(Default)]
+struct Votes {
+    samples: usize,
+    equal: usize,
+    /// How many messages the replica has fewer, for each sample in which it has.
+    fewer: Vec<u64>,
+    /// How many of those show less than the stream needs, and how many show enough. The rest list no consumers.
+    below_need: usize,
+    enough: usize,
+    is_hole: bool,
+}
+
+impl Votes {
+    fn prove_a_hole(&self) -> bool {
+        let against = self.samples - self.fewer.len() + self.enough;
+        self.below_need >= HOLE_SAMPLES_MIN && self.below_need > against
     }
 
-    fn latest(&self) -> (ReplicaCounts, ReplicaCounts) {
-        self.counts[self.counts.len() - 1]
+    fn rule_out_a_hole(&self) -> bool {
+        self.equal >= self.fewer.len() + WHOLE_LEAD
+            || (self.show_fewer() && self.enough >= self.below_need + WHOLE_LEAD)
     }
 
-    /// Returns how many messages the replica has fewer than the other, and whether that is settled.
-    fn shortfall(&self) -> (u64, bool) {
-        if self.is_plainly_whole() {
-            return (0, true);
-        }
-        let shown: Vec<Shown> = self.counts.iter().map(|(own, other)| self.shown(*own, *other)).collect();
-        let is_idle = self.counts.len() > 1 && self.counts[0] == self.counts[1];
-        let mut lasting = 0;
-        // The first lists that settle it decide. Later ones were taken for other streams.
-        for seen in (1..=shown.len()).map(|count| &shown[..count]) {
-            let (mut whole, mut short, mut long) = (0, Vec::new(), Vec::new());
-            for shown in seen {
-                match *shown {
-                    Shown::Whole => whole += 1,
-                    Shown::Short(messages) => short.push(messages),
-                    Shown::Long(messages) => long.push(messages),
-                    Shown::Unclear => {}
-                }
-            }
-            // A surplus counts when it recurs. Otherwise it is traffic, which can as well hide a hole.
-            whole += most_common(&long).1.saturating_sub(1);
-            let (size, alike) = most_common(&short);
-            let against = seen.len() - short.len();
-            if whole >= short.len() + WHOLE_LEAD {
-                return (0, true);
-            }
-            if alike >= against + HOLE_LEAD || (is_idle && seen.len() == 2) {
-                return (size, true);
-            }
-            lasting = if alike > against && alike > 1 { size } else { 0 };
-        }
-        (lasting.max(self.proven()), false)
+    fn show_fewer(&self) -> bool {
+        2 * self.fewer.len() > self.samples
+    }
+
+    fn shortfall(&self) -> Option<Shortfall> {
+        let mut sizes = self.fewer.clone();
+        sizes.sort_unstable();
+        self.show_fewer().then(|| Shortfall { messages: sizes[sizes.len() / 2], is_hole: self.is_hole })
+    }
+}
+
+/// Two replicas: that on `peer` may lack messages, and that on `other` may have them.
+struct Pair<'a> {
+    before: &'a Asset,
+    samples: &'a [StreamSample],
+    apart: Duration,
+    peer: PeerId,
+    other: PeerId,
+    /// The counts of both in the two snapshots.
+    listed: [(ReplicaCounts, ReplicaCounts); 2],
+    is_listed_twice: bool,
+}
+
+impl<'a> Pair<'a> {
+    /// Returns `None` if either replica is not in both snapshots, or is still catching up.
+    fn new(
+        before: &'a Asset,
+        asset: &'a Asset,
+        apart: Duration,
+        peer: PeerId,
+        other: PeerId,
+    ) -> Option<Self> {
+        let counts = |asset: &Asset| Some((asset.replica(peer)?.counts(), asset.replica(other)?.counts()));
+        let listed @ [then, now] = [counts(before)?, counts(asset)?];
+        let is_listed_twice = !std::ptr::eq(before, asset);
+        let pair = Self { before, samples: &asset.samples, apart, peer, other, listed, is_listed_twice };
+        (peer != other && now.1.last >= then.0.last && now.0.last >= then.1.last).then_some(pair)
+    }
+
+    fn counts(&self, sample: &StreamSample) -> Option<(ReplicaCounts, ReplicaCounts)> {
+        Some((*sample.replicas.get(&self.peer)?, *sample.replicas.get(&self.other)?))
     }
 
     /// Whether the counts leave no room for a hole, however far apart the replies were.
     fn is_plainly_whole(&self) -> bool {
-        let (settings, (first, _), (_, other)) = (self.lists.before.settings, self.earliest(), self.latest());
-        let all = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
-            self.counts.len() > 1 && self.counts.iter().all(equal)
+        let all = || self.listed.into_iter().chain(self.samples.iter().filter_map(|it| self.counts(it)));
+        let other_front = all().map(|(_, other)| other.front()).max().unwrap_or(0);
+        let twice = |equal: fn(&(ReplicaCounts, ReplicaCounts)) -> bool| {
+            self.is_listed_twice && self.listed.iter().all(equal)
         };
-        let has_passed = other.front() > first.last;
         let holds_the_rest = |(own, _): &(ReplicaCounts, ReplicaCounts)| {
-            !own.has_gaps() && (settings.is_expiring || other.front() >= own.front())
+            !own.has_gaps() && (self.front_is_expiring() || other_front >= own.front())
         };
         // In a queue, acknowledgements that only the other has applied can make up for a hole.
-        let agree = |(own, other): &(ReplicaCounts, ReplicaCounts)| {
-            settings.retention == Retention::Limits
-                && (own.last, own.messages) == (other.last, other.messages)
-        };
-        has_passed
-            || self.counts.iter().take(2).any(holds_the_rest)
-            || self.counts.iter().any(agree)
-            || all(|(own, other)| own.messages == other.messages)
-            || all(|(own, other)| own.removed() == other.removed())
+        let agree = self.before.settings.retention == Retention::Limits
+            && all().any(|(own, other)| (own.last, own.messages) == (other.last, other.messages));
+        agree
+            || other_front > self.listed[0].0.last
+            || self.listed.iter().any(holds_the_rest)
+            || twice(|(own, other)| own.messages == other.messages)
+            || twice(|(own, other)| own.removed() == other.removed())
     }
 
-    /// Returns the largest hole that at least half of the lists leave room for.
-    fn largest_hole(&self) -> u64 {
-        let mut sizes: Vec<i128> =
-            self.counts.iter().map(|(own, other)| difference(*own, *other).1).collect();
-        sizes.sort_unstable();
-        u64::try_from(sizes[sizes.len() / 2]).unwrap_or(0)
+    /// Returns the votes, and whether they settle the comparison.
+    fn votes(&self) -> (Votes, bool) {
+        let mut votes = Votes::default();
+        // Replicas that do not change show the same at any moment.
+        if self.is_listed_twice && self.listed[0] == self.listed[1] {
+            let list = self.before.as_sample();
+            self.vote(&mut votes, [&list, &list]);
+            return (Votes { is_hole: votes.below_need > 0, ..votes }, true);
+        }
+        for samples in self.samples.windows(2) {
+            self.vote(&mut votes, [&samples[0], &samples[1]]);
+            votes.is_hole = votes.prove_a_hole();
+            // Any later samples were taken for other streams.
+            if votes.is_hole || votes.rule_out_a_hole() {
+                return (votes, true);
+            }
+        }
+        (votes, false)
     }
 
-    /// Whether the replica often has fewer messages than the other ever has. Traffic lifts the counts of both from
-    /// time to time, but only a hole lowers the level to which one of them returns.
-    fn stays_lower(&self) -> bool {
-        let lowest = self.counts.iter().map(|(_, other)| other.messages).min().unwrap_or(0);
-        let is_lower = |(own, other): &&(ReplicaCounts, ReplicaCounts)| {
-            own.last >= self.earliest().1.last
-                && own.messages.saturating_add(self.expired(*own, *other)) < lowest
-        };
-        self.counts.iter().filter(is_lower).count() >= LOW_LISTS_MIN
-    }
-
-    fn shown(&self, own: ReplicaCounts, other: ReplicaCounts) -> Shown {
-        let ((least, most), expired) = (difference(own, other), i128::from(self.expired(own, other)));
-        if least > expired {
-            Shown::Short(u64::try_from(least - expired).unwrap_or(u64::MAX))
-        } else if most < 0 {
-            Shown::Long(u64::try_from(-most).unwrap_or(u64::MAX))
-        } else if least >= 0 || most <= expired {
-            Shown::Whole
+    /// Adds the vote of the first of two successive samples.
+    fn vote(&self, votes: &mut Votes, samples: [&StreamSample; 2]) {
+        let [Some((own, other)), Some((_, next))] = samples.map(|sample| self.counts(sample)) else { return };
+        let in_front = own.front().saturating_sub(other.front());
+        let expired = |at_front| self.expired_in_a_step().saturating_add(if at_front { in_front } else { 0 });
+        let passing = expired(self.front_is_expiring());
+        let fewer = due(own, [other, next].map(|it| (it.messages, it.last))).saturating_sub(own.messages);
+        votes.samples += 1;
+        if fewer > passing {
+            votes.fewer.push(fewer - passing);
+            let is_beyond_expiry = fewer > expired(self.before.settings.is_expiring);
+            match need::is_below_need(self.before, self.peer, self.other, samples) {
+                Some(true) if is_beyond_expiry => votes.below_need += 1,
+                Some(_) => votes.enough += 1,
+                None => {}
+            }
         } else {
-            Shown::Unclear
+            // Each message that only one of the two has received either adds to its count or replaces another.
+            let differences =
+                [own.messages.abs_diff(other.messages), own.removed().abs_diff(other.removed())];
+            votes.equal += usize::from(differences.iter().any(|difference| *difference <= passing));
         }
     }
 
-    /// Returns how many messages may have expired on the replica, and not yet on the other.
-    fn expired(&self, own: ReplicaCounts, other: ReplicaCounts) -> u64 {
-        let Lists { before, apart, .. } = self.lists;
-        let in_front =
-            if before.settings.is_expiring { own.front().saturating_sub(other.front()) } else { 0 };
-        let in_a_step = self.counts.get(1).filter(|_| before.settings.has_ttls).map_or(0, |(now, _)| {
-            let removed = now.removed().saturating_sub(self.earliest().0.removed());
-            (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(apart.max(TTL_STEP).as_millis())
-        });
-        in_front.saturating_add(u64::try_from(in_a_step).unwrap_or(u64::MAX))
+    /// Whether the other replica is about to remove its first messages. After a crash, it can keep messages whose own
+    /// time to live is over.
+    fn front_is_expiring(&self) -> bool {
+        let (settings, [(_, then), (_, now)]) = (self.before.settings, self.listed);
+        settings.is_expiring && !(settings.has_ttls && self.apart > TTL_STEP && then.front() == now.front())
     }
 
-    /// Returns how many messages the replica has fewer, if only their own time to live excuses its later beginning, and
-    /// the other has not removed its first message in the time that this takes.
-    fn lasting_shortfall_in_front(&self) -> Option<u64> {
-        let ((own, other), (_, other_now)) = (self.earliest(), self.latest());
-        let lasts = self.lists.before.settings.has_ttls
-            && self.lists.apart > TTL_STEP
-            && own.front() > other.front()
-            && other_now.front() == other.front();
-        let fewer = self.counts.iter().map(|(own, other)| difference(*own, *other).0).min()?;
-        u64::try_from(fewer).ok().filter(|fewer| lasts && *fewer > 0)
-    }
-
-    /// Returns how many messages the replica lacked in the first snapshot that the other still has in the second.
-    /// What is removed in the ordinary way has left the other by then.
-    fn proven(&self) -> u64 {
-        let ((then, _), (now, other)) = (self.earliest(), *self.counts.get(1).unwrap_or(&self.counts[0]));
-        let lacked = then.removed().min(now.removed());
-        lacked.saturating_sub(other.removed().saturating_add(self.expired(then, other)))
+    /// Returns how many messages with their own time to live one server may have removed before the other.
+    fn expired_in_a_step(&self) -> u64 {
+        let [(then, _), (now, _)] = self.listed;
+        let removed =
+            if self.before.settings.has_ttls { now.removed().saturating_sub(then.removed()) } else { 0 };
+        let in_a_step =
+            (u128::from(removed) * TTL_STEP.as_millis()).div_ceil(self.apart.max(TTL_STEP).as_millis());
+        u64::try_from(in_a_step).unwrap_or(u64::MAX)
     }
 }
 
-/// Returns how many messages a replica has fewer than the other, at least and at most. Each message that only one
-/// of the two has been sent either adds to its count or replaces another.
-fn difference(own: ReplicaCounts, other: ReplicaCounts) -> (i128, i128) {
-    let ends = [(other.messages, own.messages), (own.removed(), other.removed())];
-    let [one, two] = ends.map(|(more, less)| i128::from(more) - i128::from(less));
-    (one.min(two), one.max(two))
-}
-
-/// Returns the size that the most sizes are within a quarter of, and how many are.
-fn most_common(sizes: &[u64]) -> (u64, usize) {
-    let count = |size: u64, margin| sizes.iter().filter(|other| other.abs_diff(size) <= margin).count();
-    let best = sizes.iter().map(|size| (count(*size, size / 4), count(*size, 0), *size)).max();
-    best.map_or((0, 0), |(alike, _, size)| (size, alike))
+/// Returns how much a replica must have of a count that was taken on other servers. The count is given with the last
+/// sequence at that moment, for the replica's own sample and for the next.
+///
+/// The replica is credited with the sequences that it has yet to receive. What is gone by the next sample is not due
+/// either: in a queue that drains, the server that answers last always has the fewest messages.
+fn due(own: ReplicaCounts, [same, next]: [(u64, u64); 2]) -> u64 {
+    let received = |(count, last): (u64, u64)| count.saturating_sub(last.saturating_sub(own.last));
+    // If the replica is ahead of the others, only their next count covers all its sequences.
+    let counted = if own.last > same.1 { received(same).max(received(next)) } else { received(same) };
+    counted.min(next.0)
 }

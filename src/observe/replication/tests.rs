@@ -23,7 +23,10 @@ fn judged(
     let targets = TargetServer::all_of(&view::merge(&gathered, &mut history, &Rules::default()).groups[0]);
     let earlier = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
     meanwhile(&mut cluster);
-    let later = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
+    let mut later = cluster.snapshot(AssetSnapshot::new(cluster.now), &targets);
+    while let Some(scope) = sample_wanted(&earlier, &later) {
+        later.add_sample(cluster.sample(&scope, &targets));
+    }
     let is_meant = |it: &JudgedAsset<'_>| it.key.consumer.as_deref().unwrap_or("S") == name;
     let asset = judge(&earlier, &later).find(is_meant).unwrap();
     let states = ["s1", "s2", "s3"].iter().filter_map(|name| asset.replicas.get(&PeerId::of_server(name)));
@@ -38,7 +41,10 @@ const DAY_NS: u64 = 86_400_000_000_000;
 
 #[test]
 fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
-    let queue: Edit = |cluster| cluster.change_all("S", "/config/retention", "workqueue");
+    let queue: Edit = |cluster| {
+        cluster.change_all("S", "/config/retention", "workqueue");
+        cluster.change(1, "S", "/consumer_detail/0/num_pending", 1000);
+    };
     let for_a_day: Edit = |cluster| cluster.change_all("S", "/config/max_age", DAY_NS);
     let expiring: Edit = |cluster| cluster.change_all("S", "/config/max_age", 600_000_000_000_u64);
     let (plain, whole): (Edit, _) = (|_| {}, [1, 1000, 1000]);

@@ -163,7 +163,7 @@ Options:
   -s, --server <URLS>              Connect to these servers; list several
       --wait <DURATION>            Keep asking for this long, until they may
       --keep-messages              Refuse if a memory stream would lose messages
-      --strict                     Refuse if they hold a stream of 1-2 replicas
+      --strict                     Refuse for 1-2 replicas, or the fullest one
       --ignore <ACCOUNT[/STREAM]>  Leave out this account or stream
       --any                        Ask about one server, whichever it is
       --format <FORMAT>            Print text or json

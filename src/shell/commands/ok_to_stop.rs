@@ -44,7 +44,7 @@ pub(crate) struct StopArgs {
     /// Ask whether one server may stop, whichever it is. Watchers warn if this is refused for 10 minutes
     #[arg(long, conflicts_with = "names")]
     any: bool,
-    /// Also refuse if they hold a stream or durable consumer of one or two replicas
+    /// Also refuse if they hold a stream or durable consumer of one or two replicas, or more messages of a stream than every replica that stays
     #[arg(long)]
     strict: bool,
     /// Also refuse if a memory stream would lose its messages, or the sequence that a mirror or source follows

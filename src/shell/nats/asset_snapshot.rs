@@ -30,8 +30,8 @@ const AT_ONCE: usize = 8;
 const HEALTH_MAX: usize = 256;
 /// The pause before a sample, in which what was on its way in the last one arrives.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
-/// The most that a stream takes in a list without its consumers and its configuration.
-const STREAM_BYTES: u64 = 1_000;
+/// The most that a stream or a consumer takes in a list without configurations.
+const ASSET_BYTES: u64 = 1_000;
 /// Replies of up to so many times `max_payload` are not compressed. By default, `max_pending` is 64 times that.
 const UNCOMPRESSED_MAX: u64 = 8;
 
@@ -86,19 +86,19 @@ pub(crate) async fn sample(
     let targets: Vec<&TargetServer> = targets.iter().filter(|it| scope.servers.contains(&it.peer)).collect();
     let (client, mut sample) = (link.client.clone(), Sample::default());
     sleep(SAMPLE_PAUSE).await;
-    for account in scope.requests() {
+    for (account, detail) in scope.requests() {
         // A list of all accounts also grows with their number.
-        let gzip = account.is_none() || needs_gzip(link, &targets);
-        let asked = targets
-            .iter()
-            .map(|it| ask(&client, PING_JSZ, it.sample_request(account), &it.run, gzip, reply_timeout));
+        let gzip = account.is_none() || needs_gzip(link, &targets, detail);
+        let asked = targets.iter().map(|it| {
+            ask(&client, PING_JSZ, it.sample_request(account, detail), &it.run, gzip, reply_timeout)
+        });
         let replies = tokio::select! {
             biased;
             replies = join_all(asked) => replies,
             why = broken(link, |refused| refused == PING_JSZ) => targets.iter().map(|_| Err(why.clone())).collect(),
         };
         let has_failed = replies.iter().any(Result::is_err);
-        targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, reply));
+        targets.iter().zip(replies).for_each(|(target, reply)| sample.add(target, detail, reply));
         if has_failed {
             break;
         }
@@ -185,10 +185,13 @@ async fn list(
     replies.into_iter().next().ok_or_else(|| "no reply".to_owned())
 }
 
-/// Whether the lists of the streams of these servers must be compressed. That more than doubles a server's cost.
-fn needs_gzip(link: &Link, targets: &[&TargetServer]) -> bool {
-    let streams = targets.iter().map(|target| target.totals.map_or(u64::MAX, |(streams, _)| streams));
-    let size = streams.fold(0, u64::saturating_add).saturating_mul(STREAM_BYTES);
+/// Whether the lists of these servers must be compressed. That more than doubles a server's cost.
+fn needs_gzip(link: &Link, targets: &[&TargetServer], detail: ListDetail) -> bool {
+    let listed = |(streams, consumers): (u64, u64)| {
+        streams.saturating_add(if detail >= ListDetail::Consumers { consumers } else { 0 })
+    };
+    let assets = targets.iter().map(|target| target.totals.map_or(u64::MAX, listed));
+    let size = assets.fold(0, u64::saturating_add).saturating_mul(ASSET_BYTES);
     size > UNCOMPRESSED_MAX.saturating_mul(link.client.server_info().max_payload as u64)
         || !targets.iter().all(|target| is_near(link, target))
 }

@@ -88,7 +88,7 @@ pub(super) fn documents() -> Vec<Vec<u8>> {
     let step = pipeline.step(&world.epoch(|number, now, timeout| pipeline.plan(number, now, timeout)));
     let refresh = InventoryRefresh::new(&step.view.groups[0], None);
     let snapshot = world.snapshot(refresh.begin(world.now), &refresh.targets);
-    let refreshed = refresh.finish(&snapshot, &snapshot);
+    let refreshed = refresh.finish(&snapshot, &snapshot.clone());
     let report = r#"{"groups":["default"],"flags_hash":"q","open":false,"reasons":["r"],"asset_count":1,"assets":[["A/B","why"]]}"#;
     let own = [samples::json(&Inventories::from([(refreshed.group, refreshed.inventory)])), report.into()];
     let released = ["run.state.inventory", "run.state.incidents", "run.state.runs", "forward.state"];

@@ -52,7 +52,9 @@ fn answer(system: &mut System, request: GateRequest<'_>) -> Option<()> {
             system.now += 50;
             let mut sample = Sample::default();
             for target in targets.iter().filter(|target| scope.servers.contains(&target.peer)) {
-                sample.add(target, system.list(target));
+                for (_, detail) in scope.requests() {
+                    sample.add(target, detail, system.list(target));
+                }
             }
             system.now += system.list_time;
             snapshot.add_sample(sample);

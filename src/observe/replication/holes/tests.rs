@@ -1,8 +1,10 @@
+mod recorded;
+
 use serde_json::json;
 
 use super::*;
 use crate::base::rules::Rules;
-use crate::decide::stop_gate::fixture::{answer, gather};
+use crate::decide::stop_gate::fixture::{answer, ask, gather};
 use crate::decide::stop_gate::{GateDecision, GateRequest, Safety, StopRequest};
 use crate::observe::asset_snapshot::TargetServer;
 use crate::observe::asset_snapshot::fixture::FakeCluster;
@@ -19,8 +21,10 @@ type Stores = [[u64; 3]; 3];
 struct Compared {
     /// The servers whose replica has holes.
     holed: Vec<u8>,
-    explanation: Option<Explanation>,
+    difference: Option<Difference>,
     samples: usize,
+    /// How many of the samples list consumers.
+    with_consumers: usize,
     failures: usize,
     /// Whether an inventory would have looked beyond its first snapshot.
     had_doubts: bool,
@@ -59,7 +63,8 @@ fn compare(setup: impl Fn(&mut FakeCluster), before: impl FnMut(&mut FakeCluster
         |at: &u8| stream.replicas[&PeerId::of_server(&format!("s{at}"))].state == ReplicaState::Holes;
     Compared {
         holed: (1..=3).filter(has_holes).collect(),
-        explanation: stream.explanation,
+        difference: stream.comparison.difference,
+        with_consumers: later.assets[stream.key].samples.iter().filter(|it| it.backlogs.is_some()).count(),
         samples: later.samples,
         failures: later.failures.len(),
         had_doubts: doubts(&earlier).is_some(),
@@ -70,26 +75,23 @@ fn store(cluster: &mut FakeCluster, stores: Stores) {
     (1..).zip(stores).for_each(|(server, counts)| cluster.store(server, "S", counts));
 }
 
+/// An interest stream whose consumer waits for 700 messages.
 fn interest(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/config/retention", "interest");
+    waits_for(cluster, 700);
 }
 
 fn work_queue(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/config/retention", "workqueue");
+    waits_for(cluster, 700);
 }
 
-fn consumer(cluster: &mut FakeCluster, ack_floor: u64, waiting: u64) {
-    cluster.change_all("S", "/consumer_detail/0/ack_floor/stream_seq", ack_floor);
-    cluster.change(1, "S", "/consumer_detail/0/num_pending", waiting);
+fn waits_for(cluster: &mut FakeCluster, messages: u64) {
+    cluster.change(1, "S", "/consumer_detail/0/num_pending", messages);
 }
 
-fn filtered(cluster: &mut FakeCluster) {
-    cluster.change_all("S", "/consumer_detail/0/config/filter_subject", "rare");
-}
-
-fn gives_up(cluster: &mut FakeCluster) {
-    cluster.change_all("S", "/consumer_detail/0/config/max_deliver", 2);
-    cluster.change_all("S", "/consumer_detail/0/num_redelivered", 34);
+fn ttls(cluster: &mut FakeCluster) {
+    cluster.change_all("S", "/config/allow_msg_ttl", true);
 }
 
 fn bucket(cluster: &mut FakeCluster) {
@@ -98,132 +100,72 @@ fn bucket(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/state/num_subjects", 300);
 }
 
-fn expect(what: &str, edits: &[Edit], stores: Stores, holed: &[u8], explanation: Option<Explanation>) {
+/// Expects these holes in an idle stream with so many messages, and that any other difference is named.
+fn expect(what: &str, edits: &[Edit], messages: [u64; 3], holed: &[u8]) {
+    let stores = messages.map(|messages| [1, 3_000, messages]);
     let found =
         compare(|cluster| edits.iter().for_each(|edit| edit(cluster)), |cluster, _| store(cluster, stores));
-    assert_eq!((&*found.holed, found.explanation, found.samples), (holed, explanation, 0), "{what}");
+    assert_eq!((&*found.holed, found.samples), (holed, 0), "{what}");
+    assert!(found.difference.is_some() || !holed.is_empty(), "{what}");
 }
 
 #[test]
-fn only_acknowledgements_explain_a_difference_in_a_queue() {
-    let acked = Some(Explanation::Acknowledged);
-    let (drained, flowing): (Edit, Edit) = (|it| consumer(it, 702, 0), |it| consumer(it, 699, 1));
-    let (unread, backlog): (Edit, Edit) = (|it| consumer(it, 0, 316), |it| consumer(it, 400, 302));
-    let skipped = [[1, 316, 316], [1, 316, 177], [1, 316, 177]];
-    expect("two new replicas skip the same messages", &[interest, unread], skipped, &[2, 3], None);
-    let swept = [[700, 702, 1], [600, 702, 6], [20, 702, 35]];
-    expect("each sweeps at its own time", &[interest, flowing], swept, &[], acked);
-    expect("so does a work queue", &[work_queue, flowing], swept, &[], acked);
-    let stuck: Edit = |cluster| {
-        consumer(cluster, 19, 5);
-        cluster.change_all("S", "/consumer_detail/0/delivered", json!({"stream_seq": 2278}));
+fn a_queue_needs_what_its_consumers_wait_for() {
+    for queue in [interest, work_queue] {
+        expect("two new replicas skip the same messages", &[queue], [700, 595, 595], &[2, 3]);
+        expect("a restart has emptied a replica", &[queue], [700, 700, 0], &[3]);
+        expect("one keeps leftovers", &[queue], [700, 950, 700], &[]);
+        expect("two keep leftovers", &[queue], [950, 950, 700], &[]);
+        expect("leftovers hide no hole of another replica", &[queue], [700, 950, 699], &[3]);
+    }
+    let no_consumers: Edit = |cluster| {
+        cluster.change_all("S", "/consumer_detail", json!([]));
     };
-    let above_a_stuck_floor = [[20, 2278, 118], [1810, 2278, 27], [20, 2278, 118]];
-    expect(
-        "a given up message holds the floor",
-        &[interest, stuck, gives_up],
-        above_a_stuck_floor,
-        &[],
-        acked,
-    );
-    expect("an unacknowledged one does", &[interest, stuck], above_a_stuck_floor, &[2], None);
-    let swept_and_holed = [[20, 702, 322], [401, 702, 302], [401, 702, 250]];
-    expect("a sweep hides no hole", &[interest, backlog], swept_and_holed, &[3], acked);
-    let one_keeps = [[20, 702, 322], [20, 702, 322], [20, 702, 325]];
-    expect("a crash undid acknowledgements", &[work_queue, backlog], one_keeps, &[], acked);
-    let one_lacks = [[20, 702, 322], [20, 702, 322], [20, 702, 310]];
-    expect("dead letters hide no hole", &[work_queue, backlog], one_lacks, &[3], None);
-    expect("nothing is left to deliver", &[work_queue, drained], one_lacks, &[], acked);
-    let (on_follower, on_leader) =
-        ([[1, 702, 8], [1, 702, 8], [703, 702, 0]], [[703, 702, 0], [1, 702, 8], [1, 702, 8]]);
-    expect("the floor of an idle consumer", &[interest, filtered], on_follower, &[], acked);
-    expect("it is idle because its leader has the hole", &[interest, filtered], on_leader, &[1], None);
-    expect("subjects without a consumer", &[work_queue, filtered, drained], on_follower, &[3], None);
-    let no_consumers: Edit = |cluster| drop(cluster.assets.remove("S/c"));
-    expect("no consumer at all", &[work_queue, no_consumers], skipped, &[2, 3], None);
-    let (stalled, old): (Edit, Edit) = (|it| consumer(it, 0, 14), |it| it.version = "2.10.25");
-    let above_the_floor = [[3, 702, 57], [3, 702, 42], [3, 702, 60]];
-    expect("2.10 sweeps anywhere", &[interest, stalled, gives_up, old], above_the_floor, &[], acked);
-    expect("later ones do not", &[interest, stalled, gives_up], above_the_floor, &[1, 2], None);
+    expect("a work queue waits for a consumer", &[work_queue, no_consumers], [700, 700, 595], &[3]);
+    expect("an interest stream does not", &[interest, no_consumers], [700, 700, 595], &[]);
+    let stale: Edit = |cluster| cluster.change(3, "S", "/consumer_detail/0/num_pending", 950);
+    expect("only the leader counts", &[interest, stale], [700, 700, 950], &[]);
 }
 
 #[test]
-fn a_replica_of_an_interest_stream_lacks_only_what_a_consumer_waits_for() {
-    let (acked, backlog): (_, Edit) = (Some(Explanation::Acknowledged), |it| consumer(it, 0, 47));
-    let messages = |all: [u64; 3]| all.map(|messages| [5, 900, messages]);
-    let [on_s1, on_s2, on_s3]: [Edit; 3] = [
-        |it| it.change(1, "S", "/state/num_subjects", 2),
-        |it| it.change(2, "S", "/state/num_subjects", 2),
-        |it| it.change(3, "S", "/state/num_subjects", 2),
-    ];
-    let edits = [interest, filtered, backlog, on_s2];
-    expect("one keeps what expired readers left", &edits, messages([47, 191, 47]), &[], acked);
-    expect("two lack awaited messages", &edits, messages([40, 191, 40]), &[1, 3], None);
-    expect("they are of the awaited subject", &edits[..3], messages([47, 191, 47]), &[1, 3], None);
-    expect("a consumer wants all", &[interest, backlog, on_s2], messages([47, 191, 47]), &[1, 3], None);
-    let edits = [interest, filtered, backlog, on_s1, on_s2];
-    expect("two keep it", &edits, messages([191, 191, 47]), &[], acked);
-    expect("one lacks awaited messages", &edits, messages([191, 191, 46]), &[3], None);
-    expect("each keeps other unwanted ones", &edits, messages([191, 191, 183]), &[], acked);
-    let one_subject = [interest, filtered, backlog];
-    expect("a few unwanted ones hide no large hole", &one_subject, messages([191, 191, 60]), &[3], None);
-    let edits = [interest, filtered, backlog, on_s2, on_s3];
-    expect("the leader of the consumer has its one subject", &edits, messages([47, 191, 191]), &[], acked);
-    let wildcard: Edit = |it| it.change_all("S", "/consumer_detail/0/config/filter_subject", "rare.*");
-    let edits = [interest, wildcard, backlog, on_s2, on_s3];
-    expect("it may lack another one that is awaited", &edits, messages([47, 191, 191]), &[1], None);
-    let another_filter: Edit = |cluster| {
-        cluster.assets.insert("S/d".to_owned(), vec![1, 2, 3]);
-        cluster.change_all("S", "/consumer_detail/1/config/filter_subject", "other");
+fn backlogs_add_up_unless_their_filters_overlap() {
+    let ephemeral: Edit = |cluster| {
+        cluster.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
+        cluster.change_all("S", "/consumer_detail/0/config/filter_subject", "order.*");
         cluster.change(1, "S", "/consumer_detail/1/num_pending", 40);
     };
-    let edits = [interest, filtered, backlog, another_filter, on_s1];
-    expect("two filters add up", &edits, messages([87, 60, 60]), &[2, 3], None);
-    let progress: Edit = |cluster| {
-        cluster.assets.insert("S/watch".to_owned(), vec![1, 2, 3]);
-        cluster.change(1, "S", "/consumer_detail/1/num_pending", 30);
-    };
-    let (drained, at_work): (Edit, Edit) =
-        (|it| consumer(it, 900, 0), |it| it.change_all("S", "/consumer_detail/1/ack_floor/stream_seq", 4));
-    expect("a reader has just come", &[interest, drained, progress], messages([30, 30, 28]), &[], acked);
-    expect("it is at work", &[interest, drained, progress, at_work], messages([30, 30, 28]), &[3], None);
-    let begins_at_the_end: Edit = |cluster| {
-        cluster.change_all("S", "/consumer_detail/0/config/deliver_policy", "new");
-        cluster.change_all(
-            "S",
-            "/consumer_detail/0/delivered",
-            json!({"consumer_seq": 2, "stream_seq": 702}),
-        );
-    };
-    let dead_letters = [[600, 702, 6], [20, 702, 35], [20, 702, 35]];
-    expect("a new consumer has no floor yet", &[interest, begins_at_the_end], dead_letters, &[], acked);
-    expect("one that reads from the start has", &[interest], dead_letters, &[1], None);
+    let apart: Edit = |it| it.change_all("S", "/consumer_detail/1/config/filter_subject", "mail");
+    let overlapping: Edit =
+        |it| it.change_all("S", "/consumer_detail/1/config", json!({"filter_subjects": ["mail", "order.1"]}));
+    expect("different subjects", &[interest, ephemeral, apart], [740, 740, 720], &[3]);
+    expect("one common subject", &[interest, ephemeral, overlapping], [740, 740, 720], &[]);
+    expect("no filter", &[interest, ephemeral], [740, 740, 720], &[]);
 }
 
 #[test]
-fn purged_revisions_that_came_back_are_no_hole() {
-    let purged = Some(Explanation::Purged);
-    let messages = |all: [u64; 3]| all.map(|messages| [1, 2820, messages]);
-    expect("one crash", &[bucket], messages([1014, 1014, 1018]), &[], purged);
-    expect("two crashes", &[bucket], messages([1014, 1018, 1018]), &[], purged);
-    expect("many purges", &[bucket], messages([1014, 1104, 1162]), &[], purged);
-    expect("a rollup of all", &[bucket], messages([354, 354, 927]), &[], purged);
-    expect("a lost block", &[bucket], messages([1162, 1162, 1014]), &[3], None);
-    expect("the lost half", &[bucket], messages([1162, 1100, 600]), &[3], purged);
+fn a_bucket_needs_its_keys() {
+    expect("one crash", &[bucket], [1014, 1014, 1018], &[]);
+    expect("two crashes", &[bucket], [1014, 1162, 1162], &[]);
     let lost_key: Edit = |cluster| cluster.change(1, "S", "/state/num_subjects", 299);
-    expect("a lost key", &[bucket, lost_key], messages([1014, 1018, 1018]), &[1], None);
-    expect("fewer messages than keys", &[bucket], messages([296, 300, 300]), &[1], None);
-    let no_history: Edit = |cluster| cluster.change_all("S", "/config/max_msgs_per_subject", 1);
-    expect("no history", &[bucket, no_history], messages([1014, 1018, 1018]), &[1], None);
-    expect("no rollups", &[], messages([1014, 1018, 1018]), &[1], None);
+    expect("a lost key", &[bucket, lost_key], [1014, 1018, 1018], &[1]);
+    expect("fewer messages than keys", &[bucket], [296, 296, 300], &[1, 2]);
+    expect("a log needs every message", &[], [1014, 1018, 1018], &[1]);
 }
 
 #[test]
 fn expired_messages_that_one_replica_keeps_are_no_hole_of_the_others() {
-    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
-    let messages = |all: [u64; 3]| all.map(|messages| [6, 2680, messages]);
-    expect("one keeps them", &[ttls], messages([476, 484, 476]), &[], Some(Explanation::Expired));
-    expect("one lacks some", &[ttls], messages([484, 484, 476]), &[3], None);
+    expect("one keeps them", &[ttls], [476, 484, 476], &[]);
+    expect("two keep different ones", &[ttls], [476, 484, 480], &[]);
+    expect("one lacks some", &[ttls], [484, 484, 476], &[3]);
+}
+
+#[test]
+fn a_rollup_that_a_crash_of_2_10_has_undone_is_no_hole_of_the_others() {
+    let rollups: Edit = |cluster| cluster.change_all("S", "/config/allow_rollup_hdrs", true);
+    let old: Edit = |cluster| cluster.version = "2.10.25";
+    expect("one keeps the messages", &[rollups, old], [40, 150, 40], &[]);
+    expect("one lacks some", &[rollups, old], [150, 150, 40], &[3]);
+    expect("later versions keep none", &[rollups], [40, 150, 40], &[1, 3]);
 }
 
 /// Returns the counts of a stream through which `rate` messages pass each second, beside 700 old ones. s3 lacks
@@ -239,7 +181,6 @@ fn busy(random: &mut Random, list: usize, rate: u64, is_queue: bool, hole: u64) 
 
 #[test]
 fn traffic_neither_hides_a_hole_nor_makes_one() {
-    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
     let kinds: [(&str, Edit, u64, u64); 4] = [
         ("bucket", |_| {}, 600, 231),
         ("bucket", |_| {}, 600, 1),
@@ -292,8 +233,8 @@ fn swinging(list: usize) -> Stores {
 fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
     let found = compare(interest, |cluster, list| store(cluster, swinging(list)));
     assert_eq!(
-        (found.holed, found.explanation, found.samples),
-        (vec![], Some(Explanation::Traffic), SAMPLES_MAX)
+        (found.holed, found.difference, found.samples),
+        (vec![], Some(Difference::Unclear), SAMPLES_MAX)
     );
 
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
@@ -316,10 +257,11 @@ fn counts_that_never_agree_are_named_and_end_no_lasting_hole() {
 }
 
 /// Asks whether s2 may stop, while a stream has these counts in each list.
-fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
+fn gate(setup: Edit, strict: bool, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
     let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
     setup(&mut cluster);
-    let (stop, mut list) = (StopRequest { servers: vec!["s2".to_owned()], ..StopRequest::default() }, 0);
+    let (stop, mut list) =
+        (StopRequest { servers: vec!["s2".to_owned()], strict, ..StopRequest::default() }, 0);
     let evidence = gather(&mut cluster, &stop, |cluster, request| {
         if matches!(request, GateRequest::Lists(..) | GateRequest::Sample(..)) {
             store(cluster, stores(list));
@@ -331,7 +273,7 @@ fn gate(setup: Edit, mut stores: impl FnMut(usize) -> Stores) -> GateDecision {
 }
 
 #[test]
-fn a_hole_that_starved_servers_blur_is_no_ok_and_a_queue_that_drains_is_one() {
+fn starved_servers_make_no_hole_and_hide_only_one_within_their_swing() {
     // Each server has applied the acknowledgements of 200 messages a second up to another point.
     let unapplied = [[30, 0], [2, 45], [14, 1], [0, 25], [60, 3], [1, 20], [35, 2], [3, 50]];
     let starved = |hole: u64| {
@@ -340,36 +282,96 @@ fn a_hole_that_starved_servers_blur_is_no_ok_and_a_queue_that_drains_is_one() {
             [700 + leader, 700 + leader, 700 + follower - hole].map(|messages| [1, last, messages])
         }
     };
-    let holed = gate(interest, starved(8));
-    assert_eq!(holed.safety(), Safety::Unknown);
-    assert_eq!(
-        holed.changing[0].quorum.because,
-        ["s3 may lack messages, but the counts change too fast to tell"]
-    );
-    assert_eq!(gate(interest, starved(0)).safety(), Safety::Safe);
-    let draining = |list: usize| {
-        starved(0)(list).map(|[_, _, messages]| [1, 90_000, 50_000 + messages - 250 * list as u64])
-    };
-    assert_eq!(gate(work_queue, draining).safety(), Safety::Safe);
+    assert_eq!(gate(interest, false, starved(8)).diverged.len(), 1);
+    assert_eq!(gate(interest, false, starved(30)).safety(), Safety::Unsafe);
+    assert_eq!(gate(interest, true, starved(0)).safety(), Safety::Safe);
 }
 
 #[test]
-fn a_difference_that_is_only_likely_to_be_harmless_is_no_hole_and_no_ok() {
-    type Counts = fn(usize) -> Stores;
-    let ttls: Edit = |cluster| cluster.change_all("S", "/config/allow_msg_ttl", true);
-    let cases: [(&str, Edit, Counts); 3] = [
-        ("purged revisions", bucket, |list| {
-            [1_014, 1_018, 1_016].map(|messages| [1, 10_000 + 600 * list as u64, messages])
-        }),
-        ("expired messages", ttls, |_| [476, 484, 476].map(|messages| [6, 2_680, messages])),
-        ("expired or lost at the front", ttls, |_| [[1, 900, 900], [1, 900, 900], [301, 900, 600]]),
-    ];
-    for (what, setup, stores) in cases {
-        assert_eq!(compare(setup, |cluster, list| store(cluster, stores(list))).holed, [0; 0], "{what}");
-        let decision = gate(setup, stores);
-        assert_eq!(decision.safety(), Safety::Unknown, "{what}");
-        assert!(decision.changing[0].may_have_holes, "{what}");
+fn the_server_that_answers_last_has_no_hole_in_a_queue_that_drains() {
+    for (leftovers, hole, holed) in [(0, 0, &[][..]), (900, 0, &[]), (0, 400, &[3])] {
+        let found = compare(work_queue, |cluster, list| {
+            let backlog = 50_000 - 250 * list as u64;
+            waits_for(cluster, backlog);
+            store(cluster, [backlog, backlog + leftovers, backlog - 30 - hole].map(|it| [1, 90_000, it]));
+        });
+        assert_eq!((&*found.holed, found.with_consumers > 0), (holed, leftovers + hole > 0));
     }
+}
+
+#[test]
+fn a_hole_shows_in_a_growing_stream_although_its_replica_is_ahead_or_behind() {
+    let cases: [(Edit, _, _, _); 4] =
+        [(|_| {}, 0, 150, 8), (|_| {}, 150, 0, 8), (interest, 150, 0, 8), (interest, 0, 150, 151)];
+    for (setup, others, own, hole) in cases {
+        let found = compare(setup, |cluster, list| {
+            let [others, own] = [others, own].map(|ahead| 1_000 + 300 * list as u64 + ahead);
+            waits_for(cluster, others);
+            store(cluster, [[1, others, others], [1, others, others], [1, own, own - hole]]);
+        });
+        assert_eq!(found.holed, [3]);
+    }
+}
+
+#[test]
+fn a_difference_without_a_hole_is_named_and_only_strict_keeps_the_fullest_replica() {
+    type Counts = fn(usize) -> Stores;
+    let cases: [(&str, Edit, Counts, Safety); 5] = [
+        (
+            "purged revisions",
+            bucket,
+            |list| [1_014, 1_018, 1_016].map(|it| [1, 10_000 + 600 * list as u64, it]),
+            Safety::Unknown,
+        ),
+        ("expired messages", ttls, |_| [476, 484, 476].map(|it| [6, 2_680, it]), Safety::Unknown),
+        (
+            "expired or lost at the front",
+            ttls,
+            |_| [[301, 900, 600], [1, 900, 900], [301, 900, 600]],
+            Safety::Unknown,
+        ),
+        (
+            "the consumer's leader has fewer",
+            interest,
+            |_| [700, 708, 700].map(|it| [1, 900, it]),
+            Safety::Unknown,
+        ),
+        ("as full a replica stays", interest, |_| [700, 708, 708].map(|it| [1, 900, it]), Safety::Safe),
+    ];
+    for (what, setup, stores, strictly) in cases {
+        let [plain, strict] = [false, true].map(|strict| gate(setup, strict, stores));
+        assert_eq!(
+            (plain.safety(), plain.diverged.len(), strict.safety()),
+            (Safety::Safe, 1, strictly),
+            "{what}"
+        );
+        assert!(strict.changing.iter().all(|it| it.may_have_holes), "{what}");
+    }
+}
+
+#[test]
+fn a_replica_with_a_hole_may_stop_if_a_whole_one_and_a_voting_quorum_stay() {
+    let lagging: Edit = |cluster| cluster.change(1, "S", "/cluster/replicas/1/lag", 5_000);
+    let cases: [(Edit, _, _); 4] = [
+        (|_| {}, [40, 32, 32], Safety::Safe),
+        (lagging, [40, 32, 32], Safety::Unsafe),
+        (|_| {}, [32, 40, 32], Safety::Unsafe),
+        (|_| {}, [40, 40, 32], Safety::Unsafe),
+    ];
+    for (setup, messages, safety) in cases {
+        assert_eq!(gate(setup, false, |_| messages.map(|it| [1, 40, it])).safety(), safety, "{messages:?}");
+    }
+}
+
+#[test]
+fn a_hole_beside_a_quorum_of_whole_replicas_is_named() {
+    let mut cluster = FakeCluster::new(5, &[("S", &[1, 2, 3, 4, 5])]);
+    cluster.store(2, "S", [1, 1_000, 917]);
+    let decision = ask(&cluster, &StopRequest { servers: vec!["s5".to_owned()], ..StopRequest::default() });
+    assert_eq!(
+        (decision.safety(), decision.diverged[0].asset.reason.as_deref()),
+        (Safety::Safe, Some("s2 lacks 83 messages that another replica has"))
+    );
 }
 
 #[test]
@@ -378,7 +380,7 @@ fn a_server_that_misses_a_sample_has_not_listed_its_streams() {
         store(cluster, busy(&mut Random::new(1), list, 200, true, 8));
         cluster.mute.extend((list == 3).then_some(2));
     });
-    assert_eq!((found.samples, found.failures, found.holed), (2, 1, vec![3]));
+    assert_eq!((found.samples, found.failures), (2, 1));
 }
 
 #[test]

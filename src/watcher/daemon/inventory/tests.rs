@@ -101,7 +101,7 @@ impl Watcher {
                 refresh.targets.iter().for_each(|it| snapshot.faults.add_check(it.peer, self.health(it)));
                 let vanished = refresh.vanished(&snapshot);
                 cluster.explain(&mut snapshot, vanished);
-                self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
+                self.pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot.clone()), now);
                 self.refreshes += 1;
             }
         }
