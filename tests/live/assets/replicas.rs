@@ -1,6 +1,8 @@
 //! Replicas that are broken, empty or uncounted while their servers run. Most of these faults need a certain
 //! version of nats-server, so each test names its own.
 
+mod holes;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -199,25 +201,15 @@ async fn an_empty_mirror_and_consumers_that_clients_replace_close_no_gate() {
 }
 
 #[tokio::test]
-async fn a_replica_with_holes_or_one_that_never_comes_blocks_with_its_reason() {
+async fn a_replica_that_never_comes_blocks_with_its_reason() {
     let mut site = Site::start(Layout::cluster(3), "2.12.8").await;
-    // Below 128 kB, a block file has 32 kB.
-    let tracks = site.stream("TRACKS", json!({"num_replicas": 3, "max_bytes": 120_000}), 800).await;
-    let (whole, holed) = (&tracks[1], &tracks[2]);
-    allowed(&site.urls, ADMIN, holed).await;
-    site.cluster.stop(holed).await.unwrap();
-    fs::remove_file(site.cluster.stream_folder(holed, "TRACKS").join("msgs/2.blk")).unwrap();
-    site.cluster.boot(holed).unwrap();
-    site.expect_blocking(whole, "TRACKS", &format!("{holed} lacks")).await;
-    let reason = site.expect_impact(&[], &["TRACKS"]).await["no_margin"][0]["reason"].to_string();
-    assert!(reason.contains(holed), "{reason}");
-    allowed(&site.urls, ADMIN, &format!("{whole} --ignore APP/TRACKS")).await;
-
-    allowed(&site.urls, ADMIN, holed).await;
+    let tracks = site.stream("TRACKS", json!({"num_replicas": 3}), 10).await;
+    let (whole, missing) = (&tracks[1], &tracks[2]);
+    allowed(&site.urls, ADMIN, missing).await;
     site.cluster.set_extra(
         "accounts { SYS { users: [{ user: admin, password: admin }] }, APP { users: [{ user: app, password: app }] } }",
     );
-    site.restart(holed).await;
+    site.restart(missing).await;
     site.expect_blocking(whole, "TRACKS", "HEALTHZ: JetStream stream 'APP > TRACKS'").await;
     assert_eq!(site.expect_impact(&[], &["TRACKS"]).await["offline"], json!([]));
     refused(&site.urls, ADMIN, &format!("{whole} --ignore APP/TRACK --ignore AP")).await;
