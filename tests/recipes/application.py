@@ -188,6 +188,42 @@ class Application:
         await self.client.subscribe(inbox, cb=take)
         self.tasks.append(asyncio.create_task(pull()))
 
+    async def pass_readers(self, stream: Stream) -> None:
+        """Lets readers come and go under traffic. One replica keeps their messages."""
+        subject = f"{stream.prefix}.passing"
+        # When a consumer goes, the servers clean up only from its position on. A late start makes one miss all.
+        start = {"deliver_policy": "by_start_sequence", "opt_start_seq": 10**9}
+        request = {"stream_name": stream.name, "config": {"filter_subject": subject, "ack_policy": "explicit"} | start}
+
+        async def come_and_go() -> None:
+            for number in range(3):
+                await self.insist(f"CONSUMER.CREATE.{stream.name}.passing{number}", request)
+                await asyncio.sleep(0.2)
+                await self.ask(f"CONSUMER.DELETE.{stream.name}.passing{number}")
+
+        readers = asyncio.create_task(come_and_go())
+        while not readers.done():
+            for _ in range(3):
+                await self.client.publish(subject, b"message")
+            await asyncio.sleep(0.002)
+        await readers
+
+    async def read_backlog_once(self, stream: Stream) -> None:
+        """Works off the backlog so far. A new one grows afterwards."""
+        stream.acknowledged["earlier"] = stream.acknowledged.pop("later")
+        reader = await self.client.jetstream().pull_subscribe_bind("later", stream.name)
+
+        async def has_read_all() -> bool:
+            with contextlib.suppress(TimeoutError):
+                for message in await reader.fetch(5000, 2):
+                    stream.received.add(int(message.subject.rsplit(".", 1)[1]))
+                    await message.ack()
+            return "earlier" not in stream.lost()
+
+        await until(f"the backlog of {stream.name} is read", has_read_all)
+        await reader.unsubscribe()
+        stream.acknowledged["later"] -= stream.received
+
     def forget(self) -> None:
         """Gives up the messages so far, after a fault that destroyed their only copy."""
         for stream in self.streams:

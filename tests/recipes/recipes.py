@@ -8,6 +8,7 @@ import shutil
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,8 @@ from servers import TIMEOUT, Failed, Servers, until
 
 ALL = ("s1", "s2", "s3")
 FIVE = (*ALL, "s4", "s5")
+# More messages than a replica can be behind with its acknowledgements.
+LEFTOVERS = 10
 
 
 @dataclass
@@ -34,6 +37,85 @@ class Operator:
     async def gate(self, arguments: str, seconds: int = TIMEOUT) -> None:
         ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
         await self.servers.run(f"metawatch ok-to-stop {arguments} --wait {seconds}s {ignored}")
+
+    async def named(self, field: str) -> list[Stream]:
+        """Returns the protected streams that the gate's answer has in this list."""
+        ignored = " ".join(f"--ignore {name}" for name in self.unprotected())
+        _, answer = await self.servers.attempt(f"metawatch ok-to-stop --any --format json {ignored} 2>/dev/null")
+        names = {entry["stream"] for entry in json.loads(answer)[field]}
+        return [stream for stream in self.streams() if stream.name in names]
+
+    async def removed(self, stream: Stream) -> dict[str, int]:
+        """Returns how many messages each replica has removed. Unlike its count, new messages do not change that."""
+        count = len(self.servers.processes.keys() & self.servers.ports.keys())
+        ask = f"""nats request '$SYS.REQ.SERVER.PING.JSZ' '{{"streams":true}}' --raw --replies {count}"""
+        return {
+            reply["server"]["name"]: replica["state"]["last_seq"] - replica["state"]["messages"]
+            for reply in map(json.loads, filter(None, (await self.servers.run(ask)).splitlines()))
+            for account in reply["data"].get("account_details", [])
+            for replica in account.get("stream_detail", [])
+            if replica["name"] == stream.name
+        }
+
+    async def fullest(self, stream: Stream) -> str:
+        removed = await self.removed(stream)
+        return min(removed, key=removed.__getitem__)
+
+    async def make_leftovers(self, stream: Stream) -> None:
+        async def differs() -> bool:
+            await self.application.pass_readers(stream)
+            await asyncio.sleep(2)
+            removed = (await self.removed(stream)).values()
+            return max(removed) - min(removed) >= LEFTOVERS
+
+        await until(f"a replica of {stream.name} keeps leftovers", differs)
+
+    async def let_lead(self, server: str, kind: str, *names: str) -> None:
+        async def leads() -> bool:
+            info = await self.application.insist(".".join((kind.upper(), "INFO", *names)))
+            if info["cluster"].get("leader") == server:
+                return True
+            # Under load, the CLI can wait forever although the leader has changed.
+            command = f"timeout 20 nats {kind} cluster step-down {' '.join(names)} --preferred {server}"
+            await self.servers.attempt(command, "app")
+            return False
+
+        await until(f"{server} leads {' > '.join(names)}", leads)
+
+    async def move_consumers_to_fullest(self, stream: Stream) -> None:
+        fullest = await self.fullest(stream)
+        for name in stream.consumer_configs:
+            await self.let_lead(fullest, "consumer", stream.name, name)
+
+    async def copy_fullest(self, stream: Stream) -> None:
+        await self.let_lead(await self.fullest(stream), "stream", stream.name)
+        await self.raise_consumers(stream.name)
+        await self.edit_one(stream.name, "--replicas 1")
+        await self.application.writes_again()
+        await self.edit_one(stream.name, "--replicas 3")
+        await self.raise_consumers(stream.name)
+
+    async def purge_leftovers(self, stream: Stream) -> None:
+        last = (await self.application.insist(f"STREAM.INFO.{stream.name}"))["state"]["last_seq"]
+
+        async def have_passed() -> bool:
+            return all(
+                it["ack_floor"]["stream_seq"] >= last or it["num_pending"] + it["num_ack_pending"] == 0
+                for it in await self.consumers(stream.name)
+            )
+
+        self.application.withholds_acks = False
+        await self.application.writes_again()
+        await self.application.read_backlog_once(stream)
+        await until(f"the consumers of {stream.name} have passed {last}", have_passed)
+        await self.servers.run(f"nats stream purge {stream.name} --seq {last + 1} --force", "app")
+
+    async def expect_equal_replicas(self) -> None:
+        async def are_equal() -> bool:
+            await self.gate("--any")
+            return not await self.named("differing")
+
+        await until("the gate names no stream whose replicas differ", are_equal)
 
     async def edit(self, streams: list[Stream], change: str) -> None:
         for stream in streams:
@@ -202,6 +284,7 @@ async def rebuild_a_replica(operator: Operator) -> None:
 
 async def drop_stale_voters(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
+        await operator.expect_equal_replicas()
         async with operator.protecting_consumers():
             await operator.scale_down_and_up()
         await operator.gate("--any")
@@ -209,6 +292,7 @@ async def drop_stale_voters(operator: Operator) -> None:
 
 async def shrink(operator: Operator) -> None:
     async with operator.protecting_interest_streams():
+        await operator.expect_equal_replicas()
         await operator.lower_to_three(holders=5)
         await operator.remove_s3()
         await operator.gate("--any --strict")
@@ -223,13 +307,42 @@ async def lower_after_a_removal(operator: Operator) -> None:
         await operator.gate("--any --strict")
 
 
-async def move_consumer_leaders(operator: Operator) -> None:
-    for stream in operator.streams("QUEUE") + operator.streams("SWITCHED"):
-        for consumer in await operator.consumers(stream.name):
-            if consumer["cluster"].get("leader") != "s1":
-                command = f"nats consumer cluster step-down {stream.name} {consumer['name']} --preferred s1"
-                await operator.servers.run(command, "app")
+async def begin_with_leftovers(operator: Operator) -> list[Stream]:
+    streams = operator.streams("SWITCHED")
+    await asyncio.gather(*map(operator.make_leftovers, streams))
+    await operator.add_server()
+    differing = await operator.named("differing")
+    if any(stream not in differing for stream in streams):
+        raise Failed("the gate does not name the streams with leftovers")
+    await asyncio.gather(*map(operator.move_consumers_to_fullest, streams + operator.streams("QUEUE")))
     await operator.gate("--any")
+    return streams
+
+
+async def sweep_and_retire(operator: Operator) -> None:
+    for stream in await begin_with_leftovers(operator):
+        await operator.servers.run(f"nats consumer add {stream.name} sweep --pull --deliver all --defaults", "app")
+        await operator.servers.run(f"nats consumer rm {stream.name} sweep --force", "app")
+    await operator.expect_equal_replicas()
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        # Each server switches at its own time, so one may keep a message that was acknowledged just then.
+        for stream in await operator.named("blocking"):
+            await operator.purge_leftovers(stream)
+        await operator.expect_equal_replicas()
+        await operator.remove_s3()
+        await operator.gate("--any")
+
+
+async def retire_with_leftovers(operator: Operator, repair: Callable[[Operator, Stream], Awaitable[None]]) -> None:
+    streams = await begin_with_leftovers(operator)
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        if not await operator.named("blocking"):
+            raise Failed("under limits retention, the leftovers do not look like a hole")
+        for stream in streams:
+            await repair(operator, stream)
+        await operator.expect_equal_replicas()
+        await operator.remove_s3()
+        await operator.gate("--any")
 
 
 async def remove_a_dead_peer(operator: Operator) -> None:
@@ -245,6 +358,7 @@ async def retire(operator: Operator) -> None:
     await operator.application.fill_archives()
     await operator.add_server()
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        await operator.expect_equal_replicas()
         for name in (*ARCHIVES, *(stream.name for stream in operator.streams(replicas=1))):
             await operator.move_off_s3(name)
         await operator.remove_s3()
@@ -260,6 +374,7 @@ async def evacuate(operator: Operator) -> None:
     await operator.application.fill_archives()
     await operator.add_server()
     async with operator.protecting_interest_streams():
+        await operator.expect_equal_replicas()
         await operator.servers.run("nats server cluster evacuate s3 --force")
         await until("s3 holds no stream", is_empty)
         await operator.remove_s3()
@@ -388,7 +503,9 @@ RECIPES = {
     "evacuate": Recipe(evacuate, replicas=(1, 3), routes=("s3",), since=(2, 15)),
     "shrink": Recipe(shrink, replicas=(5,), servers=FIVE, servers_left=4),
     "too-few-servers": Recipe(lower_after_a_removal, replicas=(5,), servers=FIVE, servers_left=4),
-    "differing": Recipe(move_consumer_leaders, since=(2, 11)),
+    "differing": Recipe(partial(retire_with_leftovers, repair=Operator.copy_fullest), since=(2, 11)),
+    "sweep": Recipe(sweep_and_retire, since=(2, 11)),
+    "purge": Recipe(partial(retire_with_leftovers, repair=Operator.purge_leftovers), since=(2, 11)),
     "step-down": Recipe(step_down),
     "rejoin": Recipe(rejoin_after_a_removal),
     "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
