@@ -63,7 +63,7 @@ impl<'a> StopReport<'a> {
             }
             Safety::Unknown => {
                 let changing =
-                    || count(&decision.changing).map(|assets| format!("{assets} cannot be judged yet"));
+                    || count(&decision.changing).map(|assets| format!("{assets} cannot be judged"));
                 let why = decision.unknown.first().cloned().or_else(changing).unwrap_or_default();
                 (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
             }
