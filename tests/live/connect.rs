@@ -2,6 +2,7 @@
 
 mod failover;
 mod logins;
+mod names;
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -38,7 +38,7 @@ use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
 use login_source::LoginSource;
 pub use login_source::jwt_user;
-use lookup::{LOOKUP_MAX, look_up};
+use lookup::{LOOKUP_MAX, look_up, servers_behind};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
@@ -258,8 +258,7 @@ async fn round_with_inbox(
     found.set(needs_shipped).ok();
     if needs_shipped {
         tracing::debug!(inbox = dialer.config.inbox(), "the usual inbox is refused; connecting again");
-        let mut dialer = dialer.clone();
-        Arc::make_mut(&mut dialer.config).preferred = link.failover_handle().address();
+        let dialer = dialer.preferring(link.failover_handle().address());
         link = round(&dialer, connect_timeout).await?.0;
     }
     Ok((link, passed_over))
@@ -268,7 +267,13 @@ async fn round_with_inbox(
 /// Tries every server once. Returns the link, and why the servers before it failed.
 async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link, Option<Failure>), Failure> {
     let mut failures = Vec::new();
-    let Some(link) = first_to_admit(dialer, connect_timeout, &mut failures).await else {
+    let ConnectConfig { servers, preferred, .. } = &*dialer.config;
+    let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
+    let configured: Vec<ServerAddr> = preferred.iter().chain(others).cloned().collect();
+    let log_in = |server| log_in_at_any_address(dialer, server, connect_timeout);
+    let admitted =
+        first_to_admit(&configured, dialer.remembered(), connect_timeout.head_start, log_in, &mut failures);
+    let Some(link) = admitted.await else {
         return Err(diagnose::most_telling(failures));
     };
     // A client that has lost the server again takes no commands.
@@ -277,30 +282,30 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
     Ok((link, (!failures.is_empty()).then(|| diagnose::most_telling(failures))))
 }
 
-/// Tries the configured servers in their order, and then the remembered ones side by side, because many of
-/// those may be gone. A slow server keeps its whole time while later ones are tried.
-async fn first_to_admit(
-    dialer: &Dialer,
-    connect_timeout: ConnectTimeout,
+/// Tries some servers in their order, and then others side by side, of which many may be gone. A slow server keeps
+/// its whole time while later ones are tried.
+async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
+    in_order: &[ServerAddr],
+    side_by_side: &[ServerAddr],
+    head_start: Duration,
+    log_in: impl Fn(ServerAddr) -> F,
     failures: &mut Vec<Failure>,
 ) -> Option<Link> {
-    let ConnectConfig { servers, preferred, .. } = &*dialer.config;
-    let others = servers.iter().filter(|server| Some(*server) != preferred.as_ref());
-    let configured: Vec<&ServerAddr> = preferred.iter().chain(others).collect();
-    let all: Vec<&ServerAddr> = configured.iter().copied().chain(dialer.remembered()).collect();
+    let all: Vec<&ServerAddr> = in_order.iter().chain(side_by_side).collect();
     let (mut attempts, mut unanswered, mut next) = (FuturesUnordered::new(), BTreeSet::new(), 0);
     let mut is_next_due = true;
     loop {
         if let Some(&server) = all.get(next).filter(|_| is_next_due) {
-            attempts.push(async move { (next, log_in(dialer, server, connect_timeout).await) });
+            let attempt = log_in(server.clone());
+            attempts.push(async move { (next, attempt.await) });
             unanswered.insert(next);
             next += 1;
         }
-        let head_start = if next <= configured.len() { connect_timeout.head_start } else { Duration::ZERO };
+        let wait = if next <= in_order.len() { head_start } else { Duration::ZERO };
         let (place, outcome) = tokio::select! {
             biased;
             ended = attempts.next() => ended?,
-            () = sleep(head_start), if next < all.len() => {
+            () = sleep(wait), if next < all.len() => {
                 is_next_due = true;
                 continue;
             }
@@ -310,15 +315,41 @@ async fn first_to_admit(
         unanswered.remove(&place);
         match outcome {
             Ok(link) => {
-                let overtaken = unanswered.range(..place.min(configured.len()));
-                failures.extend(
-                    overtaken.map(|place| diagnose::too_late(all[*place], connect_timeout.head_start)),
-                );
+                let overtaken = unanswered.range(..place.min(in_order.len()));
+                failures.extend(overtaken.map(|place| diagnose::too_late(all[*place], head_start)));
                 return Some(link);
             }
             Err(failure) => failures.push(failure),
         }
     }
+}
+
+/// Tries a server. If its name has several addresses, they share its head start, and the link can move between them.
+///
+/// The name comes first, because a proxy may need it in the handshake of TLS. But the client gives each address of a
+/// name the whole time in turn, and does not tell which one it is waiting for.
+async fn log_in_at_any_address(
+    dialer: &Dialer,
+    server: ServerAddr,
+    connect_timeout: ConnectTimeout,
+) -> Result<Link, Failure> {
+    let behind = OnceCell::new();
+    let by_address = async {
+        let addresses = behind.get_or_init(|| servers_behind(&server)).await;
+        let head_start = connect_timeout.head_start.checked_div(u32::try_from(addresses.len()).ok()?)?;
+        sleep(head_start).await;
+        let log_in_at = |address: ServerAddr| async move {
+            let connect_timeout = ConnectTimeout { head_start, ..connect_timeout };
+            log_in(&dialer.preferring(Some(address.clone())), &address, connect_timeout).await
+        };
+        first_to_admit(&[], addresses, head_start, log_in_at, &mut Vec::new()).await
+    };
+    let link = tokio::select! {
+        outcome = log_in(dialer, &server, connect_timeout) => outcome?,
+        Some(link) = by_address => link,
+    };
+    link.state.servers().add(behind.get().into_iter().flatten().cloned());
+    Ok(link)
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.

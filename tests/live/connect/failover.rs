@@ -21,7 +21,7 @@ fn advertised() -> Layout {
     Layout { advertised: true, ..Layout::cluster(3).version(tested_version().as_deref()) }
 }
 
-async fn says(log: impl Fn() -> String, words: &str) {
+pub(super) async fn says(log: impl Fn() -> String, words: &str) {
     let said = async {
         while !log().contains(words) {
             sleep(Duration::from_millis(50)).await;
@@ -42,7 +42,7 @@ fn command(words: &str, user: &str, flags: &[&str]) -> Command {
     command
 }
 
-fn start(place: &mut Server, command: Command) -> impl Fn() -> String + use<> {
+pub(super) fn start(place: &mut Server, command: Command) -> impl Fn() -> String + use<> {
     let log = place.home.path().join("command.log");
     place.process = Some(Process::spawn(command, &log, &mut place.reaper).unwrap());
     move || std::fs::read_to_string(&log).unwrap_or_default()

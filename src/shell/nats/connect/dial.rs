@@ -134,6 +134,13 @@ impl Dialer {
         self.servers_file.as_ref().map_or(&[], |file| &file.remembered.addresses)
     }
 
+    /// Returns a dialer that tries this address first, and trusts it like a configured one.
+    pub(super) fn preferring(&self, preferred: Option<ServerAddr>) -> Self {
+        let mut dialer = self.clone();
+        Arc::make_mut(&mut dialer.config).preferred = preferred;
+        dialer
+    }
+
     pub(super) fn within(&self, limit: Duration) -> Self {
         Self { limit, ..self.clone() }
     }
@@ -180,17 +187,28 @@ impl Dialer {
         self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
     }
 
-    /// If the look-up of a server is slow, returns the first of its last IP addresses that answers.
-    pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> Option<ServerAddr> {
+    /// If the look-up of a server fails or is slow, returns the first of its last IP addresses that admits us.
+    pub(super) async fn fallback(&self, server: &ServerAddr) -> Option<ServerAddr> {
         let mut probes = JoinSet::new();
         for address in self.resolved.fallbacks(server).await {
             let this = self.clone();
-            probes.spawn(async move {
-                this.wait_for(&address, |_, _| {}).await;
-                address
-            });
+            probes.spawn(async move { this.probe(address.clone()).await.map(|_| address) });
         }
-        probes.join_next().await?.ok()
+        loop {
+            if let Ok(Ok(address)) = probes.join_next().await? {
+                return Some(address);
+            }
+        }
+    }
+
+    /// Returns once a server answers at its [`Self::fallback`].
+    pub(super) async fn wait_for_fallback(&self, server: &ServerAddr) -> ServerAddr {
+        loop {
+            if let Some(address) = self.fallback(server).await {
+                return address;
+            }
+            sleep(AGAIN).await;
+        }
     }
 
     /// Returns once a server answers at this address, even if it refuses the login. `failed` is told the

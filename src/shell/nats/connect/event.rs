@@ -238,7 +238,7 @@ impl ConnectionMonitor {
             }
             sleep(*after).await;
             state.dialer.renew().await;
-            (server.clone(), server.clone())
+            (server.clone(), state.dialer.fallback(server).await.unwrap_or_else(|| server.clone()))
         } else {
             self.first_to_answer(tries).await?
         };
@@ -259,7 +259,7 @@ impl ConnectionMonitor {
                     .wait_for(&server, |count, error| this.log_failure(&server, count, &error.to_string()));
                 let address = tokio::select! {
                     () = by_name => server.clone(),
-                    Some(address) = dialer.wait_for_fallback(&server) => address,
+                    address = dialer.wait_for_fallback(&server) => address,
                 };
                 (server.clone(), address)
             });

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::dial::Dialer;
 use super::event::ConnectionState;
 use super::greeting::KnownSystem;
-use super::lookup::look_up;
+use super::lookup::{are_several_hosts, look_up, servers_behind};
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
 use crate::base::name::printable;
@@ -107,6 +107,10 @@ impl FailoverHandle {
             let before = resolved.beside(&[]);
             resolved.refresh(&config.servers).await;
             if resolved.beside(&[]) != before {
+                for name in &config.servers {
+                    let behind = servers_behind(name).await;
+                    self.state.servers().add(behind);
+                }
                 self.learn(&[]).await;
             }
             sleep(RESOLVE_EVERY).await;
@@ -187,9 +191,14 @@ impl FailoverHandle {
                 (self.dialer().clone(), self.client.server_info().server_id, test.clone());
             probes.spawn(async move {
                 for _ in 0..tries {
+                    let slow = sleep(dialer.limit);
                     let there = dialer.clone().probe(server.clone()).await.ok()?;
                     if there.server_info().server_id != own {
                         return test(there).await.then_some(server);
+                    }
+                    // The first address of this name is silent, and would hold up every further try.
+                    if slow.now_or_never().is_some() {
+                        break;
                     }
                 }
                 None
@@ -261,9 +270,7 @@ impl FailoverHandle {
         let (info, config) = (self.client.server_info(), &self.dialer().config);
         let [given] = &config.servers[..] else { return None };
         info.cluster.as_ref()?;
-        let resolved = look_up(given).await.into_iter().flatten();
-        let (v4, v6): (Vec<_>, Vec<_>) = resolved.partition(std::net::SocketAddr::is_ipv4);
-        let names_several = [v4, v6].iter().any(|hosts| hosts.windows(2).any(|pair| pair[0] != pair[1]));
+        let names_several = look_up(given).await.is_ok_and(|addresses| are_several_hosts(&addresses));
         if names_several || self.find(|_| async { true }).await.is_some() {
             return None;
         }

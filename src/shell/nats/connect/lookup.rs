@@ -22,6 +22,26 @@ pub(super) async fn look_up(server: &ServerAddr) -> io::Result<Vec<SocketAddr>> 
     Ok(timeout(LOOKUP_MAX, server.socket_addrs()).await.map_err(late)??.collect())
 }
 
+/// Whether the IP addresses of a host name can take its place. A WebSocket request must carry the name.
+fn is_replaceable(server: &ServerAddr) -> bool {
+    !server.is_websocket() && server.host().parse::<IpAddr>().is_err()
+}
+
+fn urls(server: &ServerAddr, addresses: &[SocketAddr]) -> Vec<ServerAddr> {
+    addresses.iter().filter_map(|it| format!("{}://{it}", server.scheme()).parse().ok()).collect()
+}
+
+/// Whether these are the addresses of several hosts. One host can have both an IPv4 and an IPv6 address.
+pub(super) fn are_several_hosts(addresses: &[SocketAddr]) -> bool {
+    addresses.iter().any(|one| addresses.iter().any(|other| one != other && one.is_ipv4() == other.is_ipv4()))
+}
+
+/// Returns the addresses of a name that stands for several servers, and none for any other.
+pub(super) async fn servers_behind(server: &ServerAddr) -> Vec<ServerAddr> {
+    let addresses = if is_replaceable(server) { look_up(server).await.ok() } else { None };
+    urls(server, &addresses.filter(|it| are_several_hosts(it)).unwrap_or_default())
+}
+
 /// Each configured host name, with an IP address that it last had. A reconnect by name takes two look-ups, one for
 /// the probe and one for the client. With a silent name server, that is long enough for a forwarder to page.
 #[derive(Debug, Default)]
@@ -34,19 +54,14 @@ impl ResolvedNames {
 
     /// Looks these servers up again. One whose look-up fails keeps its addresses.
     pub(super) async fn refresh(&self, servers: &[ServerAddr]) {
-        // A WebSocket request must carry the name.
-        let named: Vec<&ServerAddr> =
-            servers.iter().filter(|it| !it.is_websocket() && it.host().parse::<IpAddr>().is_err()).collect();
+        let named: Vec<&ServerAddr> = servers.iter().filter(|it| is_replaceable(it)).collect();
         let lookups: Vec<_> = named.iter().copied().map(look_up).collect();
         let found = join_all(lookups).await;
         let mut entries = self.entries();
         for (server, addresses) in named.into_iter().zip(found) {
             let Ok(addresses) = addresses else { continue };
-            let urls = addresses
-                .iter()
-                .filter_map(|it| format!("{}://{it}", server.scheme()).parse::<ServerAddr>().ok());
             entries.retain(|(name, _)| name != server);
-            entries.extend(urls.map(|url| (server.clone(), url)));
+            entries.extend(urls(server, &addresses).into_iter().map(|url| (server.clone(), url)));
         }
     }
 
@@ -55,7 +70,7 @@ impl ResolvedNames {
         self.entries().iter().map(|(_, address)| address).filter(|it| !pool.contains(it)).cloned().collect()
     }
 
-    /// Returns the last addresses of a server if its look-up is slow now. A prompt answer always wins over them.
+    /// Returns the last addresses of a server if its look-up fails now, or is slow.
     pub(super) async fn fallbacks(&self, server: &ServerAddr) -> Vec<ServerAddr> {
         let last: Vec<ServerAddr> = self
             .entries()
@@ -63,7 +78,7 @@ impl ResolvedNames {
             .filter(|(name, _)| name == server)
             .map(|(_, address)| address.clone())
             .collect();
-        if !last.is_empty() && timeout(LOOKUP_SLOW, look_up(server)).await.is_err() {
+        if !last.is_empty() && !timeout(LOOKUP_SLOW, look_up(server)).await.is_ok_and(|found| found.is_ok()) {
             last
         } else {
             Vec::new()

@@ -149,8 +149,14 @@ impl ServerPool {
     /// Remembers advertised addresses (`host:port`) under the scheme of the current one. Returns the pool.
     pub(super) fn learn(&mut self, advertised: &[String]) -> Vec<ServerAddr> {
         let scheme = self.current.as_ref().map_or("nats", ServerAddr::scheme);
-        for address in advertised {
-            let Ok(server) = format!("{scheme}://{address}").parse::<ServerAddr>() else { continue };
+        let parse = |address| format!("{scheme}://{address}").parse().ok();
+        self.add(advertised.iter().filter_map(parse).collect::<Vec<_>>());
+        self.pool()
+    }
+
+    /// Remembers servers that are advertised, or that a configured name stands for.
+    pub(super) fn add(&mut self, servers: impl IntoIterator<Item = ServerAddr>) {
+        for server in servers {
             if !self.given.contains(&server) {
                 self.unconfirmed.retain(|known| *known != server);
                 self.learned.retain(|known| *known != server);
@@ -158,7 +164,6 @@ impl ServerPool {
                 self.learned.drain(..self.learned.len().saturating_sub(LEARNED_MAX));
             }
         }
-        self.pool()
     }
 
     /// Returns the advertised addresses.
