@@ -191,6 +191,7 @@ fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
 
 fn forwarder(receivers: &[HttpReceiver], config: &ForwardConfig, now: Stamp) -> Forward {
     let mut forward = Forward::new(names(receivers), config.options.rules.clone(), now);
+    forward.set_host(&super::host::HOST);
     if config.only_critical {
         forward.set_only_critical();
     }

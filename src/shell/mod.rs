@@ -17,6 +17,7 @@ pub(crate) mod files;
 pub use files::{offline, replay};
 pub use files::{record, state_file};
 
+mod host;
 pub mod http;
 pub mod service_manager;
 

@@ -18,7 +18,7 @@
 //! | `poll_post` | `receiver` | picks the next post, but no end that the heartbeats contradict (`evidence`) |
 //! | `handle_answer` | `receiver` | records an accepted post, or plans the next attempt |
 //!
-//! It keeps three promises, and a later one never costs an earlier one: while an outage lasts, a page about it is
+//! It keeps three promises, the most important first: while an outage lasts, a page about it is
 //! open (`ends`, `evidence`); every page ends (`orphans`, `give_up`); an outage pages once (`held`, `audience`).
 //!
 //! Four rules let its mistakes heal. What is open is said again (`reconcile`, `silence`, `pacing`). Every wait has a
@@ -58,6 +58,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::name::printable;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
 use crate::publish::event::heartbeat::ListDetails;
@@ -80,8 +81,8 @@ use systems::{SystemState, Systems};
 
 /// The largest number of open alerts that are tracked.
 const ALERTS_MAX: usize = 1_000;
-/// How often a lost quorum and missing heartbeats are triggered at PagerDuty. It drops events during a maintenance
-/// window, and any forwarder can resolve these two by mistake.
+/// How often an open page is triggered at PagerDuty. It drops events during a maintenance window, and another
+/// forwarder can resolve a page by mistake.
 const TRIGGER_AGAIN: Duration = Duration::from_secs(60);
 
 /// The kind of a receiver.
@@ -141,13 +142,13 @@ struct OpenIncident {
     is_listed_as_page: bool,
     /// When it began, or was last triggered again.
     posted_at: Stamp,
-    /// The last document about a lost quorum. Unlike a heartbeat, it has the impact and the advice.
-    quorum_body: Option<Arc<str>>,
+    /// The last document about a page. Unlike a heartbeat, it has the impact and the advice.
+    page_body: Option<Arc<str>>,
 }
 
 impl OpenIncident {
     fn new(identity: AlertIdentity, system: Option<String>, now: Stamp) -> Self {
-        Self { identity, system, is_listed_as_page: false, posted_at: now, quorum_body: None }
+        Self { identity, system, is_listed_as_page: false, posted_at: now, page_body: None }
     }
 
     fn is_page(&self) -> bool {
@@ -168,6 +169,8 @@ pub struct Forward {
     receivers: Vec<Receiver>,
     systems: Systems,
     history_cursor: HistoryCursor,
+    /// The name of the host that this runs on; empty if it is not known.
+    host: String,
     link: LinkState,
     link_changed_at: Stamp,
     /// How many watchers the last heartbeat counted.
@@ -196,6 +199,7 @@ impl Forward {
             receivers: receivers.into_iter().map(|(kind, name)| Receiver::new(kind, name)).collect(),
             systems: Systems::default(),
             history_cursor: HistoryCursor::default(),
+            host: String::new(),
             link: LinkState::default(),
             link_changed_at: now,
             watchers: 0,
@@ -212,6 +216,11 @@ impl Forward {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             receiver.audience = audience;
         }
+    }
+
+    /// Sets the host that a page about a failed connection names.
+    pub(crate) fn set_host(&mut self, host: &str) {
+        self.host = printable(host).into_owned();
     }
 
     /// Lets webhooks and chats get only what a pager gets. An Alertmanager routes by the severity itself.

@@ -78,8 +78,8 @@ impl Forward {
             alert.state = self.changes;
         }
         alert.incidents.insert(notice.incident.clone());
-        let quorum_body = identity.is_quorum().then_some(notice.body);
-        let open = OpenIncident { quorum_body, ..OpenIncident::new(identity, notice.system, now) };
+        let page_body = identity.is_page().then_some(notice.body);
+        let open = OpenIncident { page_body, ..OpenIncident::new(identity, notice.system, now) };
         // PagerDuty does not get every update, so an update must not put off the next repetition.
         let posted_at = self.open_incidents.get(&notice.incident).map_or(now, |known| known.posted_at);
         self.open_incidents.insert(notice.incident, OpenIncident { posted_at, ..open });

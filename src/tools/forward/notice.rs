@@ -251,8 +251,14 @@ impl Notice {
     }
 
     /// Creates the notice that no heartbeat has arrived since `last`.
-    pub(super) fn of_quiet(gap: HeartbeatGap, cause: SilenceCause, last: Stamp, now: Stamp) -> Self {
-        Self::about_quiet(gap, State::Firing, cause.headline(), last, now)
+    pub(super) fn of_quiet(
+        gap: HeartbeatGap,
+        cause: SilenceCause,
+        host: &str,
+        last: Stamp,
+        now: Stamp,
+    ) -> Self {
+        Self::about_quiet(gap, State::Firing, &cause.headline(host), last, now)
     }
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.

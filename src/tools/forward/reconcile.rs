@@ -34,7 +34,7 @@ impl Forward {
                 lines.extend(self.defer_end(notice().revised(now), Some(State::Firing), now));
             }
             if self.is_page(&listed.incident) && !self.ending.contains_key(&listed.incident) {
-                self.post_missing_page(&notice(), now);
+                self.post_missing_page(&notice(), heartbeat.shows_quorum_of(&listed.group), now);
             }
         }
         lines.extend(self.release_ends(Some(heartbeat), now));
@@ -59,13 +59,14 @@ impl Forward {
         std::mem::replace(&mut open.is_listed_as_page, differs) && differs
     }
 
-    /// Posts an open page to the receivers that lack it. PagerDuty may lack a lost quorum although it has accepted it.
-    fn post_missing_page(&mut self, page: &Notice, now: Stamp) {
+    /// Posts an open page to the receivers that lack it. PagerDuty may lack a page although it has accepted it.
+    fn post_missing_page(&mut self, page: &Notice, has_quorum: bool, now: Stamp) {
         let Some(open) = self.open_incidents.get_mut(&page.incident) else { return };
         let page = Notice { identity: open.identity.clone(), ..page.clone() };
-        if open.identity.is_quorum() && now.since(open.posted_at) >= TRIGGER_AGAIN {
+        // A host that is cut off keeps the alert of a server that may be back, and must not open its page again.
+        if (has_quorum || open.identity.is_quorum()) && now.since(open.posted_at) >= TRIGGER_AGAIN {
             open.posted_at = now;
-            let body = open.quorum_body.clone().unwrap_or_else(|| page.body.clone());
+            let body = open.page_body.clone().unwrap_or_else(|| page.body.clone());
             self.enqueue_at_pagers(&Notice { body, ..page.clone() }, now);
         }
         for receiver in self.receivers.iter_mut().filter(|receiver| receiver.lacks(&page)) {

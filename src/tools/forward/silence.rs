@@ -140,8 +140,8 @@ impl Forward {
         for (id, (silence, new_cause)) in due {
             let cause = new_cause.unwrap_or(silence.cause);
             self.systems.entry(&id).silence = Some(Silence { cause, posted_at: now, ..silence });
-            let notice =
-                Notice::of_quiet(self.heartbeat_gap(id, now), cause, silence.since, now).revised(now);
+            let notice = Notice::of_quiet(self.heartbeat_gap(id, now), cause, &self.host, silence.since, now)
+                .revised(now);
             if new_cause.is_some() {
                 lines.extend(self.defer_end(notice, Some(State::Firing), now));
             } else {
@@ -172,13 +172,13 @@ impl Forward {
                 );
                 Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
             } else {
-                Line::error(cause.headline())
+                Line::error(cause.headline(&self.host))
                     .hint("check the servers, the network and the logins with metawatch doctor")
             });
             self.systems.entry(&system).silence =
                 Some(Silence { since: last, is_restored: false, cause, posted_at: now });
             lines.extend(self.defer_end(
-                Notice::of_quiet(self.heartbeat_gap(system, now), cause, last, now),
+                Notice::of_quiet(self.heartbeat_gap(system, now), cause, &self.host, last, now),
                 None,
                 now,
             ));

@@ -34,19 +34,25 @@ impl SilenceCause {
         }
     }
 
-    pub(crate) fn headline(self) -> &'static str {
+    /// Returns the words of the page. `host` is that of the forwarder, or empty.
+    pub(crate) fn headline(self, host: &str) -> String {
+        let forward = if host.is_empty() { "forward".to_owned() } else { format!("forward on {host}") };
         match self {
-            Self::NoHeartbeats(LinkState::Up) => "nobody is watching: no heartbeats arrive from metawatch",
+            Self::NoHeartbeats(LinkState::Up) => {
+                "nobody is watching: no heartbeats arrive from metawatch".to_owned()
+            }
             Self::NoHeartbeats(LinkState::Lost) => {
-                "no server can be reached: all are down, or forward is cut off"
+                format!("no server can be reached: all are down, or {forward} is cut off")
             }
             Self::NoHeartbeats(LinkState::NotAdmitted) => {
-                "no server can be reached, or none accepts the login of forward"
+                format!("no server can be reached, or none accepts the login of {forward}")
             }
-            Self::WatcherDenied => "the watcher sees nothing: its login has no permission to ask the servers",
-            Self::NoAnswers => "the watcher sees nothing: no server answers its requests",
+            Self::WatcherDenied => {
+                "the watcher sees nothing: its login has no permission to ask the servers".to_owned()
+            }
+            Self::NoAnswers => "the watcher sees nothing: no server answers its requests".to_owned(),
             Self::NoMembers => {
-                "the watcher sees no meta group: JetStream is off, or its servers do not answer"
+                "the watcher sees no meta group: JetStream is off, or its servers do not answer".to_owned()
             }
         }
     }

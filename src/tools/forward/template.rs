@@ -111,6 +111,7 @@ fn samples() -> [(&'static str, String); 6] {
     let quiet = Notice::of_quiet(
         HeartbeatGap { system: None, name: String::new(), after_ms: 0 },
         super::silence_cause::SilenceCause::NoHeartbeats(super::LinkState::Up),
+        "",
         now,
         now,
     );

@@ -24,6 +24,12 @@ impl EventGroup {
 }
 
 impl Heartbeat {
+    /// Whether a quorum of the group with this name has answered the watcher.
+    pub(crate) fn shows_quorum_of(&self, name: &str) -> bool {
+        let group = self.groups.iter().find(|group| group.name == name);
+        group.and_then(|group| group.answering.zip(group.quorum)).is_some_and(|(has, needs)| has >= needs)
+    }
+
     /// Whether no member of any meta group has answered the watcher.
     pub(crate) fn hears_no_member(&self) -> bool {
         if self.groups.is_empty() {

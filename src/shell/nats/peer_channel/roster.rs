@@ -5,7 +5,7 @@
 //! none of those hears that subject.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::{Client, Message, Subject};
@@ -17,6 +17,7 @@ use crate::base::name::shortened;
 use crate::base::stamp::Stamp;
 use crate::present::status_document::{ListedWatcher, RelayedStatus};
 use crate::shell::clock::Clock;
+use crate::shell::host::HOST;
 use crate::shell::nats::service::may_answer;
 use crate::watcher::election::{PeerMessage, Role};
 
@@ -28,13 +29,6 @@ const LISTED_MAX: usize = 32;
 const NAME_MAX: usize = 128;
 /// How long a reserve waits for the page. The active watcher answers after its next epoch, or within 3 s.
 const TIMEOUT: Duration = Duration::from_secs(4);
-
-static HOST: LazyLock<String> = LazyLock::new(|| {
-    let uname =
-        || String::from_utf8(std::process::Command::new("uname").arg("-n").output().ok()?.stdout).ok();
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
-    name.or_else(|| std::env::var("COMPUTERNAME").ok()).or_else(uname).unwrap_or_default().trim().to_owned()
-});
 
 /// Further fields of a message between watchers. A part of a state has no room for them.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -98,6 +98,16 @@ fn a_lost_quorum_and_missing_heartbeats_are_triggered_once_a_minute_while_they_l
 }
 
 #[test]
+fn the_page_about_a_server_is_triggered_once_a_minute_but_not_from_a_side_without_a_quorum() {
+    let (mut stage, offline) = (watching(), event("a", 1, State::Firing));
+    stage.publish(&offline);
+    stage.pass(130, Some(&seeing(&[2], &[&offline])));
+    stage.pass(130, Some(&seeing(&[1, 3], &[&offline])));
+    assert_eq!(stage.triggers_of("metawatch.a"), [10, 70, 130]);
+    assert_eq!(stage.keys_at(1), ["a.1"], "a chat gets no repetition");
+}
+
+#[test]
 fn every_reminder_reaches_those_who_want_only_pages() {
     let mut stage = with_audiences();
     stage.forward.set_only_critical();

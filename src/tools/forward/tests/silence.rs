@@ -259,12 +259,18 @@ impl Stage {
 #[test]
 fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.forward.set_host("nats-2");
     stage.run(10, &[], |_| OK);
     stage.hear_nothing(LinkState::Lost, 40);
     stage.hear_nothing(LinkState::Up, 60);
     stage.run(70, &[], |_| OK);
     let (said, keys) = (stage.summaries(), stage.all_keys());
-    let words = ["no server can be reached", "nobody is watching", "arrive again", "arrive again"];
+    let words = [
+        "no server can be reached: all are down, or forward on nats-2 is cut off",
+        "nobody is watching",
+        "arrive again",
+        "arrive again",
+    ];
     assert!(said.len() == 4 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
     // Another forwarder may have posted the end before the second beginning.
     assert!(keys[0] != keys[1] && keys[2] != keys[3], "{keys:?}");

@@ -40,9 +40,9 @@ fn a_quorum_that_was_lost_in_a_maintenance_window_pages_a_minute_after_it() {
 }
 
 #[test]
-fn a_server_that_crashed_in_a_maintenance_window_pages_with_the_next_reminder() {
+fn a_server_that_crashed_in_a_maintenance_window_pages_a_minute_after_it() {
     let faults = [Fault::ServerCrashes(2).during(0, NEVER), Fault::MaintenanceWindow.during(0, 20_000)];
-    keeps_the_promises_in(SITE.with_quick_reminders(), faults);
+    keeps_the_promises_in(SITE, faults);
 }
 
 #[test]

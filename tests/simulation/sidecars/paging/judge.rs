@@ -7,8 +7,7 @@
 //!      does not count. It knows sooner if a watcher calls the fault critical, or if it hears none for 10 s.
 //!    - The page about a lost quorum and that about missing heartbeats count for every server. While the watchers
 //!      are blind, any page does.
-//!    - If PagerDuty has forgotten one of those two pages, it may take a minute more. Any other is due with the next
-//!      reminder.
+//!    - If PagerDuty has forgotten a page, it may take a minute more.
 //!    - A page that has named the fault must not end, unless its end was on the way before any forwarder could know
 //!      of the fault. Nobody can call a post back, so the next page is then due within the same 15 s. This is counted.
 //! 2. No page is open 60 s after the last repair, unless it is about a fault that lasts.
@@ -40,7 +39,7 @@ const RESOLVED_WITHIN: i64 = 10_000;
 const HEARD_FOR: i64 = 4_000;
 /// Blind watchers page after this long.
 const BLIND_FOR: i64 = 60_000;
-/// The time between two triggers for a lost quorum or for missing heartbeats.
+/// The time between two triggers of a page.
 const REPEATED_EVERY: i64 = 60_000;
 /// A forwarder counts as starting until it has waited for late news, and has posted them.
 const STARTS_FOR: i64 = 20_000;
@@ -117,8 +116,6 @@ struct Trouble {
 #[derive(Default)]
 pub(super) struct Judge {
     troubles: BTreeMap<Subject, Trouble>,
-    /// The time between two reminders of the watchers.
-    remind: i64,
     /// When a page about each subject was last true, on any side of a cut.
     true_at: BTreeMap<Subject, i64>,
     /// When a page about a subject has last ended at a receiver.
@@ -138,10 +135,6 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new(remind: i64) -> Self {
-        Self { remind, ..Self::default() }
-    }
-
     /// Takes in a message that is published now, and that nothing keeps from this forwarder.
     pub(super) fn forwarder_hears(&mut self, host: usize, message: &Message, is_blind: bool, now: i64) {
         let Some(listener) = self.listeners.get_mut(&host) else { return };
@@ -268,13 +261,9 @@ impl Judge {
                 if open().any(covers) {
                     continue;
                 }
-                let forgotten = receivers
-                    .forgotten
-                    .values()
-                    .filter(|page| receiver == Receiver::PagerDuty && covers(page));
-                let repeated_within = forgotten
-                    .map(|page| if stands_for_all(page) { REPEATED_EVERY } else { self.remind })
-                    .min();
+                let is_forgotten =
+                    receiver == Receiver::PagerDuty && receivers.forgotten.values().any(covers);
+                let repeated_within = is_forgotten.then_some(REPEATED_EVERY);
                 if repeated_within.is_some() {
                     trouble.paged.remove(&receiver);
                 }

@@ -100,7 +100,7 @@ impl Site {
             receivers: Receivers::default(),
             faults: Vec::new(),
             refusals: BTreeMap::new(),
-            judge: Judge::new(remind),
+            judge: Judge::default(),
             leader_crashes: 0,
             log: vec![format!("{setup:?}")],
         };
