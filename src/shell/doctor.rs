@@ -1,6 +1,7 @@
 //! Checks everything that a watcher would use, in the same way, without disturbing anyone: permissions are
 //! tried with subscriptions, with the requests of a watcher, and with messages that no server delivers.
 
+mod listed_servers;
 mod probe;
 mod state;
 pub(crate) mod test_alert;
@@ -161,12 +162,15 @@ struct Examination<'a> {
 impl Examination<'_> {
     async fn connected(&mut self, connection: Connection, config: &ConnectConfig, link: &Link) {
         let info = link.client.server_info();
-        let address = config.servers.iter().find(|server| server.port() == info.port);
-        let address = address.or(config.servers.first()).map_or("", ServerAddr::as_url_str);
+        let address = link.failover_handle().address();
+        let address = address.as_ref().map_or("", ServerAddr::as_url_str);
         let tls =
             config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
         (self.tell)(item);
+        for item in listed_servers::items(connection, config, link, tls).await {
+            (self.tell)(item);
+        }
         if let Some(item) = link.failover_handle().failover().await {
             (self.tell)(item);
         }

@@ -8,6 +8,7 @@
 pub(crate) mod forwarders;
 pub mod judge;
 pub(crate) mod layout;
+pub(crate) mod logins;
 pub(crate) mod permission_fix;
 pub mod rights;
 pub(crate) mod test_alert;
@@ -79,6 +80,16 @@ pub enum Connection {
     Watching,
     /// A separate connection for publishing alerts.
     Alerts,
+}
+
+impl Connection {
+    /// Returns the words with which an item about this connection begins.
+    fn label(self) -> &'static str {
+        match self {
+            Self::Watching => "",
+            Self::Alerts => "for alerts: ",
+        }
+    }
 }
 
 /// A missing permission.
@@ -167,6 +178,7 @@ fn summary(items: &[Item]) -> String {
         .map(|(outcome, words)| format!("{} {words}", count(outcome)))
         .reduce(|all, part| all + ", " + &part);
     let limits = [
+        (has("connection", Outcome::Note), "a listed server cannot be reached"),
         (has("watchers", Outcome::Note), "no watcher is active, so no alert is sent"),
         (
             has("group", Outcome::Note) || has("group", Outcome::Warning),

@@ -18,6 +18,7 @@ use crate::cluster::{Cluster, Layout, Node, tested_version};
 use crate::fixtures::accounts::{shipped, with_accounts, with_accounts_of};
 use crate::fixtures::alone;
 use crate::fixtures::forward::Forwarder;
+use crate::fixtures::server::{Certificates, Server};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_metawatch");
 /// Subjects for which the permission is optional.
@@ -115,6 +116,7 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
         assert_eq!((code, lacks(&report)), (Some(0), vec![]), "{report:#}");
         assert!(says(&report, "group", "ok", "3 of 3 meta peers online"), "{report:#}");
         assert!(says(&report, "watchers", "note", "no running watcher found"), "{report:#}");
+        assert!(!report.to_string().contains("forge"), "{report:#}");
     }
     // Servers log whatever they refuse. Nothing that is tried may be refused to users who lack nothing.
     let log = std::fs::read_to_string(cluster.folder().join("s1/log")).unwrap();
@@ -137,6 +139,28 @@ async fn all_is_well_with_the_configuration_that_is_shipped_and_nobody_hears_of_
     assert!(!traces() || says(&report, "alerts", "ok", "account APP"), "{report:#}");
     assert!(says(&report, "account", "ok", "SYS, the system account"), "{report:#}");
     check_undisturbed(&mut heard).await;
+}
+
+#[tokio::test]
+async fn the_login_is_tried_at_each_listed_server() {
+    let cluster = alone(Layout::cluster(1)).await;
+    let mut other = Server::new();
+    let (good, bad) = (cluster.url("s1"), other.url());
+    let (_, report) = examine_at(&cluster, &format!("{good},{bad}"), "admin", &[]).await;
+    assert!(says(&report, "connection", "note", &bad), "{report:#}");
+    let tls = format!("tls {{ {} }}", Certificates::new(&other).server);
+    for (config, words) in [
+        ("authorization { user: admin, password: old }", " refuses the user and the password"),
+        ("", " admits the login, but not to the system account"),
+        (tls.as_str(), ": TLS: "),
+    ] {
+        other.start(config).await;
+        let (_, report) =
+            examine_at(&cluster, &format!("{good},{bad}"), "admin", &["--timeout", "30s"]).await;
+        assert!(says(&report, "connection", "failed", &format!("{bad}{words}")), "{report:#}");
+        assert!(!says(&report, "connection", "failed", &good), "{report:#}");
+        other.stop();
+    }
 }
 
 #[tokio::test]

@@ -80,6 +80,6 @@ pub(crate) fn outside(beginning: &str) -> Item {
 
 /// Says that the account of `forward` could not be checked, and why.
 pub(crate) fn unknown(why: &str) -> Item {
-    let text = format!("its account is not known, because {why}. Outside the system account, {RISK}");
-    Item::new("forward", Outcome::Note, text)
+    let text = format!("its account is not known, because {why}");
+    Item::new("forward", Outcome::Note, text).next("nothing, if forward has a login of the system account")
 }

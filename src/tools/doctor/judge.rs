@@ -15,16 +15,13 @@ use crate::pipeline::Step;
 use crate::publish::event::{self, GROUPS_NAMED_MAX};
 
 /// The oldest and the newest release that metawatch was tested with.
-const TRIED: [(u32, u32); 2] = [(2, 9), (2, 15)];
+const TRIED: [(u32, u32); 2] = [(2, 10), (2, 15)];
 /// If clocks differ by more than this, times in alerts and in server logs are hard to compare.
 const CLOCK_MAX: Duration = Duration::from_secs(1);
 
 /// Reports an established connection.
 pub fn connected(connection: Connection, server: &str, address: &str, version: &str, tls: bool) -> Item {
-    let which = match connection {
-        Connection::Watching => "",
-        Connection::Alerts => "for alerts: ",
-    };
+    let which = connection.label();
     let tls = if tls { "with TLS" } else { "no TLS" };
     let text = format!("{which}{} at {address}, version {}, {tls}", printable(server), printable(version));
     Item::new("connection", Outcome::Ok, text)
@@ -144,7 +141,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
     let old = releases.iter().flatten().any(|release| *release < TRIED[0]);
     let item = |outcome, text: String| Item::new("versions", outcome, text);
     Some(if old {
-        item(Outcome::Warning, format!("{description}: older than the oldest tested version (2.9)"))
+        item(Outcome::Warning, format!("{description}: older than the oldest tested version (2.10)"))
             .next("upgrade the servers")
     } else if by_version.len() > 1 {
         item(Outcome::Warning, format!("mixed: {description}")).next("finish the upgrade of the servers")

@@ -61,7 +61,8 @@ fn versions_are_told_with_who_runs_them() {
     for (versions, outcome, words) in [
         (&[("s1", "2.15.1"), ("s2", "2.15.1")][..], Outcome::Ok, "2.15.1 on 2 servers"),
         (&[("s1", "2.15.1"), ("s2", "2.12.8")], Outcome::Warning, "mixed: 2.12.8 on s2; 2.15.1 on s1"),
-        (&[("s1", "2.8.4")], Outcome::Warning, "2.8.4 on 1 server: older"),
+        (&[("s1", "2.9.25")], Outcome::Warning, "2.9.25 on 1 server: older"),
+        (&[("s1", "2.10.25")], Outcome::Ok, "2.10.25 on 1 server"),
         (&[("s1", "2.16.0-dev")], Outcome::Note, "2.16.0-dev on 1 server: newer"),
         (&[("s1", "odd")], Outcome::Ok, "odd on 1 server"),
     ] {

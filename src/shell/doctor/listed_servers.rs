@@ -1,0 +1,59 @@
+//! Tries the login at each listed server. A watcher needs the others only when its own server stops, so a refusal
+//! would stay hidden until then.
+
+use async_nats::ServerAddr;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use crate::shell::failure::FailureKind;
+use crate::shell::nats::config::ConnectConfig;
+use crate::shell::nats::connect::{Link, Retry, connect};
+use crate::tools::doctor::logins::{self, Login};
+use crate::tools::doctor::{Connection, Item};
+
+/// Reports each listed server that does not admit the login as the server of `link` does.
+pub(super) async fn items(
+    connection: Connection,
+    config: &ConnectConfig,
+    link: &Link,
+    tls: bool,
+) -> Vec<Item> {
+    let expects_system_account = match connection {
+        Connection::Watching => link.failover_handle().is_in_system_account().await == Some(true),
+        Connection::Alerts => false,
+    };
+    let trials = config.servers.iter().map(|server| async move {
+        // A certificate and a WebSocket request need the host name.
+        let needs_name = tls || server.is_websocket();
+        let addresses = if needs_name { None } else { several_addresses(config, server).await };
+        let addresses = addresses.unwrap_or_else(|| vec![server.clone()]);
+        let tried = addresses.iter().map(|address| log_in(config, address, expects_system_account));
+        logins::judge(connection, &join_all(tried).await)
+    });
+    join_all(trials).await.concat()
+}
+
+/// Returns the IP addresses of a host name that has more than one.
+async fn several_addresses(config: &ConnectConfig, server: &ServerAddr) -> Option<Vec<ServerAddr>> {
+    let found = timeout(config.timeout, server.socket_addrs()).await.ok()?.ok()?;
+    let addresses: Vec<ServerAddr> = found.filter_map(|address| address.to_string().parse().ok()).collect();
+    (addresses.len() > 1).then_some(addresses)
+}
+
+async fn log_in(config: &ConnectConfig, server: &ServerAddr, expects_system_account: bool) -> Login {
+    let config = ConnectConfig { servers: vec![server.clone()], preferred: None, ..config.clone() };
+    let link = match connect(&config, Retry::Once).await {
+        Ok(link) => link,
+        Err(failure) if failure.kind() == FailureKind::Unreachable => {
+            return Login::Unreachable { reason: failure.to_string() };
+        }
+        Err(failure) => {
+            return Login::Refused { reason: failure.to_string(), hint: failure.hint().to_owned() };
+        }
+    };
+    if expects_system_account && link.failover_handle().is_in_system_account().await == Some(false) {
+        Login::OtherAccount { address: server.as_url_str().to_owned() }
+    } else {
+        Login::Admitted
+    }
+}

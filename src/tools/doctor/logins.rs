@@ -1,0 +1,46 @@
+//! Whether each listed server admits the login.
+
+use super::{Connection, Item, Outcome};
+
+/// The result of logging in at one address.
+pub(crate) enum Login {
+    Admitted,
+    /// A server that has no users admits any login, but not to the system account.
+    OtherAccount {
+        address: String,
+    },
+    /// The server has refused the login, or the TLS handshake has failed.
+    Refused {
+        reason: String,
+        hint: String,
+    },
+    Unreachable {
+        reason: String,
+    },
+}
+
+/// Reports on the addresses of one listed server.
+pub(crate) fn judge(connection: Connection, logins: &[Login]) -> Vec<Item> {
+    let item = |outcome, text: &str| Item::new("connection", outcome, connection.label().to_owned() + text);
+    let (mut items, mut unreachable) = (Vec::new(), Vec::new());
+    for login in logins {
+        match login {
+            Login::Admitted => {}
+            Login::OtherAccount { address } => items.push(
+                item(Outcome::Failed, &format!("{address} admits the login, but not to the system account"))
+                    .next("add the user to that server too, as \"Permissions\" in the manual says"),
+            ),
+            Login::Refused { reason, hint } => items.push(item(Outcome::Failed, reason).next(hint)),
+            Login::Unreachable { reason } => unreachable.push(reason.as_str()),
+        }
+    }
+    // A name often has an IPv6 address on which nothing listens. A server that is down is no fault of the setup.
+    if unreachable.len() == logins.len() {
+        let text = format!("the login was not tried at a listed server: {}", unreachable.join("; "));
+        items.push(
+            item(Outcome::Note, &text)
+                .next("check that address, or run doctor again when the server is back"),
+        );
+    }
+    items
+}
