@@ -52,6 +52,7 @@ spec:
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
             # A server that announces its stop is only a warning for this long.
             - { name: METAWATCH_PLANNED_GRACE, value: 5m }
+            # The status page and the metrics have no login, and other pods can read them.
             - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }
           ports:
             - { name: metawatch, containerPort: 7778 }

@@ -18,6 +18,7 @@ metawatch:
     METAWATCH_STATE: /state/metawatch.json
     # A server that announces its stop is only a warning for this long.
     METAWATCH_PLANNED_GRACE: 5m
+    # The status page and the metrics have no login, and other pods can read them.
     METAWATCH_LISTEN: 0.0.0.0:7778
   permissions:
     publish:

@@ -50,6 +50,16 @@ fn blocks() -> impl Iterator<Item = &'static str> {
     MANUAL.split("```").filter_map(|block| block.strip_prefix("text\n"))
 }
 
+/// Returns the manual's extra server with our addresses. Of its routes, only the one to `route` answers.
+fn extra_server(url: &str, route: &str) -> String {
+    let recipe = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
+    let mut recipe = recipe.replace("NAME", "c1").replace("PRIVATE:4223", url).replace("HOST3:6222", route);
+    for address in ["PRIVATE:6223", "HOST1:6222", "HOST2:6222", "OTHER:6223"] {
+        recipe = recipe.replace(address, &format!("127.0.0.1:{}", free_port().unwrap()));
+    }
+    recipe
+}
+
 #[tokio::test]
 async fn after_a_reload_an_application_keeps_its_stream_and_cannot_speak_for_metawatch() {
     let mut after = super::shipped("user.conf");
@@ -114,11 +124,9 @@ async fn servers_with_a_token_are_watched_through_an_extra_one_that_admits_nobod
     let theirs = fs::read_to_string(cluster.folder().join("s1/server.conf")).unwrap();
     let route = theirs.split("nats://").nth(1).and_then(|rest| rest.split(']').next()).unwrap();
     let url = format!("127.0.0.1:{}", free_port().unwrap());
-    let extra = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
-    let extra = extra.replace("127.0.0.1:4223", &url).replace("HOST:6222", route);
     let folder = tempfile::tempdir().unwrap();
     let (file, log) = (folder.path().join("nats.conf"), folder.path().join("log"));
-    fs::write(&file, extra.replace("NAME, port: 6223", r#"c1, listen: "127.0.0.1:-1""#)).unwrap();
+    fs::write(&file, extra_server(&url, route)).unwrap();
     let mut reaper = Reaper::start(folder.path()).unwrap();
     let binary = nats_server(tested_version().as_deref()).unwrap();
     let server = Process::start(&binary, &file, &log, &mut reaper).unwrap();
@@ -130,5 +138,9 @@ async fn servers_with_a_token_are_watched_through_an_extra_one_that_admits_nobod
     let seen = ask(&url, &watcher, "$SYS.REQ.SERVER.PING.JSZ", r#"{"server_name":"s1"}"#).await.unwrap();
     assert_eq!(seen["data"]["meta_cluster"]["cluster_size"], 2);
     assert!(async_nats::connect(&url).await.is_err());
+    // Whoever reaches the route port can join the cluster without the token.
+    let log = fs::read_to_string(log).unwrap();
+    let listeners: Vec<&str> = log.lines().filter(|line| line.contains("Listening for")).collect();
+    assert!(listeners.len() == 2 && listeners.iter().all(|line| line.contains(" on 127.0.0.1:")), "{log}");
     server.kill(&mut reaper).unwrap();
 }

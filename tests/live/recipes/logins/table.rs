@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{ask, blocks, password, watcher};
+use super::{ask, blocks, extra_server, password, watcher};
 use crate::cluster::LONG;
 use crate::forward_restart::wait_until;
 
@@ -40,6 +40,8 @@ const WITHOUT_USERS: [&str; 6] = [
 struct Admitted {
     anybody: bool,
     application: bool,
+    /// `None` if the first configuration has no administrator.
+    administrator: Option<bool>,
 }
 
 struct Server {
@@ -148,7 +150,12 @@ impl Server {
         } else {
             "{}"
         };
-        Admitted { anybody: self.admits("{}").await, application: self.admits(login).await }
+        let administrator = if self.before.contains("user: admin") {
+            Some(self.admits(r#"{"user":"admin","pass":"other"}"#).await)
+        } else {
+            None
+        };
+        Admitted { anybody: self.admits("{}").await, application: self.admits(login).await, administrator }
     }
 
     /// Checks that the same clients get in, that their message is still there, and that metawatch sees the server.
@@ -157,6 +164,9 @@ impl Server {
         assert_eq!(self.admitted().await, admitted, "{row}");
         let seen = ask(url, &watcher, "$SYS.REQ.SERVER.PING.JSZ", "").await.expect(row);
         assert_eq!(seen["data"]["streams"], 1, "{row}");
+        if admitted.administrator.is_some() {
+            ask(url, &|| password("admin", "other"), "$SYS.REQ.SERVER.PING.JSZ", "").await.expect(row);
+        }
         let info = ask(url, &|| self.application(), "$JS.API.STREAM.INFO.ORDERS", "").await.expect(row);
         assert!(info["state"]["messages"].as_u64() >= Some(1), "{row}");
     }
@@ -174,12 +184,16 @@ impl Server {
 #[tokio::test]
 async fn each_edit_keeps_logins_and_streams_through_a_reload_and_the_next_start() {
     let rows: Vec<_> = blocks().filter_map(|block| Some(block.split_at(block.find("# after")?))).collect();
-    assert_eq!(rows.len(), 10);
+    assert_eq!(rows.len(), 11);
     for version in VERSIONS {
         for &(before, after) in &rows {
             let mut server = Server::start(version, before).await;
             let admitted = server.admitted().await;
-            assert_eq!(admitted, Admitted { anybody: !before.contains("secret"), application: true });
+            let administrator = before.contains("user: admin").then_some(true);
+            assert_eq!(
+                admitted,
+                Admitted { anybody: !before.contains("secret"), application: true, administrator }
+            );
             for (subject, body) in
                 [("$JS.API.STREAM.CREATE.ORDERS", r#"{"name":"ORDERS"}"#), ("ORDERS", "one")]
             {
@@ -206,16 +220,15 @@ async fn each_edit_keeps_logins_and_streams_through_a_reload_and_the_next_start(
 
 #[tokio::test]
 async fn an_extra_server_changes_no_login_and_admits_only_metawatch() {
-    let recipe = blocks().find(|block| block.starts_with("# an extra server")).unwrap();
-    let recipe = recipe.replace("NAME, port: 6223", r#"c1, listen: "127.0.0.1:-1""#);
-    let recipe = recipe.replace(r#"listen: "127.0.0.1:4223""#, "");
     for version in VERSIONS {
         for row in WITHOUT_USERS {
             let route = format!("127.0.0.1:{}", free_port().unwrap());
             let before = format!("{row}\nserver_name: s1\ncluster {{ name: c1, listen: {route:?} }}");
             let mut server = Server::start(version, &before).await;
             let admitted = server.admitted().await;
-            let mut extra = Server::start(version, &recipe.replace("HOST:6222", &route)).await;
+            // `Server` adds the address for clients.
+            let recipe = extra_server("", &route).replace(r#"listen: """#, "");
+            let mut extra = Server::start(version, &recipe).await;
             assert!(server.reload().await && extra.reload().await, "{}{}", server.log(), extra.log());
             assert_eq!(server.admitted().await, admitted, "{version}: {row}");
             assert!(!extra.admitted().await.anybody, "{version}: {row}");
@@ -250,6 +263,19 @@ async fn the_checks_catch_the_edit_of_another_row_and_the_way_back_undoes_it() {
                 "{version} wrong {row:?}: -t: {passes}, reloaded: {is_reloaded}, {now:?}, starts: {starts}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn a_second_system_account_shows_only_in_the_login_of_the_administrator() {
+    let before = "accounts {\n$SYS { users: [ { user: admin, password: other } ] }\n}";
+    let after = before.replace("\n}", &FIRST_USER.replace("accounts {", "\n"));
+    for version in VERSIONS {
+        let server = Server::start(version, before).await;
+        let admitted = server.admitted().await;
+        assert_eq!(admitted.administrator, Some(true));
+        assert!(server.configure(&after) && server.reload().await, "{}", server.log());
+        assert_eq!(server.admitted().await, Admitted { administrator: Some(false), ..admitted });
     }
 }
 
