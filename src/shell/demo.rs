@@ -16,13 +16,16 @@ use futures_util::StreamExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
+use crate::base::code::META_001;
 use crate::base::name::printable;
-use crate::base::stamp::Stamp;
+use crate::base::stamp::{Stamp, between, parse_wall_ns};
 use crate::decide::alert::State;
+use crate::decide::check::CauseKind;
 use crate::present::report;
 use crate::present::report::style::{Style, Tone, folded, width, wrapped};
+use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::Status;
-use crate::publish::event::{AlertEvent, Heartbeat};
+use crate::publish::subscriber::Event;
 use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::terminal::report::Out;
@@ -84,7 +87,7 @@ fn failed(error: io::Error) -> Failure {
 
 /// A message that the subscriber receives.
 enum Message {
-    Alert(Box<AlertEvent>),
+    Alert(Box<Event>),
     Heartbeat(Box<Heartbeat>),
 }
 
@@ -97,6 +100,8 @@ struct Demo<'a> {
     messages: Subscriber,
     /// The leader according to the last heartbeat.
     leader: String,
+    /// The state, the cause and the number of unavailable assets in the last event that was printed.
+    last_news: Option<(State, Option<CauseKind>, usize)>,
 }
 
 impl<'a> Demo<'a> {
@@ -115,7 +120,8 @@ impl<'a> Demo<'a> {
         let urls = cluster.urls();
         let (client, messages) = subscribe(&urls, &mut cluster).await?;
         cluster.watch().map_err(failed)?;
-        let mut demo = Self { out, cluster, clock, _client: client, messages, leader: String::new() };
+        let mut demo =
+            Self { out, cluster, clock, _client: client, messages, leader: String::new(), last_news: None };
         let heartbeat = demo.well().await?;
         demo.say(2, &format!("{}  {}", style.paint(Tone::Good, "OK"), summary_of(&heartbeat)))?;
         let created = timeout(WAIT_MAX, streams::create(&urls)).await;
@@ -141,7 +147,7 @@ impl<'a> Demo<'a> {
         self.until(name, State::Firing, begun, style).await?;
         self.say(0, &format!("\nMay {leader} stop, too? `metawatch ok-to-stop {leader}` says:\n"))?;
         self.quote(&["ok-to-stop", &leader], &leader)?;
-        self.start_again(name, style).await
+        self.start_again(name, begun, style).await
     }
 
     /// Kills the leader. Nothing announces that.
@@ -158,7 +164,7 @@ impl<'a> Demo<'a> {
         self.say(0, "\nWhat `metawatch check` says now (it watches for some seconds to be sure):\n")?;
         let through = self.cluster.others(&[&name]).next().unwrap_or_default();
         self.quote(&["check"], through)?;
-        self.start_again(&name, style).await
+        self.start_again(&name, begun, style).await
     }
 
     /// Runs a command of metawatch through this server, and prints its output.
@@ -170,7 +176,16 @@ impl<'a> Demo<'a> {
         Ok(())
     }
 
-    async fn start_again(&mut self, name: &str, style: Style) -> Result<(), Failure> {
+    async fn start_again(&mut self, name: &str, stopped: Stamp, style: Style) -> Result<(), Failure> {
+        // The events that came while a command ran belong to the outage.
+        let now_ns = self.clock.now().wall_ns();
+        loop {
+            match self.next().await? {
+                Message::Alert(event) if is_about(&event, name) => self.print_news(&event, stopped, style)?,
+                Message::Heartbeat(heartbeat) if parse_wall_ns(&heartbeat.timestamp) >= Some(now_ns) => break,
+                Message::Alert(_) | Message::Heartbeat(_) => {}
+            }
+        }
         self.say(0, &format!("\n   {name} is started again.\n"))?;
         let begun = self.clock.now();
         self.cluster.boot(name).map_err(failed)?;
@@ -182,23 +197,33 @@ impl<'a> Demo<'a> {
     async fn until(&mut self, name: &str, wanted: State, begun: Stamp, style: Style) -> Result<(), Failure> {
         loop {
             let Message::Alert(event) = self.next().await? else { continue };
-            if event.peer.as_ref().and_then(|peer| peer.name.as_deref()) != Some(name) {
-                continue;
-            }
-            let status = report::Status::of_event(event.reason, event.state, event.severity);
-            let after = self.clock.now().since(begun).as_secs_f64();
-            let head =
-                format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));
-            let words = wrapped(&printable(&event.summary), WIDTH - 21);
-            let mut lines = words.iter();
-            self.tell(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
-            for line in lines {
-                self.tell(&format!("{}{line}\n", " ".repeat(21)))?;
-            }
-            if event.state == wanted {
-                return Ok(());
+            let is_of_this_step = (event.state == State::Resolved) == (wanted == State::Resolved);
+            if is_about(&event, name) && is_of_this_step {
+                self.print_news(&event, begun, style)?;
+                if event.state == wanted {
+                    return Ok(());
+                }
             }
         }
+    }
+
+    /// Prints an event, unless it only adds details to the last one.
+    fn print_news(&mut self, event: &Event, begun: Stamp, style: Style) -> Result<(), Failure> {
+        let news = (event.state, event.cause.as_ref().map(|cause| cause.kind), event.unavailable().count());
+        if self.last_news.replace(news) == Some(news) {
+            return Ok(());
+        }
+        let status = report::Status::of_event(event.reason, event.state, event.severity);
+        let after = between(begun.wall_ns(), parse_wall_ns(&event.timestamp).unwrap_or(0)).as_secs_f64();
+        let head =
+            format!("   {after:>4.1} s  {}  ", style.paint(status, &format!("{:<8}", status.as_str())));
+        let words = wrapped(&printable(&event.summary), WIDTH - 21);
+        let mut lines = words.iter();
+        self.tell(&format!("{head}{}\n", lines.next().map_or("", String::as_str)))?;
+        for line in lines {
+            self.tell(&format!("{}{line}\n", " ".repeat(21)))?;
+        }
+        Ok(())
     }
 
     /// Waits until all is well. Returns the heartbeat that says so.
@@ -291,6 +316,10 @@ impl<'a> Demo<'a> {
         self.out.write(text)?;
         self.out.flush()
     }
+}
+
+fn is_about(event: &Event, server: &str) -> bool {
+    event.check == META_001 && event.peer.as_ref().and_then(|peer| peer.name.as_deref()) == Some(server)
 }
 
 fn summary_of(heartbeat: &Heartbeat) -> String {
