@@ -285,7 +285,7 @@ impl AlertEvent {
     }
 
     /// Returns the headers to publish with. `Nats-Msg-Id` identifies duplicates, and `nats sub` shows the
-    /// summary. The `ce-` headers are the binary mode of CloudEvents.
+    /// severity and the summary. The `ce-` headers are the binary mode of CloudEvents.
     pub fn headers(&self, subject: &str) -> Vec<(&'static str, String)> {
         vec![
             ("Nats-Msg-Id", self.id.clone()),
@@ -297,6 +297,7 @@ impl AlertEvent {
             ("ce-time", self.timestamp.clone()),
             ("ce-subject", subject.to_owned()),
             ("Metawatch-Summary", printable(&self.summary).into_owned()),
+            ("Metawatch-Severity", self.severity.as_str().to_owned()),
         ]
     }
 }

@@ -107,6 +107,7 @@ fn check_headers(outgoing: &Outgoing) {
     for needed in ["Nats-Msg-Id", "ce-id", "ce-type", "ce-source", "ce-specversion", "Metawatch-Summary"] {
         assert!(names.contains(&needed), "{needed} is missing in {names:?}");
     }
+    assert!(outgoing.headers.contains(&("Metawatch-Severity", outgoing.event.severity.as_str().to_owned())));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Runs every command in the READMEs exactly as written there.
 
 mod first_page;
+mod nats_cli;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
         "the tests of the recipes run it with the users of user.conf",
     ),
     ("./alerts.sh", "the tests of the consumers run it"),
-    ("nats --context system sub ", "needs the nats CLI; the tests of the contract check the headers"),
+    ("nats --context system sub ", "`nats_cli` runs it during a crash"),
     ("nats --context system server request ", "needs the nats CLI; the tests of files read what it prints"),
     ("metawatch check --from replies.json", "reads what the command before it saves"),
     ("metawatch history ", "needs a watcher; the tests of the history run it beside one"),

@@ -56,7 +56,7 @@ pub fn fit_to(outgoing: &mut Outgoing, limit: usize) -> Fit {
         return Fit::Whole;
     }
     let too_large = |outgoing: &Outgoing| message_bytes(outgoing) > limit;
-    outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || *name == "Metawatch-Summary");
+    outgoing.headers.retain(|(name, _)| HEADERS_NEEDED.contains(name) || name.starts_with("Metawatch-"));
     let (mut details, room) = (outgoing.details(), limit.saturating_sub(sent_header_bytes(outgoing)));
     cut_to(&mut outgoing.event, &mut details, room);
     outgoing.set_details(&details);

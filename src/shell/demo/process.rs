@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A shell that kills the child processes when this process ends. It notices that by the end of its input,
+/// A shell that kills the child process groups when this process ends. It notices that by the end of its input,
 /// whatever the reason. It ignores the signals of a terminal, which would reach it together with this
 /// process.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ while read -r order pid; do
     -) kept=; for known in $pids; do [ "$known" = "$pid" ] || kept="$kept $known"; done; pids=$kept ;;
     esac
 done
-for pid in $pids; do kill -KILL "$pid" 2>/dev/null; done
+for pid in $pids; do kill -KILL "$pid" "-$pid" 2>/dev/null; done
 rm -rf -- "$1"
 "#;
 

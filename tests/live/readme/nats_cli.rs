@@ -1,0 +1,70 @@
+//! The README's commands for the `nats` CLI, with each login that the manual recommends.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use metawatch::event::heartbeat::Status;
+use metawatch::shell::demo::process::Process;
+use serde_json::json;
+
+use super::{commands, root, shell};
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::fixtures::accounts::{shipped, with_accounts_of};
+use crate::fixtures::commands::eventually;
+use crate::fixtures::server::Server;
+use crate::support::skipped;
+
+const USERS: [&str; 4] = ["admin", "metawatch", "pager", "app"];
+
+/// Returns `user.conf` with the user `pager` of the manual.
+fn accounts() -> String {
+    let page = fs::read_to_string(root().join("docs/consumers.md")).unwrap();
+    let pager = page.split("```").find(|block| block.contains("user: pager")).unwrap();
+    let pager = pager.trim_start_matches("text").replace("change-me", "pager");
+    shipped("user.conf").replacen("users: [", &format!("users: [{pager}"), 1)
+}
+
+#[tokio::test]
+async fn the_commands_for_the_nats_cli_show_a_crash_to_each_recommended_login() {
+    if ["nats", "jq"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+        return skipped("the README's commands for the nats CLI, which need nats and jq");
+    }
+    let written: Vec<String> =
+        commands("README.md").into_iter().filter(|it| it.starts_with("nats ")).collect();
+    let [events, open_now] = &written[..] else { panic!("{written:?}") };
+    let mut cluster = with_accounts_of(&accounts()).await;
+    let (folder, url, mut place) = (cluster.folder(), cluster.url("s1"), Server::new());
+    let command = |user: &str, line: &str| {
+        shell(&folder.join(user), &[("system", json!({"url": url, "user": user, "password": user}))], line)
+    };
+    let ask =
+        async |user: &str| tokio::process::Command::from(command(user, open_now)).output().await.unwrap();
+    let log = |user: &str| folder.join(format!("{user}.events"));
+    let _listeners =
+        USERS.map(|user| Process::spawn(command(user, events), &log(user), &mut place.reaper).unwrap());
+    let unwatched = ask("app").await;
+    assert!(
+        !unwatched.status.success() && String::from_utf8_lossy(&unwatched.stderr).contains("no heartbeat"),
+        "{unwatched:?}"
+    );
+
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let (program, login) =
+        (Path::new(env!("CARGO_BIN_EXE_metawatch")), ["--user", "metawatch", "--password", "metawatch"]);
+    let _watcher = Sidecar::start(&cluster, program, "watcher", &url, &login).unwrap();
+    watch.expect_status(Status::Ok).await;
+    cluster.kill("s3").unwrap();
+    for user in USERS {
+        eventually(async || {
+            let events = fs::read_to_string(log(user)).unwrap();
+            let open = String::from_utf8(ask(user).await.stdout).unwrap();
+            assert!(events.lines().chain(open.lines()).all(|line| line.len() <= 160), "{events}{open}");
+            let is_shown = events.lines().any(|line| line.starts_with("firing critical c1: s3 "))
+                && open.lines().any(|line| line == "firing critical META_001 s3");
+            (is_shown, json!([user, events, open]))
+        })
+        .await;
+    }
+}
