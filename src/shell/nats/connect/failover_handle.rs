@@ -32,6 +32,8 @@ const BALANCER_TRIES: usize = 6;
 const REDIALS_MAX: usize = 16;
 /// How long servers that start together with us may take to meet.
 const SERVERS_MEET: Duration = Duration::from_secs(3);
+/// How often a newly advertised server is probed. While it starts, it can be too slow for one probe.
+const NEW_SERVER_PROBES: usize = 5;
 /// How long a remembered server has to be advertised again. All hosts of a site may start slowly together.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// How often the configured host names are looked up.
@@ -292,10 +294,12 @@ impl FailoverHandle {
         let mut known = self.state.servers().pool().len();
         let Some(Item { text, next, .. }) = self.failover().await else { return };
         tracing::warn!(hint = next, "{text}");
+        let mut probes_left = 0_usize;
         loop {
             sleep(SERVERS_MEET).await;
             let before = std::mem::replace(&mut known, self.state.servers().pool().len());
-            if known > before && self.failover().await.is_none() {
+            probes_left = if known > before { NEW_SERVER_PROBES } else { probes_left.saturating_sub(1) };
+            if probes_left > 0 && self.failover().await.is_none() {
                 return tracing::info!("{}another server is known now", self.dialer().config.role.prefix());
             }
         }
