@@ -5,12 +5,8 @@
 # If your Alertmanager has a configuration already, keep it: copy the two entries of `routes` to the top of your own
 # `routes`, name your receivers in them, and run `amtool check-config` before you reload. They match no other alerts.
 #
-# If you use both `forward` and the rules, add this to prometheus.yml. Without it, an offline peer is two incidents,
-# because `forward` labels it with its name and the rules with its id.
-#
-#   alerting:
-#     alert_relabel_configs:
-#       - { source_labels: [alertname, name], regex: 'MetawatchPeerOffline;(.+)', target_label: peer }
+# If both `forward` and the rules report a fault, each of them pages. `metawatch example compose/prometheus.yml` shows
+# how to leave that to `forward`. Do not put both into one group: an old end from Prometheus would hold back a new page.
 route:
   receiver: nobody
   routes:
@@ -28,15 +24,9 @@ route:
       # waits 15 s longer than the one before (--cluster.peer-timeout), so 35s fits three members, and 65s fits five.
       # With a single Alertmanager, write 2s.
       group_interval: 35s
-      repeat_interval: 4h
-      # Prometheus repeats what `forward` has said. Both go into one group, which a pager shows as one incident. An
-      # inhibit rule would hide a second crash while `forward` is down, and page when the first alert ends.
-      # The rules have no label `flaps`, so a fault that returns is one incident for each source.
-      routes:
-        - matchers: ['alertname=~"META_001|MetawatchPeerOffline"']
-          group_by: [system, group, peer, flaps]
-        - matchers: ['alertname=~"META_006|MetawatchQuorumLost"']
-          group_by: [system, group, flaps]
+      # Alertmanager overlooks an end during a silence, and takes the next crash of that server for the old one. That
+      # crash pages only when the old page is repeated.
+      repeat_interval: 15m
     # A loss of messages shows only after the page about its server has ended.
     - matchers: ['alertname="META_109"']
       receiver: notice

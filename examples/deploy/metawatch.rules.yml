@@ -19,7 +19,7 @@ groups:
           or
           (job:metawatch_meta_quorum_lost:held unless on (job) metawatch_meta_peers)
             and on (job) last_over_time(metawatch_meta_peers[1h])
-      # The label `system`, where it is known, lets an Alertmanager group these alerts with those of `metawatch forward`.
+      # The label `system`, where it is known, lets routes and silences tell your NATS systems apart.
       - record: job:metawatch_system:held
         expr: |
           topk by (job) (1, group by (job, system) (metawatch_watcher_info{system!=""}))

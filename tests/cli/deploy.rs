@@ -233,6 +233,43 @@ fn the_route_gives_a_fault_that_returns_a_new_group() {
     assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("flaps")), "{groups:?}");
 }
 
+/// Prometheus repeats an end for 15 minutes. In the same group, a forwarder's next page would wait behind it.
+#[test]
+fn the_route_keeps_forwarders_and_rules_in_separate_groups() {
+    let route = shipped("alertmanager.yml");
+    let (for_pager, _) = route.split_once("receiver: notice").unwrap();
+    let groups: Vec<&str> = for_pager.lines().filter(|line| line.contains("group_by:")).collect();
+    assert!(!groups.is_empty() && groups.iter().all(|labels| labels.contains("alertname")), "{groups:?}");
+}
+
+/// After a silenced end, the next crash pages only with the repetition.
+#[test]
+fn the_route_repeats_a_page_as_soon_as_the_manual_says() {
+    let route = shipped("alertmanager.yml");
+    let setting = Regex::new(r"repeat_interval: (\w+)").unwrap().captures(&route).unwrap();
+    let minutes = humantime::parse_duration(&setting[1]).unwrap().as_secs() / 60;
+    assert!(
+        shipped("../../docs/planned-stops.md").contains(&format!("until {minutes} minutes")),
+        "{minutes}"
+    );
+}
+
+#[test]
+fn compose_and_the_manual_drop_only_the_rules_that_repeat_a_forwarder() {
+    let prometheus = shipped("compose/prometheus.yml");
+    let line = prometheus.lines().find(|line| line.contains("action: drop")).unwrap();
+    assert!(shipped("../../docs/metrics.md").contains(line), "{line}");
+    let dropped = Regex::new(&format!("^(?:{})$", line.split('\'').nth(1).unwrap())).unwrap();
+    let rules = shipped("metawatch.rules.yml");
+    let (of_servers, of_watchers) = rules.split_once("name: metawatch-watchers").unwrap();
+    for (group, is_forwarded) in [(of_servers, true), (of_watchers, false)] {
+        for rule in group.split("- alert: ").skip(1) {
+            let (name, can_page) = (rule.lines().next().unwrap(), !rule.contains("severity: warning"));
+            assert_eq!(dropped.is_match(name), is_forwarded && can_page, "{name}");
+        }
+    }
+}
+
 /// A name that works unchanged would be shared by all systems, and each would end the pages of the others.
 #[test]
 fn the_kubernetes_files_ask_for_the_name_of_the_system() {

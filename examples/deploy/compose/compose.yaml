@@ -4,7 +4,7 @@
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
 # Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then kill a
 # server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
-# the service `pager` prints the page, and the rules of Prometheus follow a little later. Every command needs the password.
+# and the service `pager` prints the page. Prometheus pages when metawatch itself is gone. Every command needs the password.
 #   METAWATCH_PASSWORD=secret docker compose kill n3
 name: metawatch
 
@@ -49,7 +49,7 @@ services:
       METAWATCH_SYSTEM: demo
     ports: ["127.0.0.1:7778:7778"]
 
-  forward:
+  forward: &forward
     <<: *metawatch
     command: [forward, --alertmanager, "http://alertmanager:9093"]
     environment:
@@ -57,6 +57,9 @@ services:
       METAWATCH_USER: metawatch
       METAWATCH_PASSWORD: ${METAWATCH_PASSWORD:?set a password for metawatch}
       METAWATCH_FORWARD_STATE: none
+
+  # Either forwarder may fail. Together they page once.
+  forward2: *forward
 
   prometheus:
     image: docker.io/prom/prometheus:v3.5.0

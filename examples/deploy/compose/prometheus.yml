@@ -6,8 +6,8 @@ scrape_configs:
     static_configs: [{ targets: ["metawatch:7778"] }]
 rule_files: [/etc/prometheus/metawatch.rules.yml]
 alerting:
-  # Lets Alertmanager group an offline peer with the alert of `metawatch forward`, which labels it with its name.
+  # The forwarders report these faults, so the rules need not page a second time. Without forwarders, leave this out.
   alert_relabel_configs:
-    - { source_labels: [alertname, name], regex: 'MetawatchPeerOffline;(.+)', target_label: peer }
+    - { action: drop, source_labels: [alertname], regex: 'Metawatch(PeerOffline|QuorumLost|Incident)' }
   alertmanagers:
     - static_configs: [{ targets: ["alertmanager:9093"] }]
