@@ -35,6 +35,7 @@ mod memory;
 mod network;
 mod pager;
 mod pages;
+mod prometheus;
 mod rolls;
 mod stops;
 mod stress;
@@ -77,13 +78,13 @@ commands:
   hardship stops the watcher for 3 s around a change, floods it, and lets the disk of its state file hang (as root):
            counts what is lost; about 7 minutes
   pages    from kill -9 to the receiver behind a real Alertmanager, in nine situations; about 3 minutes a round
-  alertmanagers the pages and ends of one crash, and of a second one 20 s after its end, behind one Alertmanager and a
-           cluster of three; about 4 minutes
+  alertmanagers second crashes, silences and restarts behind one Alertmanager and three, beside Prometheus; takes --seed,
+           --fault, and another release's examples/deploy in --against; about 20 minutes
   disks    from a broken disk or a one-way cut to the pager, for a follower and the leader on four versions; needs root;
            about 5 minutes
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
            counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a folder for the logs in
-           --record; about 20 minutes a round
+           --record; about 80 minutes a round
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -312,7 +313,8 @@ async fn measure_meta_group(arguments: &Arguments) -> io::Result<()> {
         return pages::run(arguments.rounds, &arguments.fault).await;
     }
     if arguments.command == "alertmanagers" {
-        return alertmanagers::run().await;
+        let deploy = arguments.against.as_deref().unwrap_or(tools::deploy());
+        return alertmanagers::run(deploy, &arguments.fault, arguments.churn.seed).await;
     }
     if arguments.command == "disks" {
         return disks::run(arguments.version.as_deref(), &arguments.fault).await;

@@ -28,6 +28,9 @@ const PAIR_LASTS: Duration = Duration::from_secs(40);
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
 /// How long a host is back between two cuts.
 const BACK_FOR: Duration = Duration::from_secs(3);
+/// The pause after a trial. Each is timed on its own, so the watchers' flap window must have passed, and the
+/// Alertmanager must have dropped its groups. `bench alertmanagers` measures faults that return sooner.
+const REST: Duration = Duration::from_secs(120);
 /// The most pages for one outage: the true one, and one from the other side.
 const PAGES_MAX: usize = 2;
 
@@ -249,6 +252,8 @@ async fn trial(
     progress(&title);
     let outages = 1 + usize::from(fault == Fault::CutOffTwice);
     judge(site, &expected, [began, healed], is_paged, outages, tally);
+    sleep(REST).await;
+    tally.too_many += usize::from(site.receivers.take().0.iter().any(|page| page.is_critical));
     Ok(())
 }
 

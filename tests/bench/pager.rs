@@ -8,7 +8,7 @@ use metawatch::shell::demo::process::free_port;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -19,18 +19,35 @@ use crate::tools::{Tool, on_path};
 pub(crate) const CONFIGURATION: &str = include_str!("../../examples/deploy/alertmanager.yml");
 const SHIPPED_RECEIVER: &str = "127.0.0.1:5001";
 
-/// Returns the shipped configuration with the change that it advises for a single Alertmanager.
-pub(crate) fn configuration_for_one() -> String {
-    CONFIGURATION.replace("group_interval: 35s", "group_interval: 2s")
-}
-
 /// An alert that reached the receiver.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     pub(crate) at: Instant,
     pub(crate) is_firing: bool,
+    /// The key of its group, which a pager shows as one incident.
+    pub(crate) group: String,
+    pub(crate) is_group_firing: bool,
     pub(crate) labels: Value,
     pub(crate) summary: String,
+}
+
+struct Alertmanager {
+    address: String,
+    command: Command,
+    process: Child,
+}
+
+impl Alertmanager {
+    async fn start(address: String, mut command: Command) -> io::Result<Self> {
+        let process = command.spawn()?;
+        let listens = async {
+            while TcpStream::connect(&address).await.is_err() {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(LONG, listens).await?;
+        Ok(Self { address, command, process })
+    }
 }
 
 /// The Alertmanagers and the receiver end when this value is dropped.
@@ -38,7 +55,8 @@ pub(crate) struct Pager {
     /// `host:port` of each Alertmanager.
     pub(crate) addresses: Vec<String>,
     pages: watch::Receiver<Vec<Page>>,
-    _alertmanagers: Vec<Child>,
+    /// The one that has run longest comes first.
+    alertmanagers: Vec<Alertmanager>,
     _receiver: JoinSet<()>,
 }
 
@@ -60,21 +78,17 @@ impl Pager {
         let file = folder.join("alertmanager.yml");
         std::fs::write(&file, configuration.replace(SHIPPED_RECEIVER, &listener.local_addr()?.to_string()))?;
         let free_address = || free_port().map(|port| format!("127.0.0.1:{port}"));
-        let (mut addresses, mut alertmanagers, mut peers) = (Vec::new(), Vec::new(), Vec::new());
-        for member in 0..members {
+        let gossip_address = |_| if members > 1 { free_address() } else { Ok(String::new()) };
+        let gossips = (0..members).map(gossip_address).collect::<io::Result<Vec<String>>>()?;
+        let (mut addresses, mut alertmanagers) = (Vec::new(), Vec::new());
+        for (member, gossip) in gossips.iter().enumerate() {
             let address = free_address()?;
-            let gossip = if members > 1 { free_address()? } else { String::new() };
             let arguments = ["--web.listen-address", &address, &format!("--cluster.listen-address={gossip}")];
             let mut command = Tool::new("Alertmanager", &program, &arguments).command(folder);
             command.arg("--storage.path").arg(folder.join(format!("alertmanager-{member}")));
-            alertmanagers.push(command.arg("--config.file").arg(&file).args(&peers).spawn()?);
-            let listens = async {
-                while TcpStream::connect(&address).await.is_err() {
-                    sleep(Duration::from_millis(50)).await;
-                }
-            };
-            timeout(LONG, listens).await?;
-            peers.push(format!("--cluster.peer={gossip}"));
+            let peers = gossips.iter().filter(|peer| *peer != gossip);
+            command.arg("--config.file").arg(&file).args(peers.map(|peer| format!("--cluster.peer={peer}")));
+            alertmanagers.push(Alertmanager::start(address.clone(), command).await?);
             addresses.push(address);
         }
         let ((sender, pages), mut receiver) = (watch::channel(Vec::new()), JoinSet::new());
@@ -84,7 +98,17 @@ impl Pager {
                 sender.send_modify(|pages| pages.extend(new));
             }
         });
-        Ok(Self { addresses, pages, _alertmanagers: alertmanagers, _receiver: receiver })
+        Ok(Self { addresses, pages, alertmanagers, _receiver: receiver })
+    }
+
+    /// Stops the Alertmanager that has run longest with SIGTERM, and starts it again with its files.
+    pub(crate) async fn restart_oldest_member(&mut self) -> io::Result<()> {
+        let Alertmanager { address, command, mut process } = self.alertmanagers.remove(0);
+        let id = process.id().ok_or_else(|| io::Error::other("an Alertmanager has ended"))?;
+        Command::new("kill").arg(id.to_string()).status().await?;
+        timeout(LONG, process.wait()).await??;
+        self.alertmanagers.push(Alertmanager::start(address, command).await?);
+        Ok(())
     }
 
     /// Returns all pages so far.
@@ -133,6 +157,8 @@ async fn receive(stream: TcpStream) -> io::Result<Vec<Page>> {
         .map(|alert| Page {
             at: Instant::now(),
             is_firing: alert["status"] == "firing",
+            group: body["groupKey"].as_str().unwrap_or_default().to_owned(),
+            is_group_firing: body["status"] == "firing",
             labels: alert["labels"].clone(),
             summary: alert["annotations"]["summary"].as_str().unwrap_or_default().to_owned(),
         })

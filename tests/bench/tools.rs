@@ -18,6 +18,11 @@ pub(crate) fn metawatch() -> io::Result<PathBuf> {
     std::path::absolute(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_metawatch").into()))
 }
 
+/// Returns the folder of the shipped files.
+pub(crate) fn deploy() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy"))
+}
+
 /// Returns the arguments of this program, without the `--bench` that `cargo bench` adds.
 pub(crate) fn arguments() -> Vec<String> {
     std::env::args().skip(1).filter(|word| word != "--bench").collect()

@@ -12,14 +12,15 @@ use metawatch::shell::demo::process::free_port;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::time::sleep;
 
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::watch::{Watch, Watching};
 use crate::cluster::{Cluster, Layout};
 use crate::figures::{progress, say};
-use crate::pager::{Pager, configuration_for_one};
+use crate::pager::Pager;
+use crate::prometheus::{Prometheus, Sources};
 use crate::tools::{self, Tool};
 
 const UNIT: &str = include_str!("../../examples/deploy/metawatch.service");
@@ -28,6 +29,8 @@ const LOGIN: [&str; 4] = ["--user", "metawatch", "--password", "METAWATCH_PASSWO
 const VERSIONS: [&str; 2] = ["2.14.6", "2.15.1"];
 /// Longer than a scrape, an evaluation and the wait of the Alertmanager together.
 const SETTLE: Duration = Duration::from_secs(13);
+/// A page of the rules can wait this long if the same alert has ended lately.
+const GROUP_INTERVAL: Duration = Duration::from_secs(35);
 const IDLE: Duration = Duration::from_secs(30);
 
 /// `grace` replaces the shipped value, for a shorter run.
@@ -36,7 +39,6 @@ pub(crate) async fn run(grace: Option<Duration>) -> io::Result<()> {
     let _forward = site
         .metawatch(&["forward", &format!("--alertmanager=http://{}", site.pager.addresses[0])])?
         .spawn()?;
-    let _prometheus = site.prometheus()?;
     site.well().await?;
     site.roll().await?;
     site.idle().await?;
@@ -47,12 +49,13 @@ pub(crate) async fn run(grace: Option<Duration>) -> io::Result<()> {
 
 struct Site {
     sidecars: BTreeMap<String, Sidecar>,
-    /// Where the sidecar of each server, and Prometheus, listen.
+    /// Where the sidecar of each server listens.
     addresses: BTreeMap<String, String>,
     grace: Duration,
     starts: usize,
     watch: Watch,
     pager: Pager,
+    prometheus: Prometheus,
     cluster: Cluster,
 }
 
@@ -71,13 +74,29 @@ impl Site {
         let layout = Layout { accounts: Some(accounts), ..Layout::cluster(5).version(Some(VERSIONS[0])) };
         let cluster = Cluster::start(layout).await?;
         let mut addresses = BTreeMap::new();
-        for name in cluster.names().into_iter().chain(["prometheus".to_owned()]) {
+        for name in cluster.names() {
             addresses.insert(name, format!("127.0.0.1:{}", free_port()?));
         }
         let watch = cluster.observe(Watching::default()).await?;
-        // With a long `group_interval`, the time of the second source would show only that interval.
-        let pager = Pager::start_cluster(&cluster.folder(), 1, &configuration_for_one()).await?;
-        let mut site = Self { sidecars: BTreeMap::new(), addresses, grace, starts: 0, watch, pager, cluster };
+        let (folder, watchers) = (cluster.folder(), Vec::from_iter(addresses.values().cloned()));
+        let pager = Pager::start(&folder).await?;
+        let prometheus = Prometheus::start(
+            &folder,
+            tools::deploy(),
+            Sources::ForwardersAndRules,
+            &watchers,
+            &pager.addresses,
+        )?;
+        let mut site = Self {
+            sidecars: BTreeMap::new(),
+            addresses,
+            grace,
+            starts: 0,
+            watch,
+            pager,
+            prometheus,
+            cluster,
+        };
         site.cluster.names().iter().try_for_each(|name| site.start_sidecar(name))?;
         Ok(site)
     }
@@ -105,29 +124,10 @@ impl Site {
         Ok(command)
     }
 
-    fn prometheus(&self) -> io::Result<Child> {
-        let program =
-            tools::on_path("prometheus").ok_or_else(|| io::Error::other("there is no prometheus on PATH"))?;
-        let targets: Vec<&str> = self.sidecars.keys().map(|name| self.addresses[name].as_str()).collect();
-        let configuration = include_str!("../../examples/deploy/compose/prometheus.yml")
-            .replace("metawatch:7778", &targets.join("\", \""))
-            .replace("alertmanager:9093", &self.pager.addresses[0])
-            .replace("/etc/prometheus/", "");
-        let folder = self.cluster.folder();
-        fs::write(folder.join("prometheus.yml"), configuration)?;
-        fs::write(
-            folder.join("metawatch.rules.yml"),
-            include_str!("../../examples/deploy/metawatch.rules.yml"),
-        )?;
-        let address = format!("--web.listen-address={}", self.addresses["prometheus"]);
-        let arguments = ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", &address];
-        Tool::new("Prometheus", &program, &arguments).command(&folder).current_dir(&folder).spawn()
-    }
-
     /// Returns the values of a label in the series that a query finds.
     async fn labels(&self, query: &str, label: &str) -> io::Result<BTreeSet<String>> {
         let query: String = url::form_urlencoded::byte_serialize(query.as_bytes()).collect();
-        let mut stream = TcpStream::connect(&self.addresses["prometheus"]).await?;
+        let mut stream = TcpStream::connect(&self.prometheus.address).await?;
         stream.write_all(format!("GET /api/v1/query?query={query} HTTP/1.0\r\n\r\n").as_bytes()).await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
@@ -213,7 +213,7 @@ impl Site {
         let name = self.active().await?;
         let stopped = Instant::now();
         self.announce_stop(&name)?;
-        sleep(self.grace + SETTLE).await;
+        sleep(self.grace + SETTLE + GROUP_INTERVAL).await;
         say(&format!("a server that stays away, with a grace of {:?}:", self.grace))?;
         for (source, label) in [("forward", "peer"), ("Prometheus", "name")] {
             let mut pages = self.pager.pages().into_iter();

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::hosts::{Hosts, OUTSIDE, address};
 use super::receivers::Receivers;
+use crate::pager::CONFIGURATION;
 use crate::tools::{self, on_path};
 
 /// The first hosts, so many, run `forward`.
@@ -100,9 +101,7 @@ impl Site {
         let program = on_path("prometheus-alertmanager").or_else(|| on_path("alertmanager"));
         let program = program.ok_or_else(|| io::Error::other("there is no Alertmanager on PATH"))?;
         let receiver = format!("127.0.0.1:{}/alertmanager", self.receivers.port);
-        // The trials follow each other closely, and some are shorter than the `group_interval` for a cluster.
-        let shipped = crate::pager::configuration_for_one();
-        fs::write(self.file("alertmanager.yml"), shipped.replace("127.0.0.1:5001/", &receiver))?;
+        fs::write(self.file("alertmanager.yml"), CONFIGURATION.replace("127.0.0.1:5001/", &receiver))?;
         let mut command = self.hosts.command(OUTSIDE, program);
         command.args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="]);
         command.arg(format!("--web.listen-address=:{}", self.alertmanager_port()));
@@ -120,8 +119,7 @@ impl Site {
         server.arg(format!("--config=s{host}.conf"));
         self.spawn(host, &format!("s{host}"), server)?;
         let (outside, port) = (address(OUTSIDE), self.receivers.port);
-        // Each trial is timed on its own, so none may count as a flap of the one before.
-        let run = "run --planned-grace=5m --flap-window=0s".to_owned();
+        let run = "run --planned-grace=5m".to_owned();
         let forward = format!(
             "forward --pagerduty={} --pagerduty-url=http://{outside}:{port}/pagerduty \
              --webhook=http://{outside}:{port}/webhook --alertmanager=http://{outside}:{}",

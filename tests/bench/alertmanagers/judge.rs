@@ -1,0 +1,104 @@
+//! Compares each outage with what a pager would show: one incident for each group of an Alertmanager.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use super::site::{Outage, Setup};
+use super::stories::Crash;
+use crate::figures::progress;
+use crate::pager::Page;
+use crate::prometheus::Sources;
+
+const PAGE_WITHIN: Duration = Duration::from_secs(10);
+
+/// A notification that a group fires, and the next end of that group.
+struct Firing {
+    at: Instant,
+    ended: Option<Instant>,
+}
+
+/// Returns what has fired from this crash to the next, in the groups that ever had this alert about the server.
+fn firings(notified: &[Page], outage: &Outage, alertname: &str, server_label: &str) -> Vec<Firing> {
+    let is_alert =
+        |page: &&Page| page.labels["alertname"] == alertname && page.labels[server_label] == outage.server;
+    let groups: BTreeSet<&String> = notified.iter().filter(is_alert).map(|page| &page.group).collect();
+    let end_of = |page: &Page| {
+        notified
+            .iter()
+            .find(|end| end.group == page.group && end.at > page.at && !end.is_group_firing)
+            .map(|end| end.at)
+    };
+    let mut firings: Vec<Firing> = notified
+        .iter()
+        .filter(|page| page.is_firing && groups.contains(&page.group))
+        .filter(|page| page.at >= outage.crashed && outage.next_crash.is_none_or(|next| page.at < next))
+        .map(|page| Firing { at: page.at, ended: end_of(page) })
+        .collect();
+    // A further notification of an open incident wakes nobody.
+    firings.dedup_by_key(|firing| firing.ended);
+    firings
+}
+
+/// Returns what is wrong with the pages of the forwarders, and with those of the rules.
+fn mistake(outage: &Outage, setup: &Setup, pages: &[Firing], by_rules: &[Firing]) -> Option<&'static str> {
+    let Some(first) = pages.first() else { return Some("no page") };
+    // The manual names both limits.
+    let may_be_late = outage.crash == Crash::AfterSilencedEnd;
+    let may_page_again = outage.crash == Crash::AlertmanagerRestarts && setup.members > 1;
+    let due = if may_be_late { outage.returned } else { outage.crashed + PAGE_WITHIN };
+    let rules_page = setup.sources == Sources::ForwardersAndRules;
+    [
+        (first.at > due, "a late page"),
+        (first.ended.is_some_and(|ended| ended < outage.returned), "an early end"),
+        (pages.iter().any(|page| page.ended.is_none()), "no end"),
+        (pages.len() > 1 && !may_page_again, "a second page"),
+        (!rules_page && !by_rules.is_empty(), "a page from the rules"),
+        (rules_page && outage.crash == Crash::First && by_rules.is_empty(), "no page from the rules"),
+    ]
+    .into_iter()
+    .find_map(|(is_wrong, what)| is_wrong.then_some(what))
+}
+
+/// The results of one kind of crash behind one setup.
+#[derive(Default)]
+pub(super) struct Tally {
+    crashes: usize,
+    latest_page: Duration,
+    latest_end: Duration,
+    paged_again: usize,
+    paged_by_rules: usize,
+    pub(super) wrong: usize,
+}
+
+impl Tally {
+    pub(super) fn add(&mut self, outage: &Outage, setup: &Setup, notified: &[Page]) {
+        let pages = firings(notified, outage, "META_001", "peer");
+        let by_rules = firings(notified, outage, "MetawatchPeerOffline", "name");
+        let page_after = pages.first().map(|page| page.at - outage.crashed);
+        let end_after = pages.last().and_then(|page| page.ended).map(|ended| ended - outage.returned);
+        self.crashes += 1;
+        self.latest_page = self.latest_page.max(page_after.unwrap_or_default());
+        self.latest_end = self.latest_end.max(end_after.unwrap_or_default());
+        self.paged_again += usize::from(pages.len() > 1);
+        self.paged_by_rules += usize::from(!by_rules.is_empty());
+        if let Some(what) = mistake(outage, setup, &pages, &by_rules) {
+            self.wrong += 1;
+            let Outage { server, crash, crashed, returned, .. } = outage;
+            let times: Vec<_> =
+                pages.iter().map(|page| (page.at - *crashed, page.ended.map(|at| at - *crashed))).collect();
+            let (name, down) = (setup.name, *returned - *crashed);
+            progress(&format!(
+                "WRONG behind {name}: {what} for {server} ({crash}), down for {down:.0?}: {times:.1?}"
+            ));
+        }
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { crashes, paged_again, paged_by_rules, wrong, .. } = self;
+        let [page, end] = [self.latest_page, self.latest_end].map(|time| time.as_secs_f64());
+        write!(out, "{crashes} | {page:.1} s | {end:.0} s | {paged_again} | {paged_by_rules} | {wrong}")
+    }
+}

@@ -1,0 +1,53 @@
+//! A real Prometheus with the shipped rules and the configuration of the compose file.
+
+use std::path::Path;
+use std::{fs, io};
+
+use metawatch::shell::demo::process::free_port;
+use tokio::process::Child;
+
+use crate::tools::{Tool, on_path};
+
+/// Who pages for a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sources {
+    /// The configuration is unchanged.
+    Forwarders,
+    /// It lacks the line that drops the rules' alerts about servers, like that of a user who has not copied it.
+    ForwardersAndRules,
+}
+
+/// The process ends when this value is dropped.
+pub(crate) struct Prometheus {
+    pub(crate) address: String,
+    _process: Child,
+}
+
+impl Prometheus {
+    /// Starts it in `folder`, with the files in `deploy`.
+    pub(crate) fn start(
+        folder: &Path,
+        deploy: &Path,
+        sources: Sources,
+        watchers: &[String],
+        alertmanagers: &[String],
+    ) -> io::Result<Self> {
+        let program =
+            on_path("prometheus").ok_or_else(|| io::Error::other("there is no prometheus on PATH"))?;
+        let configuration: String = fs::read_to_string(deploy.join("compose/prometheus.yml"))?
+            .replace("metawatch:7778", &watchers.join("\", \""))
+            .replace("alertmanager:9093", &alertmanagers.join("\", \""))
+            .replace("/etc/prometheus/", "")
+            .split_inclusive('\n')
+            .filter(|line| sources == Sources::Forwarders || !line.contains("action: drop"))
+            .collect();
+        fs::write(folder.join("prometheus.yml"), configuration)?;
+        fs::copy(deploy.join("metawatch.rules.yml"), folder.join("metawatch.rules.yml"))?;
+        let address = format!("127.0.0.1:{}", free_port()?);
+        let arguments =
+            ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--web.listen-address", &address];
+        let process =
+            Tool::new("Prometheus", &program, &arguments).command(folder).current_dir(folder).spawn()?;
+        Ok(Self { address, _process: process })
+    }
+}
