@@ -41,6 +41,14 @@ class Api:
 
     def __init__(self, file: Path) -> None:
         self.crate = json.loads(file.read_text(encoding="utf-8"))
+        self.ids: dict[str, int] = {}  # The item behind each path that `lines` has listed.
+
+    def may_add(self, line: str) -> bool:
+        """Whether a line may be new. A trait of a type in `subscriber` also shows under the type's other paths."""
+        path, rest = line.split(" ", 1)
+        if rest.startswith("impl "):
+            return any(other.startswith(GROWING) for other, key in self.ids.items() if key == self.ids[path])
+        return line.startswith(GROWING)
 
     def lines(self) -> set[str]:
         return set(self.module("", self.items([self.crate["root"]])[0]))
@@ -131,6 +139,7 @@ class Api:
 
     def item(self, path: str, item: Any) -> Iterator[str]:
         kind, of = tagged(item["inner"])
+        self.ids[path] = item["id"]
         head = f"{path} {kind}{self.generics(of['generics']) if 'generics' in of else ''}"
         is_open = "non_exhaustive" in json.dumps(item["attrs"])
         match kind:
@@ -210,10 +219,11 @@ def main() -> int:
     if len(sys.argv) > 1:
         print(written(Api(Path(sys.argv[1])).lines()), end="")
         return 0
-    current, released = Api(document()).lines(), read(RELEASED)
+    api = Api(document())
+    current, released = api.lines(), read(RELEASED)
     faults = {
         "Released, and now gone or changed": released - current,
-        "New (make it pub(crate))": {line for line in current - released if not line.startswith(GROWING)},
+        "New (make it pub(crate))": {line for line in current - released if not api.may_add(line)},
     }
     for title, lines in faults.items():
         if lines:

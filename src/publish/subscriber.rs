@@ -1,8 +1,9 @@
 //! All that a subscribing service needs: the whole event, the whole heartbeat, and a pager.
 //!
 //! Read a message with `serde_json::from_slice`. These types read what every release has published, and ignore the
-//! fields and words that later ones add. Only `state`, `severity` and `status` are closed lists.
+//! fields and words that later releases add. Only [`State`], [`Severity`] and [`Status`] never get new values.
 
+mod display;
 mod pager;
 
 use std::ops::Deref;
@@ -13,9 +14,12 @@ use serde_json::Value;
 
 pub use super::event::details::Details;
 use super::event::heartbeat::ActiveIncident;
+pub use super::event::heartbeat::Status;
 pub use super::event::heartbeat::details::EntryDetails;
 use super::event::{self, AlertEvent};
+pub use crate::decide::alert::{Reason, State};
 pub use crate::decide::catch_up::{CatchUp, CatchUpState};
+pub use crate::decide::check::{CauseKind, Grounds, Severity};
 pub use crate::decide::impact::{AffectedAsset, AssetImpact, ImpactCounts};
 pub use crate::observe::replication::Availability;
 pub use pager::{PageChange, Pager};

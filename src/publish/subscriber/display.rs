@@ -1,0 +1,20 @@
+//! Prints each enum of a message as the word that the JSON has for it.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::{Availability, CatchUpState, Grounds, Reason, Severity, State, Status};
+
+macro_rules! display_as_serialized {
+    ($($name:ty),*) => {$(
+        /// Printed as the word that messages carry.
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.serialize(f)
+            }
+        }
+    )*};
+}
+
+display_as_serialized!(Availability, CatchUpState, Grounds, Reason, Severity, State, Status);
