@@ -1,11 +1,13 @@
 //! Pages for metawatch's critical alerts, and when nobody is watching. The rules are in the library's `Pager`.
 //!
-//! `cargo run --example subscriber -- nats://user:password@127.0.0.1:4222,127.0.0.1:4223`
+//! Set `NATS_USER`, `NATS_PASSWORD`, and `NATS_URL` with all your servers: `nats://host1:4222,nats://host2:4222`.
+//! In metawatch's repository, start it with `cargo run --example subscriber`.
 
+use std::env;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use async_nats::{Client, ConnectOptions, Event, ServerAddr};
+use async_nats::{Client, ConnectOptions, ServerAddr};
 use futures_util::StreamExt;
 use metawatch::subscriber::{PageChange, Pager};
 use tokio::time::MissedTickBehavior;
@@ -16,14 +18,15 @@ type Error = Box<dyn std::error::Error>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let client = connect(&std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:4222".to_owned())).await?;
+    let servers = env::args().nth(1).or(env::var("NATS_URL").ok());
+    let client = connect(servers.as_deref().unwrap_or("127.0.0.1:4222")).await?;
     let mut heartbeats = client.subscribe("metawatch.heartbeat").await?;
     writeln!(io::stdout(), "listening")?;
 
     // The time is counted in ticks, so that a pause of this process does not look like missing heartbeats.
     let mut ticks = tokio::time::interval(SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut pager, mut now) = (Pager::default(), Duration::ZERO);
+    let (mut pager, mut now) = (Pager::with_startup_grace(20 * SECOND), Duration::ZERO);
     loop {
         tokio::select! {
             _ = ticks.tick() => now += SECOND,
@@ -43,16 +46,36 @@ async fn main() -> Result<(), Error> {
     }
 }
 
-/// Connects in the background, with the login of the first address. So the pager runs even if no server is up.
+/// Connects in the background and never gives up, so the pager runs even if no server is up.
 async fn connect(servers: &str) -> Result<Client, Error> {
     let servers = servers.split(',').map(str::parse).collect::<io::Result<Vec<ServerAddr>>>()?;
-    // With the default pings it would stay on a frozen server for minutes.
-    let mut options = ConnectOptions::new().ping_interval(SECOND).connection_timeout(2 * SECOND);
+    let mut options = ConnectOptions::new()
+        .retry_on_initial_connect()
+        .max_reconnects(None)
+        // With the default pings, the client stays on a frozen server for minutes.
+        .ping_interval(SECOND)
+        // It may then try each address of that server again, so no attempt may take long.
+        .connection_timeout(2 * SECOND)
+        .reconnect_delay_callback(|_| SECOND / 4)
+        .event_callback(|event| async move {
+            writeln!(io::stderr(), "{event}").ok();
+        });
     if let (Some(user), Some(password)) = (servers[0].username(), servers[0].password()) {
-        options = options.user_and_password(user.to_owned(), password.to_owned());
+        options = options.user_and_password(percent_decode(user)?, percent_decode(password)?);
+    } else if let (Ok(user), Ok(password)) = (env::var("NATS_USER"), env::var("NATS_PASSWORD")) {
+        options = options.user_and_password(user, password);
     }
-    let options = options.event_callback(|event: Event| async move {
-        writeln!(io::stderr(), "{event}").ok();
-    });
-    Ok(options.retry_on_initial_connect().max_reconnects(None).connect(&servers[..]).await?)
+    Ok(options.connect(servers).await?)
+}
+
+/// Decodes a login that is part of a URL, where `=` has become `%3D`.
+fn percent_decode(text: &str) -> Result<String, Error> {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let byte = part.get(..2).and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        bytes.push(byte.ok_or("in a URL, write % as %25")?);
+        bytes.extend(part.bytes().skip(2));
+    }
+    Ok(String::from_utf8(bytes)?)
 }

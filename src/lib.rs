@@ -1,7 +1,7 @@
 //! metawatch watches the JetStream servers of a NATS system, and publishes an alert within seconds when one goes
 //! offline. This library gives those messages types, for a service that subscribes to them. Start with [`subscriber`].
 //!
-//! URL is that of metawatch's repository. The other crates are for the example below.
+//! URL is that of metawatch's repository. The other crates are for the examples below.
 //!
 //! ```toml
 //! [dependencies]
@@ -9,7 +9,7 @@
 //! async-nats = "0.51"
 //! futures-util = "0.3"
 //! serde_json = "1"
-//! tokio = { version = "1", features = ["macros", "rt"] }
+//! tokio = { version = "1", features = ["macros", "rt", "time"] }
 //! ```
 //!
 //! | subject | type | when it comes |
@@ -18,41 +18,39 @@
 //! | `metawatch.critical.>` | [`subscriber::Event`] | The same, for critical alerts only. |
 //! | `metawatch.heartbeat` | [`subscriber::Heartbeat`] | Every 2 seconds, with the open alerts. |
 //!
-//! They are published in the system account, so any other account must import them.
+//! They are published in the system account. Log in there, as the user `pager` of `docs/consumers.md`, or in an
+//! account that imports them.
+//!
+//! # Page for every outage
+//!
+//! Each heartbeat lists the open alerts. So this program also reports an outage that began before it started, or while
+//! it was leaving a failed server. If it hears no heartbeats, it pages for that. It is `examples/subscriber.rs`.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/subscriber.rs")]
+//! ```
 //!
 //! # Print what is down
 //!
+//! Events add the cause, the advice and the affected streams. A client misses those that are published while it moves
+//! to another server, so do not page from events alone. Call this function with the client from `connect` above.
+//!
 //! ```no_run
-//! use std::env::var;
-//! use std::time::Duration;
-//!
 //! use futures_util::StreamExt;
-//! use metawatch::subscriber::Event;
+//! use metawatch::subscriber::{Event, State};
 //!
-//! #[tokio::main(flavor = "current_thread")]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let client = async_nats::ConnectOptions::new()
-//!         .user_and_password(var("NATS_USER")?, var("NATS_PASSWORD")?)
-//!         // With the default pings, a client stays on a frozen server for minutes.
-//!         .ping_interval(Duration::from_secs(1))
-//!         .connect(var("NATS_URL")?.split(',').collect::<Vec<_>>())
-//!         .await?;
+//! async fn print_events(client: async_nats::Client) -> Result<(), async_nats::SubscribeError> {
 //!     let mut alerts = client.subscribe("metawatch.alert.>").await?;
 //!     while let Some(message) = alerts.next().await {
-//!         let event: Event = serde_json::from_slice(&message.payload)?;
-//!         println!("{}", event.summary);
-//!         for asset in event.unavailable() {
-//!             println!("  down: {asset}");
+//!         let Ok(event) = serde_json::from_slice::<Event>(&message.payload) else { continue };
+//!         println!("{} {} {}", event.severity, event.state, event.summary);
+//!         if event.state == State::Firing {
+//!             event.unavailable().for_each(|asset| println!("  down: {asset}"));
 //!         }
 //!     }
 //!     Ok(())
 //! }
 //! ```
-//!
-//! # Page people
-//!
-//! An event can be missed or repeated. To wake somebody, give the heartbeats to a [`subscriber::Pager`], which also
-//! pages when nobody is watching. `examples/subscriber.rs` is a whole program.
 //!
 //! The other modules are the stages of the watcher. `docs/internals/architecture.md` in the repository is their map.
 

@@ -30,7 +30,7 @@ class System {
   /** @type {Map<string, {key: string, listedAt: number}>} */
   pages = new Map(); // For each alert: its page's key, and when it was last listed.
   quietKey = "";
-  heartbeatDue = 10;
+  heartbeatDue = 20;
   sightDue = Infinity;
   interval = 3600;
   hadMetaGroup = false;
@@ -38,10 +38,10 @@ class System {
   /** @param {string} name @param {Heartbeat} beat */
   onHeartbeat(name, beat) {
     const critical = beat.active.filter((alert) => alert.severity === "critical");
-    // A longer interval counts once it is repeated.
+    // A longer interval counts only when two heartbeats in a row have it.
     const before = this.interval;
     this.interval = Math.min(3600, beat.interval_ms / 1000 || 0);
-    this.heartbeatDue = this.now + Math.max(10, 4 * Math.min(before, this.interval));
+    this.heartbeatDue = this.now + Math.max(20, 4 * Math.min(before, this.interval));
     this.hadMetaGroup ||= beat.groups.length > 0;
     const isBlind = seesNoMember(beat) && !critical.length && (this.hadMetaGroup || !beat.epoch.heard);
     this.sightDue = isBlind ? Math.min(this.sightDue, this.now + 60) : Infinity;

@@ -38,15 +38,15 @@ class System:
         self.now = 0  # It counts ticks, so that a pause of this process does not look like missing heartbeats.
         self.pages: dict[str, tuple[str, int]] = {}  # For each alert: its page's key, and when it was last listed.
         self.quiet_key = ""
-        self.heartbeat_due, self.sight_due, self.interval = 10.0, math.inf, 3600.0
+        self.heartbeat_due, self.sight_due, self.interval = 20.0, math.inf, 3600.0
         self.had_meta_group = False
 
     def on_heartbeat(self, name: str, beat: Json) -> None:
         alerts = {f"{it['check']}/{it['group']}/{it.get('peer', '_')}": it for it in beat["active"]}
         critical = {about: it for about, it in alerts.items() if it["severity"] == "critical"}
-        # A longer interval counts once it is repeated.
+        # A longer interval counts only when two heartbeats in a row have it.
         before, self.interval = self.interval, min(3600, beat["interval_ms"] / 1000)
-        self.heartbeat_due = self.now + max(10, 4 * min(before, self.interval))
+        self.heartbeat_due = self.now + max(20, 4 * min(before, self.interval))
         self.had_meta_group |= bool(beat["groups"])
         if sees_no_member(beat) and not critical and (self.had_meta_group or not beat["epoch"]["heard"]):
             self.sight_due = min(self.sight_due, self.now + 60)
@@ -115,15 +115,19 @@ async def main(servers: list[str]) -> None:
             print(f"{type(error).__name__}: {error}", file=sys.stderr)
         reported.add(type(error))
 
-    # The login is also for the servers that the first one tells of.
+    # The login is also for the servers that the cluster advertises.
     first = urlsplit(servers[0])
     user, password = unquote(first.username or ""), unquote(first.password or "")
     login: Json = {"user": user, "password": password} if password else {"token": user} if user else {}
     # By default, it would notice a frozen server after minutes, and then wait 30 s for it to end TLS.
     asyncio.constants.SSL_SHUTDOWN_TIMEOUT = 0.1
-    client = await nats.connect(servers, ping_interval=1, max_reconnect_attempts=-1, error_cb=on_error, **login)
-    await client.subscribe("metawatch.heartbeat", cb=on_heartbeat)
-    print("listening", flush=True)
+    # The client closes for good when a server withdraws its login, so a new client takes its place.
+    while not watchdog.done():
+        client = await nats.connect(servers, ping_interval=1, max_reconnect_attempts=-1, error_cb=on_error, **login)
+        await client.subscribe("metawatch.heartbeat", cb=on_heartbeat)
+        print("listening", flush=True)
+        while not client.is_closed and not watchdog.done():
+            await asyncio.sleep(1)
     await watchdog
 
 

@@ -14,7 +14,7 @@ def about: "\(.check)/\(.group)/\(.peer // "_")";
 def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[]; .answering == 0) end;
 
 # The state of one NATS system. For each alert, pages has the key of its page, and when it was last listed.
-def new_system: {now: 0, pages: {}, heartbeat_due: 10, sight_due: infinite, interval: 3600, out: []};
+def new_system: {now: 0, pages: {}, heartbeat_due: 20, sight_due: infinite, interval: 3600, out: []};
 
 # Rule 1: page for each critical alert that is listed.
 def open_pages($beat; $paging):
@@ -48,10 +48,10 @@ def tick($seconds):
 def on_heartbeat($beat):
   ($beat.active | map(select(.severity == "critical"))) as $critical
   | ($critical | map(select(.quorum_incident | not))) as $paging
-  # A longer interval counts once it is repeated.
+  # A longer interval counts only when two heartbeats in a row have it.
   | .interval as $before
   | .interval = ([3600, $beat.interval_ms / 1000] | min)
-  | .heartbeat_due = .now + ([10, 4 * ([$before, .interval] | min)] | max)
+  | .heartbeat_due = .now + ([20, 4 * ([$before, .interval] | min)] | max)
   | .had_meta_group = (.had_meta_group or $beat.groups != [])
   | if ($beat | sees_no_member) and $critical == [] and (.had_meta_group or $beat.epoch.heard == 0)
     then .sight_due = ([.sight_due, .now + 60] | min)

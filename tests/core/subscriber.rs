@@ -3,7 +3,10 @@
 use std::fs::read_to_string;
 use std::time::Duration;
 
-use metawatch::subscriber::{CatchUpState, Event, Heartbeat, PageChange, Pager};
+use metawatch::subscriber::{
+    Availability, CatchUpState, CauseKind, Event, Grounds, Heartbeat, PageChange, Pager, Reason, Severity,
+    State, Status,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -86,6 +89,41 @@ fn an_event_tells_what_is_down_whatever_a_later_release_adds() {
     assert_eq!(event.details.catch_up.unwrap().state, CatchUpState::Unknown);
 }
 
+#[test]
+fn enums_print_as_the_words_of_the_json() {
+    let words: [(&dyn std::fmt::Display, &str); 8] = [
+        (&Severity::Critical, "critical"),
+        (&State::Firing, "firing"),
+        (&Status::Alerting, "alerting"),
+        (&Reason::Recovered, "recovered"),
+        (&Grounds::Observed, "observed"),
+        (&CauseKind::JetstreamDisabled, "jetstream_disabled"),
+        (&Availability::Degraded, "degraded"),
+        (&CatchUpState::CaughtUp, "caught_up"),
+    ];
+    for (value, word) in words {
+        assert_eq!(format!("{value:20}"), format!("{word:20}"));
+    }
+}
+
+/// A doc test can use every dependency of the library, but a reader has only those that the page lists.
+#[test]
+fn the_front_page_lists_the_crates_that_its_programs_use() {
+    let read = |file| read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let page = read("src/lib.rs") + &read("examples/subscriber.rs");
+    let crates = |text: &str, pattern| -> Vec<(String, String)> {
+        let line =
+            regex::Regex::new(&format!(r#"(?m)^{pattern}([\w-]+) = (?:\{{ version = )?"([\d.]+)""#)).unwrap();
+        line.captures_iter(text).map(|it| (it[1].replace('-', "_"), format!("{}.", &it[2]))).collect()
+    };
+    let (listed, mut used) = (crates(&page, "//! "), crates(&read("Cargo.toml"), ""));
+    used.retain(|(name, _)| page.contains(&format!("{name}::")));
+    assert!(!used.is_empty());
+    for (name, version) in used {
+        assert!(listed.iter().any(|it| it.0 == name && version.starts_with(&it.1)), "{name} {version}");
+    }
+}
+
 /// Returns a heartbeat from words such as `quorum s2:folded s3:suspected`.
 fn heartbeat(words: &str) -> Heartbeat {
     let mut beat = published_by("61dccd4", "metawatch.heartbeat");
@@ -141,8 +179,15 @@ fn pages(story: &[(&str, u64)]) -> String {
 }
 
 #[test]
+fn the_pager_waits_for_its_first_heartbeat_until_the_startup_grace_ends() {
+    let mut pager = Pager::with_startup_grace(Duration::from_secs(20));
+    assert_eq!(pager.poll_change(Duration::from_secs(20)), None);
+    assert!(matches!(pager.poll_change(Duration::from_secs(21)), Some(PageChange::Opened { .. })));
+}
+
+#[test]
 fn the_pager_follows_the_three_rules() {
-    let stories: [(&[(&str, u64)], &str); 13] = [
+    let stories: [(&[(&str, u64)], &str); 14] = [
         (&[("s3:suspected", 2), ("s3", 10), ("ok", 30)], "3+s3 16-s3"),
         (&[("s3", 10), ("unknown", 90)], "1+s3"),
         (
@@ -151,13 +196,14 @@ fn the_pager_follows_the_three_rules() {
         ),
         (&[("", 20), ("unknown", 25), ("s3:suspected", 30), ("s3", 31)], "11+quiet 31+s3 31-quiet"),
         (&[("s3", 10), ("blind nameless", 90), ("ok", 91)], "1+s3 71+quiet 91-s3 91-quiet"),
-        (&[("ok", 10), ("", 30), ("blind", 120)], "21+quiet"),
+        (&[("ok", 10), ("", 40), ("blind", 120)], "31+quiet"),
+        (&[("ok", 10), ("", 29), ("s3", 30)], "30+s3"),
         (&[("", 20), ("standalone", 120)], "11+quiet 21-quiet"),
         (&[("blind", 120)], "61+quiet"),
         (&[("ok", 10), ("standalone", 120)], "71+quiet"),
-        (&[("ok", 9), ("ok slow", 10), ("", 60)], "21+quiet"),
+        (&[("ok", 9), ("ok slow", 10), ("", 60)], "31+quiet"),
         (&[("ok", 8), ("ok slow", 10), ("", 60)], "51+quiet"),
-        (&[("s3", 10), ("ok other", 30)], "1+s3 21+quiet"),
+        (&[("s3", 10), ("ok other", 40)], "1+s3 31+quiet"),
         (&[("s3", 10), ("s3 other alias", 30), ("ok other", 40)], "1+s3 36-s3"),
     ];
     for (story, expected) in stories {

@@ -1,4 +1,7 @@
-//! One set of stories for all example pagers: on servers that require TLS, from an application's account.
+//! One set of stories for all example pagers: with the recommended logins, on servers that require TLS.
+//!
+//! The certificate has only a host name, and the servers advertise their IP addresses. So a client knows each server
+//! twice, which makes it slow to leave a frozen server.
 
 mod pagers;
 
@@ -10,40 +13,60 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use self::pagers::{MANUAL, Pagers};
+use self::pagers::{MANUAL, PASSWORD, Pagers};
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
-use crate::cluster::{Cluster, LONG, Layout, User, tested_version};
+use crate::cluster::{Cluster, LONG, Layout, tested_version};
 use crate::fixtures::server::Server;
 
 const ALL: [&str; 3] = ["s1", "s2", "s3"];
 /// A pager that ends a page too early has done so after this time.
 const HOLD: Duration = Duration::from_secs(8);
+/// A pager that has heard no heartbeat for this many seconds has paged.
+const SILENCE: u64 = 22;
+
+/// Returns the accounts of `user.conf`, with the manual's user `pager` and the users of the test itself.
+fn accounts(password: &str) -> String {
+    let read = |file| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
+    let manual = read("docs/consumers.md");
+    let pager = manual.split("```").find(|block| block.contains("user: pager")).unwrap();
+    let users = format!(
+        r#"users: [{}
+        {{ user: admin, password: admin }}
+        {{ user: blind, password: blind, permissions: {{ publish: "metawatch.>" }} }}"#,
+        &pager["text".len()..]
+    );
+    let accounts = read("examples/deploy/user.conf").replacen("users: [", &users, 1);
+    let placeholders = [r#""change-me""#, "$METAWATCH_PASSWORD", "$APP_PASSWORD", "$ALERTS_PASSWORD"];
+    placeholders.iter().fold(accounts, |text, it| text.replace(it, &format!("{password:?}")))
+}
 
 /// Three servers. The harness's own clients cannot reach them: with `allow_non_tls`, nats-py would not use TLS.
 struct Site {
     cluster: Cluster,
+    /// The user with which the pagers log in.
+    user: &'static str,
+    tls: String,
     ca: String,
     _certificates_home: Server,
 }
 
 impl Site {
-    async fn prepare() -> Self {
+    async fn prepare(user: &'static str) -> Self {
         let home = Server::new();
-        let signed =
-            rcgen::generate_simple_self_signed(["localhost", "127.0.0.1"].map(str::to_owned)).unwrap();
+        let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let ca = home.write("cert.pem", &signed.cert.pem());
         let key = home.write("key.pem", &signed.signing_key.serialize_pem());
-        let publish = vec!["metawatch.>".to_owned()];
+        let tls = format!("tls {{ cert_file: {ca:?}, key_file: {key:?}, timeout: 10 }}\n");
         let layout = Layout {
-            extra: format!("tls {{ cert_file: {ca:?}, key_file: {key:?}, timeout: 10 }}\n"),
-            sys: r#"exports: [{ stream: "metawatch.heartbeat" }]"#.to_owned(),
-            app: r#"imports: [{ stream: { account: SYS, subject: "metawatch.heartbeat" } }]"#.to_owned(),
-            users: vec![User { account: "SYS", name: "blind", publish, subscribe: Vec::new() }],
+            // The accounts are among the extra lines, which a reload can change.
+            accounts: Some(String::new()),
+            extra: accounts(PASSWORD) + &tls,
+            advertised: true,
             ..Layout::cluster(3)
         };
         let cluster = Cluster::prepare(layout.version(tested_version().as_deref())).await.unwrap();
-        Self { cluster, ca, _certificates_home: home }
+        Self { cluster, user, tls, ca, _certificates_home: home }
     }
 
     /// Starts the servers, and returns their names with the meta leader first.
@@ -62,11 +85,16 @@ impl Site {
     }
 
     fn urls(&self, names: &[&str]) -> String {
-        names.iter().map(|name| self.cluster.url(name).replace("nats:", "tls:")).collect::<Vec<_>>().join(",")
+        names
+            .iter()
+            .map(|name| self.cluster.url(name).replace("nats://127.0.0.1", "tls://localhost"))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     async fn client(&self, server: &str, user: &str) -> Client {
-        let options = ConnectOptions::with_user_and_password(user.to_owned(), user.to_owned());
+        let password = if user == "app" { PASSWORD } else { user };
+        let options = ConnectOptions::with_user_and_password(user.to_owned(), password.to_owned());
         let options = options.add_root_certificates(self.ca.clone().into()).retry_on_initial_connect();
         options.request_timeout(Some(Duration::from_secs(1))).connect(self.urls(&[server])).await.unwrap()
     }
@@ -92,10 +120,27 @@ impl Site {
         timeout(LONG, asking).await.expect(what)
     }
 
-    /// Waits until all pagers have subscribed on this server.
-    async fn wait_for(&self, pagers: &Pagers, server: &str) {
-        let request = json!({"server_name": server, "acc": "APP", "filter_subject": "metawatch.heartbeat"});
-        self.ask_until(server, "CONNZ", request, |data| data["num_connections"] == pagers.count()).await;
+    /// Waits until exactly this many pagers have subscribed on a server.
+    async fn wait_for(&self, pagers: usize, server: &str) {
+        let account = if self.user == "app" { "APP" } else { "SYS" };
+        let request = json!({"server_name": server, "acc": account, "user": self.user,
+            "filter_subject": "metawatch.heartbeat"});
+        self.ask_until(server, "CONNZ", request, |data| data["num_connections"] == pagers).await;
+    }
+
+    /// Changes the pagers' password on these servers. A server disconnects the clients that have another.
+    fn set_password(&mut self, servers: &[&str], password: &str) {
+        self.cluster.set_extra(&(accounts(password) + &self.tls));
+        for server in servers {
+            self.cluster.reload(server).unwrap();
+        }
+    }
+
+    /// Moves all pagers to one server, by refusing their login on the others meanwhile.
+    async fn gather(&mut self, pagers: &Pagers, server: &str, others: &[&str]) {
+        self.set_password(others, "refused");
+        self.wait_for(pagers.count(), server).await;
+        self.set_password(others, PASSWORD);
     }
 
     /// Starts a watcher with the default interval. Returns it with its first heartbeat of this status.
@@ -118,7 +163,12 @@ impl Site {
     }
 
     fn pagers(&self, step: &'static str, servers: &[&str]) -> Pagers {
-        Pagers::start(step, &self.urls(servers), &self.ca, &self.cluster.folder())
+        Pagers::start(
+            step,
+            pagers::one_of_each(&self.urls(servers), self.user),
+            &self.ca,
+            &self.cluster.folder(),
+        )
     }
 
     /// Creates the stream LOGS with its only replica on this server.
@@ -137,7 +187,7 @@ impl Site {
 
 #[tokio::test]
 async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_relapse() {
-    let mut site = Site::prepare().await;
+    let mut site = Site::prepare("app").await;
     let [leader, own, other] = site.boot().await;
     site.create_logs(other).await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
@@ -148,8 +198,7 @@ async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_rela
     site.cluster.kill(other).unwrap();
     pagers.expect(&[&format!("+: {other} ")]).await;
     sleep(HOLD).await;
-    // The crash has left them only one server.
-    site.wait_for(&pagers, own).await;
+    site.gather(&pagers, own, &[leader]).await;
     pagers.step("the return");
     site.cluster.boot(other).unwrap();
     pagers.expect(&["-META_001"]).await;
@@ -168,12 +217,52 @@ async fn pagers_page_for_a_crash_for_a_freeze_of_their_own_server_and_for_a_rela
 }
 
 #[tokio::test]
+async fn many_copies_of_the_front_page_report_a_freeze_of_their_server_and_nothing_else() {
+    let setting = |name, default: usize| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let (copies, freezes) = (setting("METAWATCH_TEST_COPIES", 8), setting("METAWATCH_TEST_FREEZES", 1));
+    let mut site = Site::prepare("pager").await;
+    let [leader, own, other] = site.boot().await;
+    let _watcher = site.watcher(leader, "admin", "ok").await;
+    let copies = pagers::front_page(copies, &site.urls(&ALL), site.user);
+    let mut pagers = Pagers::start("a healthy system", copies, &site.ca, &site.cluster.folder());
+    for _ in 0..freezes {
+        site.gather(&pagers, own, &[leader, other]).await;
+        sleep(HOLD).await;
+        pagers.step("a freeze under many copies");
+        site.cluster.freeze(own).unwrap();
+        pagers.expect(&[&format!("+: {own} ")]).await;
+        pagers.step("the thaw under many copies");
+        site.cluster.thaw(own).unwrap();
+        pagers.expect(&["-META_001"]).await;
+    }
+    pagers.step("the end");
+}
+
+#[tokio::test]
+async fn pagers_hear_again_after_their_login_was_refused() {
+    let mut site = Site::prepare("pager").await;
+    let [leader, _, other] = site.boot().await;
+    let _watcher = site.watcher(leader, "admin", "ok").await;
+    let mut pagers = site.pagers("a refused login", &[leader]);
+    site.wait_for(pagers.count(), leader).await;
+    sleep(HOLD).await;
+    site.set_password(&ALL, "refused");
+    site.wait_for(0, leader).await;
+    sleep(Duration::from_secs(5)).await;
+    site.set_password(&ALL, PASSWORD);
+
+    pagers.step("a crash after a refused login");
+    site.cluster.kill(other).unwrap();
+    pagers.expect(&[&format!("+: {other} ")]).await;
+}
+
+#[tokio::test]
 async fn pagers_follow_a_quorum_that_returns_in_steps_and_may_start_during_an_outage() {
-    let mut site = Site::prepare().await;
+    let mut site = Site::prepare("pager").await;
     let [leader, early, late] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
     let mut pagers = site.pagers("a healthy system", &[leader]);
-    site.wait_for(&pagers, leader).await;
+    site.wait_for(pagers.count(), leader).await;
     let still_down = format!("+: {late} ");
 
     pagers.step("a lost quorum");
@@ -198,7 +287,7 @@ async fn pagers_follow_a_quorum_that_returns_in_steps_and_may_start_during_an_ou
 
 #[tokio::test]
 async fn pagers_page_without_any_server_and_for_a_blind_watcher() {
-    let mut site = Site::prepare().await;
+    let mut site = Site::prepare("metawatch").await;
     let mut pagers = site.pagers("no server at all", &ALL);
     pagers.expect(&["+quiet no heartbeats"]).await;
     let [leader, ..] = site.boot().await;
@@ -225,7 +314,7 @@ fn with(object: &Value, fields: Value) -> Value {
 }
 
 /// Publishes these heartbeats once a second.
-async fn repeat(sender: &Client, seconds: u32, beats: &[&Value]) {
+async fn repeat(sender: &Client, seconds: u64, beats: &[&Value]) {
     for _ in 0..seconds {
         for beat in beats {
             sender.publish("metawatch.heartbeat", beat.to_string().into()).await.unwrap();
@@ -236,12 +325,12 @@ async fn repeat(sender: &Client, seconds: u32, beats: &[&Value]) {
 
 #[tokio::test]
 async fn pagers_end_a_page_only_on_evidence_from_its_own_system() {
-    let mut site = Site::prepare().await;
+    let mut site = Site::prepare("pager").await;
     let [leader, ..] = site.boot().await;
     let (watcher, well) = site.watcher(leader, "admin", "ok").await;
     let (mut pagers, sender) = (site.pagers("a pause", &[leader]), site.client(leader, "admin").await);
-    site.wait_for(&pagers, leader).await;
-    pagers.pause(Duration::from_secs(12)).await;
+    site.wait_for(pagers.count(), leader).await;
+    pagers.pause(Duration::from_secs(SILENCE)).await;
     drop(watcher);
 
     pagers.step("messages that prove nothing");
@@ -266,7 +355,7 @@ async fn pagers_end_a_page_only_on_evidence_from_its_own_system() {
     let other = with(&well, json!({"system": "other", "system_aliases": []}));
     // One heartbeat with a long interval delays no page.
     repeat(&sender, 1, &[&down, &with(&down, json!({"interval_ms": 3_600_000}))]).await;
-    repeat(&sender, 12, &[&other]).await;
+    repeat(&sender, SILENCE, &[&other]).await;
     pagers.expect(&["+META_001", "+quiet no heartbeats"]).await;
     pagers.step("a new id");
     let renamed = with(&well, json!({"system": "renamed", "system_aliases": [well["system"]]}));

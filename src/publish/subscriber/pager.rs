@@ -10,8 +10,11 @@ use crate::decide::check::Severity;
 use crate::publish::event::heartbeat::{BLIND_MAX, Status};
 use crate::publish::event::incidents::SYSTEMS_MAX;
 
-/// Heartbeats are overdue after four of their intervals, within these bounds.
-const QUIET_MIN: Duration = Duration::from_secs(10);
+/// Programs rely on the time at which `Pager::default()` first pages.
+const DEFAULT_STARTUP_GRACE: Duration = Duration::from_secs(10);
+/// Heartbeats are overdue after four of their intervals, within these bounds. The lower bound lets a client leave
+/// a frozen server: it waits for three pings, and may then try that server again under each of its addresses.
+const QUIET_MIN: Duration = Duration::from_secs(20);
 const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
 /// A page ends only if no heartbeat has listed it for this long, because another watcher may still list it.
 const UNLISTED_FOR: Duration = Duration::from_secs(5);
@@ -19,8 +22,11 @@ const UNLISTED_FOR: Duration = Duration::from_secs(5);
 /// Turns heartbeats into pages and their ends.
 ///
 /// 1. It pages for each critical alert that is listed, unless that is part of a lost quorum.
-/// 2. It ends a page when a heartbeat shows that its alert is no longer open.
-/// 3. It pages when the heartbeats stop, or when their watcher has seen no meta group for a minute.
+/// 2. It ends a page when a heartbeat shows that its alert is no longer open, and none has listed it for 5 seconds.
+/// 3. It pages when the heartbeats stop for 20 seconds (or four of their intervals, if that is longer), or when their
+///    watcher has seen no meta group for a minute. The first heartbeat has [its own limit](Self::with_startup_grace).
+///
+/// Connect as the program on the [front page](crate) does, so that your client leaves a frozen server in time.
 ///
 /// It reads no clock. Every `now` is the time since you created it, which should be before you connect.
 ///
@@ -79,12 +85,18 @@ struct System {
 
 impl Default for Pager {
     fn default() -> Self {
-        let unknown = System { heartbeat_due: QUIET_MIN, ..System::default() };
-        Self { systems: [(String::new(), unknown)].into(), changes: VecDeque::new() }
+        Self::with_startup_grace(DEFAULT_STARTUP_GRACE)
     }
 }
 
 impl Pager {
+    /// Creates a pager that waits this long for its first heartbeat. `Pager::default()` waits 10 seconds, which can be
+    /// too short to connect on a busy host.
+    pub fn with_startup_grace(grace: Duration) -> Self {
+        let unknown = System { heartbeat_due: grace, ..System::default() };
+        Self { systems: [(String::new(), unknown)].into(), changes: VecDeque::new() }
+    }
+
     /// Takes in a heartbeat. Up to 64 systems are followed.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) {
         // A watcher without its state tells no id until it has seen the servers.
@@ -112,7 +124,8 @@ fn subject(alert: &ActiveAlert) -> Subject {
 
 impl System {
     fn handle_heartbeat(&mut self, id: &str, heartbeat: &Heartbeat, now: Duration) -> Vec<PageChange> {
-        // A longer interval counts once it is repeated, or one wrong message could delay a page for hours.
+        // A longer interval counts only when two heartbeats in a row have it. Otherwise one wrong message could delay a
+        // page for hours.
         let last_interval_ms = self.last_interval_ms.replace(heartbeat.interval_ms).unwrap_or(u64::MAX);
         let timeout = Duration::from_millis(heartbeat.interval_ms.min(last_interval_ms)).saturating_mul(4);
         self.heartbeat_due = now.saturating_add(timeout.clamp(QUIET_MIN, QUIET_MAX));

@@ -62,6 +62,7 @@ const EXAMPLES: &[Example] = examples! {
         "compose/prometheus.yml": "its Prometheus",
     }
     "consumers" {
+        "alerts.go": "a subscriber in Go",
         "alerts.py": "a subscriber in Python",
         "alerts.mjs": "a subscriber in JavaScript",
         "alerts.sh": "a subscriber for the shell",

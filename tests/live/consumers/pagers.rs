@@ -1,16 +1,18 @@
-//! Runs the five example pagers side by side, and compares what they print with a story.
+//! Runs the six example pagers side by side, and compares what they print with a story.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, mpsc};
+use std::sync::{Mutex, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::cluster::LONG;
 
 /// The versions of the client libraries with which the consumers are tested.
 const PYTHON_CLIENT: &str = "nats-py==2.11.0";
+const GO_CLIENT: &str = "github.com/nats-io/nats.go@v1.53.1";
 const NODE_CLIENT: &str = "@nats-io/transport-node@3.2.0";
 /// If a registry does not answer within this time, the test treats it as missing.
 const INSTALL_MAX: &str = "120";
@@ -79,6 +81,24 @@ fn node() -> Option<Command> {
     })
 }
 
+/// Returns the command for `alerts.go`, if Go and its client library are available.
+fn go() -> Option<Command> {
+    static IS_BUILT: OnceLock<bool> = OnceLock::new();
+    let folder = libraries("go");
+    let build = || {
+        std::fs::copy(consumer("alerts.go"), folder.join("alerts.go")).unwrap();
+        let installed = (folder.join("go.mod").is_file()
+            || succeeds("go", &["mod", "init", "pager"], &folder))
+            && succeeds("go", &["get", GO_CLIENT], &folder);
+        if installed {
+            let built = Command::new("go").args(["build", "alerts.go"]).current_dir(&folder).status();
+            assert!(built.unwrap().success(), "alerts.go does not compile");
+        }
+        installed
+    };
+    IS_BUILT.get_or_init(build).then(|| Command::new(folder.join("alerts")))
+}
+
 /// Returns the command for `alerts.sh`, if bash, jq and the nats CLI are available.
 fn shell() -> Option<Command> {
     let there = |program: &str| succeeds(program, &["--version"], Path::new("."));
@@ -98,21 +118,48 @@ fn rust() -> Option<Command> {
 
 pub(super) const MANUAL: &str = "the manual";
 
-/// Returns each pager with its command line, for the user `app`.
-fn commands(servers: &str) -> Vec<(&'static str, Command)> {
+/// The password of every pager.
+pub(super) const PASSWORD: &str = "a=b+c/d@e%=";
+/// People leave `=` and `+` as they are.
+const PASSWORD_IN_URL: &str = "a=b+c%2Fd%40e%25=";
+
+/// Pagers that are ready to start, with their names.
+pub(super) type Commands = Vec<(&'static str, Command)>;
+
+fn with_login(mut command: Command, servers: &str, user: &str) -> Command {
+    command.envs([("NATS_URL", servers), ("NATS_USER", user), ("NATS_PASSWORD", PASSWORD)]);
+    command
+}
+
+/// Returns copies of the program on the library's front page, set up as that page says.
+pub(super) fn front_page(copies: usize, servers: &str, user: &str) -> Commands {
+    available((0..copies).map(|_| ("subscriber.rs", rust().map(|it| with_login(it, servers, user)), &[][..])))
+}
+
+/// Returns one pager of each kind.
+pub(super) fn one_of_each(servers: &str, user: &str) -> Commands {
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _alone = INSTALLING.lock().unwrap();
     // Only the first address contains the login.
-    let login = servers.replacen("://", "://app:app@", 1);
-    // The JavaScript client cannot check a certificate against an IP address.
-    let hosts = servers.replace("tls://127.0.0.1", "localhost");
-    let all: [(&'static str, Option<Command>, &[&str]); 5] = [
-        (MANUAL, pager(), &[]),
+    let login = servers.replacen("://", &format!("://{user}:{PASSWORD_IN_URL}@"), 1);
+    let hosts = servers.replace("tls://", "");
+    let all: [(&'static str, Option<Command>, &[&str]); 6] = [
+        (MANUAL, pager().map(|it| with_login(it, servers, user)), &[]),
         ("subscriber.rs", rust(), &[&login]),
+        ("alerts.go", go().map(|it| with_login(it, servers, user)), &[]),
         ("alerts.py", python(), &[&login]),
-        ("alerts.mjs", node(), &[&hosts, "app", "app"]),
-        ("alerts.sh", shell(), &["--no-context", "--server", servers, "--user", "app", "--password", "app"]),
+        ("alerts.mjs", node(), &[&hosts, user, PASSWORD]),
+        (
+            "alerts.sh",
+            shell(),
+            &["--no-context", "--server", servers, "--user", user, "--password", PASSWORD],
+        ),
     ];
+    available(all.into_iter())
+}
+
+/// Gives each pager its arguments, and reports those that cannot run here as skipped.
+fn available<'a>(all: impl Iterator<Item = (&'static str, Option<Command>, &'a [&'a str])>) -> Commands {
     let mut commands = Vec::new();
     for (name, command, arguments) in all {
         let Some(mut command) = command else {
@@ -120,9 +167,6 @@ fn commands(servers: &str) -> Vec<(&'static str, Command)> {
             continue;
         };
         command.args(arguments);
-        if name == MANUAL {
-            command.envs([("NATS_URL", servers), ("NATS_USER", "app"), ("NATS_PASSWORD", "app")]);
-        }
         commands.push((name, command));
     }
     commands
@@ -195,12 +239,14 @@ pub(super) struct Pagers {
 
 impl Pagers {
     /// Starts them, as the first step of a story. Their errors go to files in `logs`.
-    pub(super) fn start(step: &'static str, servers: &str, ca: &str, logs: &Path) -> Self {
+    pub(super) fn start(step: &'static str, commands: Commands, ca: &str, logs: &Path) -> Self {
         let start = |(name, mut command): (&'static str, Command)| {
             command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
+            // async-nats would read all these certificates at each attempt, which is slow in a debug build.
+            command.env_remove("SSL_CERT_DIR");
             Pager::start(name, command.stderr(std::fs::File::create(logs.join(name)).unwrap()))
         };
-        Self { all: commands(servers).into_iter().map(start).collect(), step, step_began: now() }
+        Self { all: commands.into_iter().map(start).collect(), step, step_began: now() }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -227,9 +273,9 @@ impl Pagers {
     }
 
     /// Checks that the next changes of each pager are these, in any order, and prints the seconds since the step began.
-    /// A change is `+` or `-`, and a part of the page.
+    /// Of several copies, the slowest counts. A change is `+` or `-`, and a part of the page.
     pub(super) async fn expect(&mut self, changes: &[&str]) {
-        let mut seconds = Vec::new();
+        let mut slowest = BTreeMap::<&str, Duration>::new();
         for pager in &mut self.all {
             let (mut missing, mut last) = (changes.to_vec(), self.step_began);
             while !missing.is_empty() {
@@ -239,8 +285,11 @@ impl Pagers {
                 missing.remove(index.unwrap_or_else(|| panic!("{context}, but got {change}")));
                 last = at;
             }
-            seconds.push(format!("{} {:.1}", pager.name, (last - self.step_began).as_secs_f64()));
+            let time = slowest.entry(pager.name).or_default();
+            *time = (last - self.step_began).max(*time);
         }
+        let seconds: Vec<_> =
+            slowest.iter().map(|(name, time)| format!("{name} {:.1}", time.as_secs_f64())).collect();
         crate::support::say(&format!("{} {changes:?}: {}", self.step, seconds.join(", ")));
     }
 

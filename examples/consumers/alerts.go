@@ -1,0 +1,216 @@
+// Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. In a folder of its own, run:
+//
+//	go mod init pager && go mod tidy
+//	NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… go run .
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"log"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// Call your paging service in these two.
+func page(key, text string) { fmt.Println("PAGE    ", key, text) }
+func endPage(key string)    { fmt.Println("all well", key) }
+
+type alert struct {
+	Check, Group, Peer, State, Severity, Summary string
+
+	QuorumIncident string `json:"quorum_incident"`
+}
+
+func (a alert) about() string    { return a.Check + "/" + a.Group + "/" + cmp.Or(a.Peer, "_") }
+func (a alert) isCritical() bool { return a.Severity == "critical" }
+
+type heartbeat struct {
+	System, Status, Summary string
+
+	Calm          bool
+	Incidents     int
+	Active        []alert
+	Groups        []struct{ Answering *int }
+	Epoch         struct{ Heard int }
+	SystemAliases []string             `json:"system_aliases"`
+	IntervalMs    float64              `json:"interval_ms"`
+	LeftOut       struct{ Groups int } `json:"left_out"`
+}
+
+func (h heartbeat) seesNoMember() bool {
+	if h.LeftOut.Groups > 0 {
+		return h.Epoch.Heard == 0
+	}
+	for _, group := range h.Groups {
+		if group.Answering == nil || *group.Answering > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+type openPage struct {
+	key      string
+	listedAt float64
+}
+
+// system holds the pages of one NATS system. All times are in seconds.
+type system struct {
+	// It counts ticks, so that a pause of this process does not look like missing heartbeats.
+	now          float64
+	pages        map[string]openPage
+	quietKey     string
+	heartbeatDue float64
+	sightDue     float64
+	interval     float64
+	hadMetaGroup bool
+}
+
+func newSystem() *system {
+	return &system{pages: map[string]openPage{}, heartbeatDue: 20, sightDue: math.Inf(1), interval: 3600}
+}
+
+func (s *system) onHeartbeat(name string, beat heartbeat) {
+	// A longer interval counts only when two heartbeats in a row have it.
+	before := s.interval
+	s.interval = min(3600, beat.IntervalMs/1000)
+	s.heartbeatDue = s.now + max(20, 4*min(before, s.interval))
+	s.hadMetaGroup = s.hadMetaGroup || len(beat.Groups) > 0
+	hasCritical := slices.ContainsFunc(beat.Active, alert.isCritical)
+	if beat.seesNoMember() && !hasCritical && (s.hadMetaGroup || beat.Epoch.Heard == 0) {
+		s.sightDue = min(s.sightDue, s.now+60)
+		return
+	}
+	s.sightDue = math.Inf(1)
+	isPaging := s.openPages(name, beat)
+	s.endPages(beat, isPaging)
+}
+
+// Rule 1: page for each critical alert that is listed.
+func (s *system) openPages(name string, beat heartbeat) (isPaging bool) {
+	for _, a := range beat.Active {
+		if !a.isCritical() || a.QuorumIncident != "" {
+			continue
+		}
+		open, isOpen := s.pages[a.about()]
+		if !isOpen {
+			open.key = name + "/" + a.about()
+			page(open.key, cmp.Or(a.Summary, beat.Summary))
+		}
+		s.pages[a.about()] = openPage{open.key, s.now}
+		isPaging = true
+	}
+	return isPaging
+}
+
+// Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+func (s *system) endPages(beat heartbeat, isPaging bool) {
+	isCalm := beat.Calm || beat.Status == "ok"
+	listsAll := beat.Status == "alerting" && len(beat.Active) == beat.Incidents
+	stillOpen, hasUndecided := map[string]bool{}, false
+	for _, a := range beat.Active {
+		stillOpen[a.about()] = true
+		if a.State == "suspected" || a.QuorumIncident != "" {
+			stillOpen["META_006/"+a.Group+"/_"], hasUndecided = true, true
+		}
+	}
+	for about, open := range s.pages {
+		if (isCalm || (listsAll && !stillOpen[about])) && s.now-open.listedAt > 5 {
+			delete(s.pages, about)
+			endPage(open.key)
+		}
+	}
+	if s.quietKey != "" && (isCalm || isPaging || (listsAll && !hasUndecided) || !s.hadMetaGroup) {
+		endPage(s.quietKey)
+		s.quietKey = ""
+	}
+}
+
+// Rule 3: page when nobody is watching.
+func (s *system) tick(name string) {
+	s.now++
+	if s.now > min(s.heartbeatDue, s.sightDue) && s.quietKey == "" {
+		why := "metawatch sees no meta group"
+		if s.now > s.heartbeatDue {
+			why = "no heartbeats from metawatch"
+		}
+		s.quietKey = name + "/quiet"
+		page(s.quietKey, why+": nobody is watching")
+	}
+}
+
+// route gives a heartbeat to its system. The empty id stands for a system whose id is not known yet.
+func route(systems map[string]*system, beat heartbeat) {
+	name := beat.System
+	if name == "" && len(systems) == 1 {
+		for only := range systems {
+			name = only
+		}
+	}
+	found := newSystem()
+	for _, id := range slices.Concat([]string{name}, beat.SystemAliases, []string{""}) {
+		if known, ok := systems[id]; ok {
+			found = known
+			delete(systems, id)
+			break
+		}
+	}
+	if len(systems) < 64 {
+		found.onHeartbeat(name, beat)
+		systems[name] = found
+	}
+}
+
+// listen passes the heartbeats on until the client gives up, as it does when its login is refused twice.
+func listen(messages chan *nats.Msg) error {
+	closed := make(chan struct{})
+	client, err := nats.Connect(cmp.Or(os.Getenv("NATS_URL"), nats.DefaultURL),
+		nats.UserInfo(os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")),
+		// With the default pings it would stay on a frozen server for minutes.
+		nats.PingInterval(time.Second),
+		nats.MaxReconnects(-1),
+		nats.ClosedHandler(func(*nats.Conn) { close(closed) }))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if _, err := client.ChanSubscribe("metawatch.heartbeat", messages); err != nil {
+		return err
+	}
+	fmt.Println("listening")
+	<-closed
+	return client.LastError()
+}
+
+func main() {
+	messages := make(chan *nats.Msg, 1024)
+	// It connects in the background, so that it also pages if no server can be reached.
+	go func() {
+		for {
+			log.Println("waiting for a server:", listen(messages))
+			time.Sleep(2 * time.Second)
+		}
+	}()
+	systems, ticks := map[string]*system{"": newSystem()}, time.Tick(time.Second)
+	for {
+		select {
+		case <-ticks:
+			for name, s := range systems {
+				s.tick(name)
+			}
+		case message := <-messages:
+			var beat heartbeat
+			if err := json.Unmarshal(message.Data, &beat); err != nil || beat.Active == nil {
+				log.Printf("not a heartbeat: %.80q", message.Data)
+				continue
+			}
+			route(systems, beat)
+		}
+	}
+}
