@@ -161,7 +161,7 @@ impl Question {
     pub(crate) fn second_payload(&self, reply: &[u8]) -> Option<&'static str> {
         let Self::Health(_) = self else { return None };
         let health = decode_healthz(reply).ok().filter(|health| health.error.is_none())?;
-        let knows_meta_only = version(health.server.version.as_str())? >= (2, 11, 0, true);
+        let knows_meta_only = version::healthz_has_meta_only(health.server.version.as_str())?;
         Some(if knows_meta_only { r#"{"js-meta-only":true}"# } else { r#"{"js-server-only":true}"# })
     }
 }

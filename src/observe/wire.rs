@@ -17,7 +17,7 @@ mod lenient;
 mod shapes;
 mod statsz;
 mod template;
-mod version;
+pub(crate) mod version;
 
 use std::fmt;
 use std::num::NonZeroU64;

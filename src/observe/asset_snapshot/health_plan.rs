@@ -13,6 +13,7 @@ use super::reply::RaftReply;
 use super::{AssetKey, AssetSnapshot, TargetServer};
 use crate::base::name::PeerId;
 use crate::observe::wire::healthz_can_deadlock;
+use crate::observe::wire::version::healthz_is_read_only;
 
 /// About how many streams a server is asked in one check.
 const STREAMS_MAX: usize = 256;
@@ -38,10 +39,10 @@ pub(crate) struct HealthPlan {
 impl TargetServer {
     /// Fails, with the reason, if `HEALTHZ` could change the server; see [`Self::health_request`].
     pub(crate) fn health_method(&self) -> Result<HealthMethod, String> {
-        match self.version {
-            Some(version) if healthz_can_deadlock(version) => Ok(HealthMethod::RaftGroups),
-            Some(version) if version >= (2, 11, 5) => Ok(HealthMethod::Accounts),
-            Some(_) | None => Err("servers before 2.11.5 are not asked for their health".to_owned()),
+        match self.version.as_str() {
+            version if healthz_can_deadlock(version) => Ok(HealthMethod::RaftGroups),
+            version if healthz_is_read_only(version, true) => Ok(HealthMethod::Accounts),
+            _ => Err("servers before 2.11.5 are not asked for their health".to_owned()),
         }
     }
 }

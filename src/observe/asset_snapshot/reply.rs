@@ -17,6 +17,7 @@ use super::{
 };
 use crate::base::name::{Name, PeerId, parser_error, printable, shortened};
 use crate::base::stamp::parse_wall_ns;
+use crate::observe::wire::version::undoes_rollups;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
@@ -391,8 +392,9 @@ impl AssetSnapshot {
         if let Some(config) = config {
             asset.settings.add(&config, &state, now_ns);
             asset.settings.is_mqtt = is_mqtt;
-            asset.settings.may_undo_rollups |=
-                config.allow_rollup_hdrs && !asset.settings.limits_each_subject && target.undoes_rollups();
+            asset.settings.may_undo_rollups |= config.allow_rollup_hdrs
+                && !asset.settings.limits_each_subject
+                && undoes_rollups(target.version.as_str());
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) struct TargetServer {
     /// The key of its meta group.
     pub(crate) group: Name,
     domain: Name,
-    pub(super) version: Option<(u32, u32, u32)>,
+    pub(super) version: Name,
     /// Its numbers of streams and consumers in the epoch.
     pub(crate) totals: Option<(u64, u64)>,
 }
@@ -52,7 +52,6 @@ impl TargetServer {
     pub(crate) fn all_of(group: &GroupView) -> Vec<Self> {
         let answering = group.peers.iter().filter(|peer| peer.answer == Answer::Member && !peer.outsider);
         let targets = answering.filter_map(|peer| {
-            let version = peer.load.as_ref().and_then(|load| version(load.version.as_str()));
             Some(Self {
                 peer: peer.id,
                 name: peer.name.clone()?,
@@ -60,7 +59,7 @@ impl TargetServer {
                 cluster: peer.cluster.clone(),
                 group: group.key.clone(),
                 domain: group.domain.clone(),
-                version: version.map(|(major, minor, patch, _)| (major, minor, patch)),
+                version: peer.load.as_ref().map(|load| load.version.clone()).unwrap_or_default(),
                 totals: Self::totals_of(peer),
             })
         });
@@ -74,16 +73,11 @@ impl TargetServer {
     }
 
     pub(crate) fn raftz(&self) -> RaftzSupport {
-        match self.version {
-            Some(version) if version >= (2, 15, 0) => RaftzSupport::Optional,
-            Some(version) if version < (2, 10, 26) => RaftzSupport::Absent,
-            _ => RaftzSupport::Needed,
+        match self.version.as_str() {
+            text if !version::keeps_stale_voters(text) => RaftzSupport::Optional,
+            text if version::has_raftz(text) => RaftzSupport::Needed,
+            _ => RaftzSupport::Absent,
         }
-    }
-
-    /// Whether a crash undoes its rollups in any stream.
-    pub(super) fn undoes_rollups(&self) -> bool {
-        self.version.is_some_and(|version| version < (2, 11, 0))
     }
 
     /// Whether its list may be larger than this when it is compressed.
@@ -119,17 +113,15 @@ impl TargetServer {
         self.addressed(json!({"account": account}))
     }
 
-    /// Returns the payload for its `HEALTHZ` about one stream; `None` if that could change the server. Before
-    /// 2.11.5 the check may reset a Raft node, and before 2.10.25 it also starts streams (nats-server,
-    /// `server/jetstream_cluster.go`, `isStreamHealthy`).
+    /// Returns the payload for its `HEALTHZ` about one stream; `None` if that could change the server.
     pub(crate) fn health_request(&self, key: &AssetKey, is_replicated: bool) -> Option<String> {
-        let harmless = if is_replicated { (2, 11, 5) } else { (2, 10, 25) };
-        (self.version? >= harmless).then(|| json!({"account": key.account, "stream": key.stream}).to_string())
+        version::healthz_is_read_only(self.version.as_str(), is_replicated)
+            .then(|| json!({"account": key.account, "stream": key.stream}).to_string())
     }
 
     /// Whether its `HEALTHZ` passes a leader that cannot write, which only `RAFTZ` then shows.
     pub(crate) fn hides_write_errors(&self) -> bool {
-        self.version < Some((2, 14, 0))
+        !version::healthz_names_write_errors(self.version.as_str())
     }
 
     fn addressed(&self, mut request: Value) -> String {

@@ -1,4 +1,9 @@
-//! Version numbers of servers.
+//! What each version of nats-server can do. No other file compares a version with a number.
+
+use std::ops::RangeInclusive;
+
+/// The releases that metawatch is tested with.
+pub(crate) const TESTED: RangeInclusive<(u32, u32)> = (2, 10)..=(2, 15);
 
 /// Major, minor and patch number, and whether it is a release, not a pre-release.
 pub type Version = (u32, u32, u32, bool);
@@ -12,6 +17,17 @@ pub fn version(text: &str) -> Option<Version> {
     let mut parts = numbers.split('.').map(|part| part.parse::<u32>().ok());
     let version = (parts.next()??, parts.next()??, parts.next()??, rest.is_none());
     parts.next().is_none().then_some(version)
+}
+
+/// Returns the release of a version: `2.15.1` belongs to 2.15.
+pub(crate) fn release(text: &str) -> Option<(u32, u32)> {
+    let mut parts = text.trim_start_matches('v').split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+/// Returns the numbers of a version, which its pre-releases share.
+fn numbers(text: &str) -> Option<(u32, u32, u32)> {
+    version(text).map(|(major, minor, patch, _)| (major, minor, patch))
 }
 
 /// Whether a leader of this version can still make decisions when it is alone in its group; `None` if the
@@ -48,17 +64,58 @@ pub(crate) fn has_rescue(text: &str) -> bool {
 
 /// Whether a server of this version answers `RAFTZ`.
 pub(crate) fn has_raftz(text: &str) -> bool {
-    version(text).is_none_or(|(major, minor, patch, _)| (major, minor, patch) >= (2, 10, 26))
+    numbers(text).is_none_or(|it| it >= (2, 10, 26))
 }
 
 /// Whether a `HEALTHZ` about a stream that is being deleted can leave JetStream locked for good on a server of this
 /// version (nats-server `server/jetstream_cluster.go`, `isConsumerHealthy` returns without its unlock).
-pub(crate) fn healthz_can_deadlock(version: (u32, u32, u32)) -> bool {
-    matches!(version, (2, 11, 9..=17) | (2, 12, 0..=11) | (2, 14, 0..=2))
+pub(crate) fn healthz_can_deadlock(text: &str) -> bool {
+    matches!(numbers(text), Some((2, 11, 9..=17) | (2, 12, 0..=11) | (2, 14, 0..=2)))
 }
 
-/// Whether only `RAFTZ` shows that a server of this version cannot write its meta log. From 2.14 on, `HEALTHZ`
-/// names the error and the Raft node stops (nats-server `server/raft.go`, `setWriteErrLocked`).
+/// Whether only `RAFTZ` shows that a server of this version cannot write its meta log.
 pub(crate) fn hides_write_error_from_healthz(text: &str) -> bool {
-    has_raftz(text) && version(text).is_some_and(|(major, minor, ..)| (major, minor) < (2, 14))
+    version(text).is_some() && has_raftz(text) && !healthz_names_write_errors(text)
+}
+
+/// Whether `HEALTHZ` names a write error, and the Raft node stops (nats-server `server/raft.go`, `setWriteErrLocked`).
+pub(crate) fn healthz_names_write_errors(text: &str) -> bool {
+    numbers(text) >= Some((2, 14, 0))
+}
+
+/// Whether a `HEALTHZ` about a stream leaves the server as it is. Before 2.11.5 the check may reset a Raft node, and
+/// before 2.10.25 it also starts streams (nats-server `server/jetstream_cluster.go`, `isStreamHealthy`).
+pub(crate) fn healthz_is_read_only(text: &str, is_replicated: bool) -> bool {
+    numbers(text) >= Some(if is_replicated { (2, 11, 5) } else { (2, 10, 25) })
+}
+
+/// Whether `HEALTHZ` knows the option `js-meta-only`; `None` if the text is not a version.
+pub(crate) fn healthz_has_meta_only(text: &str) -> Option<bool> {
+    Some(version(text)? >= (2, 11, 0, true))
+}
+
+/// Whether a Raft group can keep a voter that `JSZ` does not list.
+pub(crate) fn keeps_stale_voters(text: &str) -> bool {
+    numbers(text).is_none_or(|it| it < (2, 15, 0))
+}
+
+/// Whether a crash brings back what a rollup has removed, even in a stream without a limit for each subject.
+/// Measured: 2.10.25 does that; 2.11.11, 2.12.8 and 2.15.3 did not.
+pub(crate) fn undoes_rollups(text: &str) -> bool {
+    numbers(text).is_some_and(|it| it < (2, 11, 0))
+}
+
+/// Whether a server sends its `STATSZ` every 10 s, and not every 30 s.
+pub(crate) fn has_frequent_heartbeats(text: &str) -> bool {
+    version(text) >= Some((2, 10, 21, true))
+}
+
+/// Whether a server can trace a message without delivering it.
+pub(crate) fn has_message_tracing(text: &str) -> bool {
+    release(text) >= Some((2, 11))
+}
+
+/// Whether a server tells each client its account (nats-server `server/client.go`, `processPing`).
+pub(crate) fn tells_account(text: &str) -> bool {
+    release(text) >= Some((2, 12))
 }

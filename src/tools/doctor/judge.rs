@@ -10,12 +10,11 @@ use crate::base::name::{join_some, printable};
 use crate::base::stamp::{human_duration, parse_wall_ns};
 use crate::decide::check;
 use crate::observe::view::{GroupView, ServerView};
-use crate::observe::wire::{REPLY_BYTES_MAX, healthz_can_deadlock, version};
+use crate::observe::wire::version::{TESTED, release};
+use crate::observe::wire::{REPLY_BYTES_MAX, healthz_can_deadlock};
 use crate::pipeline::Step;
 use crate::publish::event::{self, GROUPS_NAMED_MAX};
 
-/// The oldest and the newest release that metawatch was tested with.
-const TRIED: [(u32, u32); 2] = [(2, 10), (2, 15)];
 /// If clocks differ by more than this, times in alerts and in server logs are hard to compare.
 const CLOCK_MAX: Duration = Duration::from_secs(1);
 
@@ -110,12 +109,6 @@ pub fn leaf(server_id: &str, servers: &[ServerView]) -> Option<Item> {
     })
 }
 
-/// Returns the release of a version: `2.15.1` belongs to 2.15.
-pub(crate) fn release(version: &str) -> Option<(u32, u32)> {
-    let mut parts = version.trim_start_matches('v').split('.');
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
-}
-
 /// Reports the versions of the servers that answered.
 pub fn versions(servers: &[ServerView]) -> Option<Item> {
     let mut by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -138,15 +131,16 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
             each.collect::<Vec<_>>().join("; ")
         }
     };
-    let old = releases.iter().flatten().any(|release| *release < TRIED[0]);
+    let old = releases.iter().flatten().any(|release| release < TESTED.start());
+    let [oldest, newest] = [TESTED.start(), TESTED.end()].map(|(major, minor)| format!("{major}.{minor}"));
     let item = |outcome, text: String| Item::new("versions", outcome, text);
     Some(if old {
-        item(Outcome::Warning, format!("{description}: older than the oldest tested version (2.10)"))
+        item(Outcome::Warning, format!("{description}: older than the oldest tested version ({oldest})"))
             .next("upgrade the servers")
     } else if by_version.len() > 1 {
         item(Outcome::Warning, format!("mixed: {description}")).next("finish the upgrade of the servers")
-    } else if releases.iter().flatten().any(|release| *release > TRIED[1]) {
-        item(Outcome::Note, format!("{description}: newer than the newest tested version (2.15)"))
+    } else if releases.iter().flatten().any(|release| release > TESTED.end()) {
+        item(Outcome::Note, format!("{description}: newer than the newest tested version ({newest})"))
     } else {
         item(Outcome::Ok, description)
     })
@@ -154,10 +148,7 @@ pub fn versions(servers: &[ServerView]) -> Option<Item> {
 
 /// Reports the servers whose health check can hang them, and is therefore not asked.
 pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
-    let can_hang = |server: &&ServerView| {
-        version(server.version.as_str())
-            .is_some_and(|(major, minor, patch, _)| healthz_can_deadlock((major, minor, patch)))
-    };
+    let can_hang = |server: &&ServerView| healthz_can_deadlock(server.version.as_str());
     let names =
         join_some(servers.iter().filter(can_hang).map(|server| printable(server.name.as_str()).into_owned()));
     let text = format!(

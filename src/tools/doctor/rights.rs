@@ -69,7 +69,7 @@ pub fn trace_only(destination: &str) -> [(&'static str, String); 2] {
 
 /// Whether a server of this version supports undelivered messages. Older servers would deliver them.
 pub fn knows_traces(version: &str) -> bool {
-    super::judge::release(version).is_some_and(|release| release >= (2, 11))
+    crate::observe::wire::version::has_message_tracing(version)
 }
 
 /// Returns the permissions for the connection that collects epochs, in the order of their use.

@@ -85,7 +85,6 @@ impl RouteStalls {
 /// If the sender does not answer us, its version is taken to be that of the receiver.
 fn idle_max(sender: &PeerView, receiver: &PeerView) -> Duration {
     let load = sender.load.as_ref().or(receiver.load.as_ref());
-    let is_new =
-        load.and_then(|load| version(load.version.as_str())).is_some_and(|it| it >= (2, 10, 21, true));
+    let is_new = load.is_some_and(|load| version::has_frequent_heartbeats(load.version.as_str()));
     if is_new { IDLE_MAX } else { IDLE_MAX_OF_OLD }
 }

@@ -6,10 +6,7 @@ use tokio::time::timeout;
 
 use super::lookup::look_up;
 use super::{ANSWER_MAX, FailoverHandle};
-use crate::tools::doctor::judge::release;
-
-/// From this release on, a server tells each client its account (nats-server `server/client.go`, processPing).
-const TELLS_ACCOUNT: (u32, u32) = (2, 12);
+use crate::observe::wire::version::tells_account;
 
 /// The `INFO` that follows a login.
 #[derive(Default, Deserialize)]
@@ -30,7 +27,7 @@ impl FailoverHandle {
 
     /// This needs no permission. It takes a connection of its own, because async-nats 0.51 drops that line.
     async fn account_from_info(&self) -> Option<bool> {
-        let tells = release(&self.client.server_info().version)? >= TELLS_ACCOUNT;
+        let tells = tells_account(&self.client.server_info().version);
         let server = self.address().filter(|server| tells && !server.is_websocket())?;
         let addresses = look_up(&server).await.ok()?;
         let (mut connection, _) = self.state.dialer.discovery(&server, &addresses).await.ok()?;
