@@ -22,6 +22,8 @@ jobs:
       - name: Check that the tag is the version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo install --debug --locked cargo-deny@0.19.0
+      - run: cargo deny --locked check --config .ci/deny.toml advisories
       - run: .ci/release
       - uses: actions/upload-artifact@v6
         with:

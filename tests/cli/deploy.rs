@@ -165,7 +165,7 @@ fn the_files_beside_the_compose_file_are_understood_by_what_reads_them() {
 }
 
 #[test]
-fn what_is_packaged_builds_elsewhere() {
+fn the_crate_lists_its_lock_file_build_script_and_page() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["package", "--list", "--locked", "--offline", "--allow-dirty"]).current_dir(root());
     let output = cargo.output().unwrap();

@@ -39,6 +39,8 @@ mod sidecars;
 mod story;
 mod systemd;
 mod systems;
+mod upgrade;
+mod versions;
 mod worst_case;
 
 #[expect(unreachable_pub, reason = "the harness is shared with the benchmarks")]

@@ -6,8 +6,8 @@ use metawatch::event::heartbeat::Status;
 
 use crate::cluster::watch::{Seen, Watching};
 use crate::cluster::{Cluster, Layout, Mode, tested_version};
-use crate::fixtures::faults::{check, fired, watched, watched_through};
-use crate::fixtures::three;
+use crate::fixtures::faults::{check, fired, watched_through};
+use crate::fixtures::{outages, three};
 
 #[tokio::test]
 async fn a_stopped_follower_fires_and_its_restart_resolves() {
@@ -37,36 +37,12 @@ async fn a_stopped_follower_fires_and_its_restart_resolves() {
 
 #[tokio::test]
 async fn a_killed_follower_is_found_by_its_routes() {
-    let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
-    let follower = cluster.follower("").await.unwrap();
-    cluster.kill(&follower).unwrap();
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    check(&firing, Grounds::Observed, &[CauseKind::Crashed]);
-    let evidence = firing.event.evidence.unwrap();
-    assert!(
-        evidence.routes.values().all(|route| route == "lost") && evidence.routes.len() == 2,
-        "{evidence:?}"
-    );
-    cluster.boot(&follower).unwrap();
-    watch.expect_peer(&follower, State::Resolved).await;
-    let seen = watch.stop().await;
-    assert!(fired(&seen).iter().all(|seen| seen.event.check == "META_001"), "{seen:#?}");
+    outages::crash(tested_version().as_deref()).await;
 }
 
 #[tokio::test]
 async fn a_frozen_follower_is_told_from_a_crashed_one() {
-    let layout = Layout::cluster(3).version(tested_version().as_deref());
-    let mut cluster = Cluster::start(layout).await.unwrap();
-    let follower = cluster.follower("").await.unwrap();
-    let leader = cluster.leader().await.unwrap();
-    let mut watch = watched_through(&cluster, &leader).await;
-    cluster.freeze(&follower).unwrap();
-    let suspected = watch.expect_peer(&follower, State::Suspected).await;
-    assert_eq!(suspected.event.reason, Reason::Suspected);
-    let firing = watch.expect_peer(&follower, State::Firing).await;
-    check(&firing, Grounds::Observed, &[CauseKind::FrozenOrPartitioned]);
-    cluster.thaw(&follower).unwrap();
-    watch.expect_peer(&follower, State::Resolved).await;
+    outages::freeze(tested_version().as_deref()).await;
 }
 
 #[tokio::test]
@@ -90,38 +66,5 @@ async fn a_follower_that_is_cut_off_fires_and_returns() {
 
 #[tokio::test]
 async fn lost_quorum_fires_for_the_group_and_for_each_lost_peer() {
-    for crash in [true, false] {
-        let (mut cluster, mut watch) = watched(Layout::cluster(3)).await;
-        let survivor = cluster.leader().await.unwrap();
-        let lost: Vec<String> = cluster.names().into_iter().filter(|name| *name != survivor).collect();
-        for name in &lost {
-            if crash {
-                cluster.kill(name).unwrap();
-            } else {
-                cluster.stop(name).await.unwrap();
-            }
-        }
-        watch
-            .expect("META_006 firing", |event| event.check == "META_006" && event.state == State::Firing)
-            .await;
-        for name in &lost {
-            let mut seen = watch.seen().to_vec();
-            let fires = |seen: &Seen| {
-                let peer = seen.event.peer.as_ref().and_then(|peer| peer.name.as_ref());
-                peer == Some(name) && seen.event.state == State::Firing
-            };
-            if !seen.iter().any(fires) {
-                seen.push(watch.expect_peer(name, State::Firing).await);
-            }
-            assert!(seen.iter().any(fires), "{name}, crash: {crash}");
-        }
-        assert!(watch.seen().iter().all(|seen| seen.event.state != State::Resolved));
-        for name in &lost {
-            cluster.boot(name).unwrap();
-        }
-        watch
-            .expect("META_006 resolved", |event| event.check == "META_006" && event.state == State::Resolved)
-            .await;
-        watch.expect_status(Status::Ok).await;
-    }
+    outages::lost_quorum(tested_version().as_deref()).await;
 }

@@ -1,0 +1,80 @@
+//! The upgrade of the manual, from the previous release and during an outage. It is a step of each release.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use metawatch::event::heartbeat::Status;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::cluster::sidecar::Sidecar;
+use crate::cluster::watch::Watching;
+use crate::fixtures::commands::eventually;
+use crate::fixtures::forward::{Forwarder, Mock};
+use crate::fixtures::{BINARY, three};
+
+/// Longer than a forwarder that starts holds its pages back, or waits for a heartbeat.
+const SETTLE: Duration = Duration::from_secs(20);
+
+fn start(cluster: &Cluster, program: &Path, host: &str, pagerduty: &str) -> (Sidecar, Forwarder) {
+    let servers = format!("{},{}", cluster.url(host), cluster.urls());
+    let watcher =
+        Sidecar::start(cluster, program, host, &servers, &["--system", "prod", "--interval", "2s"]).unwrap();
+    let (state, key) = (cluster.folder().join(format!("{host}.forward")), "k".repeat(32));
+    let flags = [
+        "--server",
+        &servers,
+        "--state",
+        state.to_str().unwrap(),
+        "--pagerduty",
+        &key,
+        "--pagerduty-url",
+        pagerduty,
+    ];
+    (watcher, Forwarder::start_program(program, cluster, &flags, &[]))
+}
+
+/// Returns the events that have opened or closed a page. PagerDuty ignores the others.
+async fn changes(pagerduty: &Mock) -> Vec<String> {
+    let (mut open, mut changes) = (BTreeSet::new(), Vec::new());
+    for (_, event) in pagerduty.sent(0).await {
+        let (key, action) = (event["dedup_key"].to_string(), event["event_action"].as_str().unwrap());
+        let is_change = if action == "trigger" { open.insert(key) } else { open.remove(&key) };
+        changes.extend(is_change.then(|| action.to_owned()));
+    }
+    changes
+}
+
+#[tokio::test]
+#[ignore = "needs the program of the previous release, named by METAWATCH_OLD"]
+async fn an_outage_pages_once_and_ends_while_watchers_and_forwarders_are_replaced() {
+    let old = std::env::var_os("METAWATCH_OLD").expect("METAWATCH_OLD");
+    let (mut cluster, pagerduty) = (three().await, Mock::default());
+    let address = format!("http://{}", pagerduty.listen().await);
+    let mut watch = cluster.observe(Watching::default()).await.unwrap();
+    let hosts = ["s1", "s2", "s3"].map(|host| (host, start(&cluster, Path::new(&old), host, &address)));
+    watch.expect_heartbeat("all watch", |beat| beat.watchers == 3 && beat.status == Status::Ok).await;
+    cluster.kill("s3").unwrap();
+    eventually(async || (!changes(&pagerduty).await.is_empty(), json!("no page"))).await;
+
+    let mut replaced = Vec::new();
+    for (host, (mut watcher, forwarder)) in hosts {
+        watcher.signal("TERM").unwrap();
+        assert_eq!(watcher.wait().unwrap(), Some(0), "{}", watcher.log());
+        forwarder.stop().await;
+        replaced.push(start(&cluster, Path::new(BINARY), host, &address));
+        sleep(SETTLE).await;
+        assert_eq!(changes(&pagerduty).await, ["trigger"], "after {host}");
+    }
+
+    cluster.boot("s3").unwrap();
+    eventually(async || (changes(&pagerduty).await.len() > 1, json!("no end"))).await;
+    sleep(SETTLE).await;
+    assert_eq!(changes(&pagerduty).await, ["trigger", "resolve"]);
+    for (watcher, forwarder) in replaced {
+        let logs = watcher.log() + &forwarder.stop().await;
+        assert!(!logs.contains("aside"), "a state file was not read: {logs}");
+    }
+}
