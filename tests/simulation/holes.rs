@@ -243,8 +243,9 @@ impl Queue {
     /// An OK passes a hole if a replica that stays lacks an awaited message which the stopping one has. That is stricter
     /// than asking for one copy, because either replica that stays can be elected.
     fn judge(&self, strict: bool, decision: &GateDecision) -> Outcome {
-        // The queue while the samples are taken.
-        let queue = self.after(self.rate * 3 / 2);
+        // What the backlogs leave out changes with each message, so this looks at the first samples and the last.
+        let sampled = [1_200, 1_500].map(|ms| self.after(self.rate * ms / 1_000));
+        let unseen_hole = |server| sampled[0].unseen_hole(server).min(sampled[1].unseen_hole(server));
         let is_whole = |server: usize| self.holes[server].is_empty();
         let fewer = |server: usize| self.stored(STOPPING).len().saturating_sub(self.stored(server).len());
         let lacking = || (1..3).filter(|server| !self.holes[*server].is_subset(&self.holes[STOPPING]));
@@ -264,9 +265,7 @@ impl Queue {
             {
                 Outcome::DifferenceNotNamed
             }
-            Safety::Safe => {
-                lacking().map(|server| queue.unseen_hole(server)).max().unwrap_or(Outcome::Allowed)
-            }
+            Safety::Safe => lacking().map(unseen_hole).max().unwrap_or(Outcome::Allowed),
         }
     }
 }

@@ -118,6 +118,7 @@ struct RemainingReplicas<'a> {
     /// and of several one must be the first.
     is_a_repair: bool,
     /// Whether only replicas with holes stop, while a whole one and a voting quorum stay. That allows their rebuild.
+    /// If no replica stops, all must vote: holes alone must not block the rebuild of a stream on other servers.
     stops_only_holes: bool,
     /// A stopping server that lastingly has more messages than every replica that stays in sync.
     fullest: Option<PeerId>,
@@ -161,7 +162,7 @@ impl<'a> RemainingReplicas<'a> {
             own.keeps_up && [ReplicaState::InSync, ReplicaState::Holes].contains(&own.state)
         });
         let stops_only_holes = has_one_in_sync
-            && voting.count() >= needed
+            && voting.count() >= if going.is_empty() { size.max(needed) } else { needed }
             && going.iter().all(|(_, own)| own.state == ReplicaState::Holes);
         let fullest = going.iter().map(|(peer, _)| *peer).find(|other| {
             has_one_in_sync && in_sync().all(|(peer, _)| asset.comparison.shortfall(*peer, *other).is_some())

@@ -27,8 +27,10 @@ pub(super) fn is_below_need(
     if consumers_tell {
         return Some(own.messages < due(own, [awaited(stream, sample)?, awaited(stream, next)?]));
     }
-    // A crash can bring back the revisions of a purged key.
-    let count = |it: &ReplicaCounts| if settings.limits_each_subject { it.subjects } else { it.messages };
+    // A crash can bring back the revisions of a purged key. Without a number of subjects, every message counts.
+    let count = |it: &ReplicaCounts| {
+        if settings.limits_each_subject && it.subjects > 0 { it.subjects } else { it.messages }
+    };
     let of_other = [sample.replicas.get(&other)?, next.replicas.get(&other)?].map(|it| (count(it), it.last));
     // A replica that has lost a block can keep its old number of subjects.
     let lacks = due(own, of_other).saturating_sub(count(&own).min(own.messages));
