@@ -59,11 +59,11 @@ async fn an_outage_pages_once_and_ends_while_watchers_and_forwarders_are_replace
     cluster.kill("s3").unwrap();
     eventually(async || (!changes(&pagerduty).await.is_empty(), json!("no page"))).await;
 
-    let mut replaced = Vec::new();
+    let (mut replaced, mut logs) = (Vec::new(), String::new());
     for (host, (mut watcher, forwarder)) in hosts {
         watcher.signal("TERM").unwrap();
         assert_eq!(watcher.wait().unwrap(), Some(0), "{}", watcher.log());
-        forwarder.stop().await;
+        logs += &forwarder.stop().await;
         replaced.push(start(&cluster, Path::new(BINARY), host, &address));
         sleep(SETTLE).await;
         assert_eq!(changes(&pagerduty).await, ["trigger"], "after {host}");
@@ -74,7 +74,9 @@ async fn an_outage_pages_once_and_ends_while_watchers_and_forwarders_are_replace
     sleep(SETTLE).await;
     assert_eq!(changes(&pagerduty).await, ["trigger", "resolve"]);
     for (watcher, forwarder) in replaced {
-        let logs = watcher.log() + &forwarder.stop().await;
-        assert!(!logs.contains("aside"), "a state file was not read: {logs}");
+        logs += &(watcher.log() + &forwarder.stop().await);
     }
+    assert!(!logs.contains("aside"), "a state file was not read: {logs}");
+    // The mock leaves out the page about missing heartbeats.
+    assert!(!logs.contains("heartbeats arrive again"), "{logs}");
 }

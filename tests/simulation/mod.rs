@@ -8,6 +8,7 @@ mod election;
 mod gate;
 mod grey;
 mod holes;
+mod known_failures;
 mod model;
 #[allow(dead_code, reason = "the tests of the scenarios use the rest")]
 pub(crate) mod player;
