@@ -39,9 +39,15 @@ pub(crate) fn updating() -> bool {
     std::env::var_os("UPDATE").is_some()
 }
 
-/// Returns how many random inputs a test tries: `few`, or `all` if `ALL_SEEDS` is set, as by `tests/run`.
+/// Returns how many random inputs a test tries: `few`, or `all` if `ALL_SEEDS` is set, as by `tests/run`. Its value
+/// `integration` leaves out the tests of the library, which that script runs in an optimized build.
 pub(crate) fn tries(few: u64, all: u64) -> u64 {
-    if std::env::var_os("ALL_SEEDS").is_some() { all } else { few }
+    let is_integration_test = option_env!("CARGO_TARGET_TMPDIR").is_some();
+    if std::env::var_os("ALL_SEEDS").is_some_and(|scope| scope != "integration" || is_integration_test) {
+        all
+    } else {
+        few
+    }
 }
 
 /// Returns the first input and every `step`th after it, or all of them if `ALL_SEEDS` is set.
