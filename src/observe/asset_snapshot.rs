@@ -14,12 +14,11 @@ mod sample;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub(super) use counts::ReplicaCounts;
+pub(super) use counts::{ReplicaCounts, StreamSample};
 pub(crate) use faults::{FaultReports, HealthCheck, ReplicaFault};
 pub(crate) use health_plan::HealthPlan;
 pub(crate) use reply::{ApiReply, AssetListReply, Gateways};
 pub(crate) use request::{ListDetail, RaftzSupport, TargetServer};
-pub(super) use sample::StreamSample;
 pub(crate) use sample::{Sample, SampleScope};
 
 use crate::base::name::{Name, PeerId, printable};

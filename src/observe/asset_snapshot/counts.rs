@@ -1,4 +1,9 @@
-//! What one replica of a stream holds, in the numbers that its server gives.
+//! What the replicas of a stream hold, in the numbers that their servers give.
+
+use std::collections::BTreeMap;
+
+use super::Backlogs;
+use crate::base::name::PeerId;
 
 /// The first and the last sequence of a replica, and its numbers of messages and subjects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,6 +12,14 @@ pub(in crate::observe) struct ReplicaCounts {
     pub(in crate::observe) last: u64,
     pub(in crate::observe) messages: u64,
     pub(in crate::observe) subjects: u64,
+}
+
+/// What one sample shows of a stream.
+#[derive(Clone, Debug, Default)]
+pub(in crate::observe) struct StreamSample {
+    pub(in crate::observe) replicas: BTreeMap<PeerId, ReplicaCounts>,
+    /// `None` if the consumers were not asked for.
+    pub(in crate::observe) backlogs: Option<Backlogs>,
 }
 
 impl ReplicaCounts {

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{
-    Asset, AssetKey, AssetListReply, AssetSnapshot, Backlogs, ListDetail, ReplicaCounts, TargetServer,
-};
+use super::{Asset, AssetKey, AssetListReply, AssetSnapshot, ListDetail, StreamSample, TargetServer};
 use crate::base::name::PeerId;
 
 /// Each request makes a server read all its streams, so with more accounts one request for all is cheaper.
@@ -23,14 +21,6 @@ pub(crate) struct SampleScope {
 pub(crate) struct Sample {
     streams: BTreeMap<AssetKey, StreamSample>,
     failures: BTreeMap<PeerId, String>,
-}
-
-/// What one sample shows of a stream.
-#[derive(Clone, Debug, Default)]
-pub(in crate::observe) struct StreamSample {
-    pub(in crate::observe) replicas: BTreeMap<PeerId, ReplicaCounts>,
-    /// `None` if the consumers were not asked for.
-    pub(in crate::observe) backlogs: Option<Backlogs>,
 }
 
 impl SampleScope {
