@@ -9,7 +9,7 @@
 name: metawatch
 
 x-metawatch: &metawatch
-  image: metawatch:0.6.0
+  image: metawatch:0.7.0
   # A public registry may have a stranger's image under this name.
   pull_policy: never
   restart: unless-stopped
@@ -72,7 +72,8 @@ services:
 
   alertmanager:
     image: docker.io/prom/alertmanager:v0.28.1
-    command: [--config.file=/etc/alertmanager/alertmanager.yml]
+    # A single Alertmanager needs no port for its cluster.
+    command: [--config.file=/etc/alertmanager/alertmanager.yml, --cluster.listen-address=]
     restart: unless-stopped
     volumes: [../alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro]
     ports: ["127.0.0.1:9093:9093"]

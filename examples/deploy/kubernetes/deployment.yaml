@@ -34,7 +34,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: metawatch }
       containers:
         - name: metawatch
-          image: metawatch:0.6.0
+          image: metawatch:0.7.0
           args: [run]
           env:
             # Required: the name of this NATS system in pages, such as prod-east. No other system that pages you may

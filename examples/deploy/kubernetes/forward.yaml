@@ -1,4 +1,4 @@
-# Posts alerts to an Alertmanager: `metawatch forward`. One is enough, next to deployment.yaml or to the chart. It uses the
+# Posts alerts to an Alertmanager: `metawatch forward`, next to deployment.yaml or to the chart. It uses the
 # same secret; any user that may subscribe to metawatch.alert.> and metawatch.heartbeat will do.
 apiVersion: apps/v1
 kind: Deployment
@@ -6,7 +6,8 @@ metadata:
   name: metawatch-forward
   labels: { app.kubernetes.io/name: metawatch-forward }
 spec:
-  replicas: 1
+  # Either forwarder may fail with its node. Together they page once.
+  replicas: 2
   strategy: { type: Recreate }
   selector:
     matchLabels: { app.kubernetes.io/name: metawatch-forward }
@@ -16,6 +17,14 @@ spec:
       # Otherwise the emptyDir keeps cluster-autoscaler from removing the node.
       annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app.kubernetes.io/name: metawatch-forward }
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 10
@@ -27,7 +36,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: forward
-          image: metawatch:0.6.0
+          image: metawatch:0.7.0
           args:
             - forward
             # One line for each pod of your Alertmanager: they do not pass alerts to each other, and a service reaches

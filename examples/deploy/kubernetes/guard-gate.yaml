@@ -32,7 +32,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: gate
-          image: metawatch:0.6.0
+          image: metawatch:0.7.0
           # The probe does the work. This keeps the container running, and logs the alerts.
           args: [listen]
           env:

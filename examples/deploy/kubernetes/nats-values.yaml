@@ -7,7 +7,7 @@
 # A pod is ready only when all its containers run: a sidecar that cannot start takes its server out of the service. On a
 # running release, upgrade with --set metawatch.addUser=false first, and with =true once all pods are ready.
 metawatch:
-  image: metawatch:0.6.0
+  image: metawatch:0.7.0
   # false leaves the servers' configuration as it is.
   addUser: true
   # The variables of the sidecar. All files of the secret are in /etc/metawatch.
