@@ -307,7 +307,8 @@ fn nothing_that_the_program_prints_points_into_the_repository() {
     let printing = sources.iter().filter(|file| !file.to_string_lossy().contains("test"));
     for source in printing.map(read) {
         let code = source.split("#[cfg(test)]").next().unwrap_or_default();
-        text.extend(code.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")));
+        let is_comment = |line: &str| line.trim_start().starts_with("//") || line.starts_with("#![doc = ");
+        text.extend(code.split_inclusive('\n').filter(|line| !is_comment(line)));
     }
     let found: Vec<&str> = text.lines().filter(|line| path.is_match(line)).collect();
     assert!(found.is_empty(), "{found:#?}");

@@ -76,7 +76,16 @@ async fn holes_block_and_alert_and_leftovers_are_only_named() {
 impl Site {
     async fn expect_open(&self, server: &str) {
         let answer = allowed(&self.urls, ADMIN, server).await;
-        assert!(names(&answer["differing"]).is_superset(&set(&[BUCKET, SESSIONS])), "{answer:#}");
+        // Both streams differ at first. After further restarts, only the servers can tell whether they still do.
+        for stream in [BUCKET, SESSIONS] {
+            let counts = self.counts(stream).await;
+            let differs = counts.iter().any(|count| *count != counts[0]);
+            assert_eq!(
+                names(&answer["differing"]).contains(stream),
+                differs,
+                "{stream} has {counts:?}: {answer:#}"
+            );
+        }
     }
 
     /// Counts cannot prove that nobody needs what only s2 has, so its copy must not be discarded.
