@@ -333,6 +333,10 @@ async fn log_in_at_any_address(
     server: ServerAddr,
     connect_timeout: ConnectTimeout,
 ) -> Result<Link, Failure> {
+    // An advertised name may lead to another system by now, so its addresses must not skip the check of the greeting.
+    if !dialer.config.servers.contains(&server) {
+        return log_in(dialer, &server, connect_timeout).await;
+    }
     let behind = OnceCell::new();
     let by_address = async {
         let addresses = behind.get_or_init(|| servers_behind(&server)).await;
