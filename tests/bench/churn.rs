@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use metawatch::alert::State;
-use metawatch::check::{CHECKS, Severity};
+use metawatch::check::Severity;
 use metawatch::event::heartbeat::Status;
 
 use crate::cluster::sidecar::Sidecar;
@@ -122,12 +122,8 @@ fn resolved_twice(seen: &[Seen]) -> usize {
 fn sidecar(scene: &Scene, metawatch: &Path, number: usize, record: Option<&Path>) -> io::Result<Sidecar> {
     let record = record.map(|file| file.display().to_string());
     let mut more: Vec<&str> = record.iter().flat_map(|file| ["--record", file.as_str()]).collect();
-    // The plain churn kills servers often enough to be a crash loop, which would hold their alerts open.
-    let checks =
-        CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
-    let checks = checks.collect::<Vec<_>>().join(",");
-    // So would repeated pauses within the flap window.
-    more.extend(["--checks", &checks, "--flap-window", "0s"]);
+    let repeated = tools::flags_for_repeated_faults();
+    more.extend(repeated.iter().map(String::as_str));
     let names = scene.cluster.names();
     let urls: Vec<_> =
         names.iter().cycle().skip(number).take(names.len()).map(|name| scene.cluster.url(name)).collect();

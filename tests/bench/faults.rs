@@ -6,10 +6,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use metawatch::alert::State;
-use metawatch::check::CHECKS;
 use metawatch::event::heartbeat::Status;
-use metawatch::rules::Rules;
 
+use crate::cluster::sidecar::Sidecar;
 use crate::cluster::tiny_disk::can_mount;
 use crate::cluster::watch::{Seen, Watch, Watching};
 use crate::cluster::{Cluster, LONG, Layout, Mode, User, binary};
@@ -21,8 +20,8 @@ const POLL: Duration = Duration::from_millis(500);
 /// A server that was frozen answers late at first. For some epochs, metawatch then waits longer for every
 /// server.
 const CALM_AFTER_FREEZE: Duration = Duration::from_secs(10);
-/// The interval of metawatch.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The default of `--interval`.
+const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Later versions switch JetStream off only sometimes or never.
 const FILLED_VERSION: &str = "2.10.25";
@@ -268,7 +267,7 @@ pub(crate) async fn run(rounds: usize, only: &str, nats: Option<&Path>) -> io::R
             fault.flagged_after()
         ))?;
     }
-    say("\nmetawatch runs with `--interval 1s`; times are taken at a subscriber of its alerts.")?;
+    say("\nThe times of metawatch are taken at a subscriber of its alerts.")?;
     say(
         "¹ `--expect 3 --lag-critical 10 --seen-critical 10s`, asked twice a second through a server that stays.",
     )?;
@@ -288,18 +287,8 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
     // All tools observe through one server, which never fails, unless that is the fault.
     let mut stays = cluster.names().into_iter().next().unwrap_or_default();
     let servers = if fault == Fault::FreezeOwn { cluster.urls() } else { cluster.url(&stays) };
-    // The rounds would be a crash loop or flapping, which hold the alerts open.
-    let checks =
-        CHECKS.iter().filter(|check| check.usual && check.code != "META_103").map(|check| check.code);
-    let rules = Rules { checks: Some(checks.collect()), ..Rules::default() };
-    let watching =
-        Watching { servers, rules, interval: INTERVAL, flap_window: Duration::ZERO, ..Watching::default() };
-    let watching = if fault == Fault::KillSeenByJszAlone {
-        Watching { user: "jsz", inbox_prefix: Some("_METAWATCH"), ..watching }
-    } else {
-        watching
-    };
-    let mut watch = cluster.watch(watching).await?;
+    let _watcher = start_watcher(fault, &cluster, &servers)?;
+    let mut watch = cluster.observe(Watching { servers, ..Watching::default() }).await?;
     let mut row = Row::default();
     for round in 0..rounds {
         let victim = victim(fault, &cluster, &stays).await?;
@@ -346,8 +335,17 @@ async fn measure(fault: Fault, rounds: usize, nats: Option<&Path>) -> io::Result
             tokio::time::sleep(CALM_AFTER_FREEZE).await;
         }
     }
-    watch.stop().await;
     Ok(row)
+}
+
+fn start_watcher(fault: Fault, cluster: &Cluster, servers: &str) -> io::Result<Sidecar> {
+    let (interval, repeated) = (format!("{}s", INTERVAL.as_secs()), tools::flags_for_repeated_faults());
+    let mut flags = vec!["--interval", &interval];
+    flags.extend(repeated.iter().map(String::as_str));
+    if fault == Fault::KillSeenByJszAlone {
+        flags.extend(["--user", "jsz", "--password", "jsz", "--inbox-prefix", "_METAWATCH"]);
+    }
+    Sidecar::start(cluster, &tools::metawatch()?, "metawatch", servers, &flags)
 }
 
 async fn expect(fault: Fault, watch: &mut Watch, victim: &str, state: State) -> Seen {

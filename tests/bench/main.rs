@@ -118,8 +118,8 @@ options:
   --nats PATH    the nats CLI to compare with [default: the one on PATH; without one the comparison is left out]
   -h, --help     this text
 
-`check`, `memory`, `delivery`, `hardship`, `watchers` and `churn` measure the metawatch that cargo builds with this
-benchmark, in the same profile. BENCH_METAWATCH names another one.
+The commands measure the metawatch that cargo builds with this benchmark, in the same profile. BENCH_METAWATCH names
+another one, except for `core`, `growth`, `epoch`, `alert`, `elections` and `fuzz`, which call the library.
 ";
 
 /// The command line arguments.

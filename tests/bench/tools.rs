@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use metawatch::check::CHECKS;
 use tokio::process::{Child, Command};
 
 /// Returns the first program with this name on `PATH`.
@@ -16,6 +17,14 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
 pub(crate) fn metawatch() -> io::Result<PathBuf> {
     let named = std::env::var_os("BENCH_METAWATCH");
     std::path::absolute(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_metawatch").into()))
+}
+
+/// Returns the flags with which a watcher reports each fault by itself. Otherwise it would take a benchmark's
+/// rounds for a crash loop or for flapping, and hold the alert open.
+pub(crate) fn flags_for_repeated_faults() -> [String; 2] {
+    let checks = CHECKS.iter().filter(|check| check.usual && check.code != "META_103");
+    let codes: Vec<&str> = checks.map(|check| check.code).collect();
+    [format!("--checks={}", codes.join(",")), "--flap-window=0s".to_owned()]
 }
 
 /// Returns the folder of the shipped files.

@@ -71,8 +71,6 @@ pub struct Watching {
     pub listen: Option<SocketAddr>,
     /// `--checks` and their limits.
     pub rules: Rules,
-    /// `--flap-window`.
-    pub flap_window: Duration,
 }
 
 impl Default for Watching {
@@ -84,7 +82,6 @@ impl Default for Watching {
             interval: Duration::from_secs(1),
             listen: None,
             rules: Rules::default(),
-            flap_window: AlertRules::default().flap_window,
         }
     }
 }
@@ -126,11 +123,7 @@ impl Cluster {
         let (stop, stopped) = oneshot::channel::<()>();
         let interval = watching.interval;
         let options = RunOptions {
-            settings: Settings {
-                rules: Rules { interval, ..watching.rules.clone() },
-                life: AlertRules { flap_window: watching.flap_window, ..AlertRules::default() },
-                ..settings(interval)
-            },
+            settings: Settings { rules: Rules { interval, ..watching.rules.clone() }, ..settings(interval) },
             system: None,
             state: StateLocation::Nowhere,
             alerts: None,
