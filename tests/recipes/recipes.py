@@ -231,7 +231,7 @@ class Operator:
 async def rolling_restart(operator: Operator) -> None:
     script = Path(__file__).resolve().parents[2] / "examples/deploy/rolling-restart.sh"
     variables = f"WAIT={TIMEOUT} IGNORE='{' '.join(operator.unprotected())}'"
-    async with operator.protecting_interest_streams():
+    async with operator.protecting_interest_streams(), operator.protecting_consumers():
         supervisors = [asyncio.create_task(operator.servers.supervise(name)) for name in ALL]
         try:
             await operator.servers.run(f"""{variables} {script} 'kill -USR2 "$(cat "$1.pid")"' s1 s2 s3""")
@@ -420,6 +420,13 @@ async def rescue(operator: Operator) -> None:
     await operator.servers.run("""nats request '$JS.API.META.RESCUE' '{"quorum_needed":1}'""")
     for name in ("s2", "s3"):
         await operator.servers.insist(f"nats server cluster peer-remove {name} --force", "admin")
+    await operator.application.writes_again()
+    for stream in operator.streams():
+        for name, config in stream.consumer_configs.items():
+            if config["num_replicas"] == 1 and not await operator.application.ask(f"CONSUMER.INFO.{stream.name}.{name}"):
+                await operator.servers.run(f"nats consumer rm {stream.name} {name} --force", "app")
+                request = {"stream_name": stream.name, "config": config}
+                await operator.application.insist(f"CONSUMER.DURABLE.CREATE.{stream.name}.{name}", request)
 
 
 async def recreate_consumers(operator: Operator) -> None:

@@ -21,6 +21,9 @@ from nats.aio.msg import Msg
 from recipes import RECIPES, Operator, Recipe
 from servers import Failed, Servers
 
+# How Go writes a time that is not set.
+ZERO_TIME = "0001-01-01T00:00:00Z"
+
 
 async def shortfalls(admin: Client, application: Application) -> dict[str, int]:
     """Returns for each stream how much of the backlog its worst replica lacks. That is lost once it leads."""
@@ -42,7 +45,7 @@ async def shortfalls(admin: Client, application: Application) -> dict[str, int]:
 
 def settings(config: dict[str, Any]) -> dict[str, Any]:
     """The `nats` CLI writes some empty defaults out, and the servers keep their versions in `metadata`."""
-    return {key: value for key, value in config.items() if value and key != "metadata"}
+    return {key: value for key, value in config.items() if value and value != ZERO_TIME and key != "metadata"}
 
 
 async def changes(application: Application, stream: Stream, recipe: Recipe) -> list[str]:
