@@ -300,7 +300,7 @@ async fn each_right_that_is_missing_is_named_with_the_line_to_add() {
                     "account:",
                     "alerts:",
                     "forward: its account is not known",
-                    "right: publish $SYS.REQ.SERVER.PING.RAFTZ: nobody",
+                    "right: publish $SYS.REQ.SERVER.PING.RAFTZ: nothing answers it here",
                 ]
                 .iter()
                 .any(|topic| reported.starts_with(topic))
