@@ -84,7 +84,7 @@ commands:
            about 5 minutes
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
            counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a folder for the logs in
-           --record; about 80 minutes a round
+           --record; about 40 minutes a round for each size
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
