@@ -319,10 +319,9 @@ async def begin_with_leftovers(operator: Operator) -> list[Stream]:
     return streams
 
 
-async def sweep_and_retire(operator: Operator) -> None:
+async def purge_before_the_switch(operator: Operator) -> None:
     for stream in await begin_with_leftovers(operator):
-        await operator.servers.run(f"nats consumer add {stream.name} sweep --pull --deliver all --defaults", "app")
-        await operator.servers.run(f"nats consumer rm {stream.name} sweep --force", "app")
+        await operator.purge_leftovers(stream)
     await operator.expect_equal_replicas()
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
         # Each server switches at its own time, so one may keep a message that was acknowledged just then.
@@ -511,7 +510,7 @@ RECIPES = {
     "shrink": Recipe(shrink, replicas=(5,), servers=FIVE, servers_left=4),
     "too-few-servers": Recipe(lower_after_a_removal, replicas=(5,), servers=FIVE, servers_left=4),
     "differing": Recipe(partial(retire_with_leftovers, repair=Operator.copy_fullest), since=(2, 11)),
-    "sweep": Recipe(sweep_and_retire, since=(2, 11)),
+    "purge-first": Recipe(purge_before_the_switch, since=(2, 11)),
     "purge": Recipe(partial(retire_with_leftovers, repair=Operator.purge_leftovers), since=(2, 11)),
     "step-down": Recipe(step_down),
     "rejoin": Recipe(rejoin_after_a_removal),
