@@ -54,7 +54,8 @@ pub(crate) async fn run(version: Option<&str>, only: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the seconds to the first page and the text of all pages, as two cells of a table.
+/// Returns the seconds to the first page and the text of all pages, as two cells of a table. The text calls the
+/// faulty server X, and the one that a one-way cut keeps from hearing it Y.
 async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String> {
     // The disk must outlive the server that uses it.
     let folder = tempfile::tempdir()?;
@@ -104,7 +105,8 @@ async fn measure(fault: Fault, version: &str, leads: bool) -> io::Result<String>
     pages.retain(|page| page.labels["severity"] == "critical");
     let seconds =
         pages.first().map_or("–".to_owned(), |page| format!("{:.1}", (page.at - began).as_secs_f64()));
-    let mut texts: Vec<String> = pages.iter().map(|page| page.summary.replace(&victim, "X")).collect();
+    let mut texts: Vec<String> =
+        pages.iter().map(|page| page.summary.replace(&victim, "X").replace(&other, "Y")).collect();
     texts.dedup();
     Ok(format!("{seconds} | {}", texts.join(" / ")))
 }
