@@ -213,7 +213,8 @@ fn replies(name: &str, streams: usize) -> io::Result<(String, Vec<u8>)> {
 
 /// Answers for three servers in an ordinary account of one real server.
 async fn simulated(count: usize) -> io::Result<String> {
-    let mut layout = Layout { extra: "max_payload: 8MB\n".to_owned(), ..Layout::cluster(1) };
+    // The simulated servers seem to be behind a leaf link, so they are asked only if their lists fit `max_payload`.
+    let mut layout = Layout { extra: "max_payload: 32MB\n".to_owned(), ..Layout::cluster(1) };
     layout.nodes[0].jetstream = false;
     let (cluster, mut servers) = (Cluster::start(layout).await?, tokio::task::JoinSet::new());
     for name in SERVERS {
