@@ -132,9 +132,13 @@ impl Receivers {
     /// A page that returns after this is not one too many.
     pub(super) fn resolve_all_at_pagerduty(&mut self) {
         let opened = self.opened.entry(Receiver::PagerDuty).or_default();
-        for ((_, key), page) in self.open.extract_if(.., |(at, _), _| *at == Receiver::PagerDuty) {
-            *opened = opened.saturating_sub(1);
-            self.forgotten.insert(key, page);
+        for ((at, key), page) in std::mem::take(&mut self.open) {
+            if at == Receiver::PagerDuty {
+                *opened = opened.saturating_sub(1);
+                self.forgotten.insert(key, page);
+            } else {
+                self.open.insert((at, key), page);
+            }
         }
     }
 
