@@ -16,16 +16,17 @@ const DIGITS: usize = 10;
 const SOURCES: [&str; 3] = ["src", "Cargo.toml", "Cargo.lock"];
 /// ... the folders of examples that it contains ...
 const SHIPPED: [&str; 2] = ["deploy", "consumers"];
-
-/// ... and the one page of the manual that it contains. No other page is a reason to build again.
-fn runbook() -> PathBuf {
-    Path::new("docs").join("runbook.md")
-}
+/// ... and the files in `docs` that `explain` prints, each with the variable that passes its path to the compiler.
+/// No other part of the manual triggers a rebuild.
+const EXPLAINED: [(&str, &str); 2] =
+    [("METAWATCH_RUNBOOK", "runbook.md"), ("METAWATCH_PROCEDURES", "procedures.md")];
 
 fn main() {
     println!("cargo:rerun-if-env-changed=METAWATCH_COMMIT");
     println!("cargo:rerun-if-changed=src/build.rs");
-    println!("cargo:rustc-env=METAWATCH_RUNBOOK={}", runbook().display());
+    for (variable, file) in EXPLAINED {
+        println!("cargo:rustc-env={variable}={}", Path::new("docs").join(file).display());
+    }
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let given = env::var("METAWATCH_COMMIT").ok().and_then(|text| commit_in(&text));
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
@@ -48,7 +49,8 @@ fn packaged(root: &Path) -> Option<String> {
 /// may not trust the owner of the directory.
 fn checked_out(root: &Path) -> Option<String> {
     let shipped = SHIPPED.map(|folder| Path::new("examples").join(folder));
-    for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped).chain([runbook()]) {
+    let explained = EXPLAINED.map(|(_, file)| Path::new("docs").join(file));
+    for source in SOURCES.map(PathBuf::from).into_iter().chain(shipped).chain(explained) {
         println!("cargo:rerun-if-changed={}", source.display());
     }
     let git = root.join(".git");

@@ -1,18 +1,21 @@
-//! The runbook of the manual, as text for a terminal.
+//! The runbook and the procedures from the manual, as text for a terminal.
 //!
-//! An entry begins with `## CODE: title`. Below it, `### cause, cause` begins the part about those causes.
-//! An entry also answers for the alerts of our Prometheus rules that it names between backticks.
+//! An entry begins with `## CODE: title`. Below it, `### cause, cause` begins the section about those causes.
+//! An entry also covers the alerts of our Prometheus rules that it names between backticks.
+
+mod markdown;
 
 use crate::decide::check::CauseKind;
 use crate::present::text::style::{Style, Tone, wrapped};
 
-const PAGE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK")));
-/// The labels that begin the steps of an entry.
-const STEPS: [&str; 3] = ["Confirm", "Do", "Don't"];
-/// Stands for a blank inside a command while a paragraph is wrapped, so that the command can be copied.
-const UNBROKEN: &str = "\u{a0}";
+const ALERTS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_RUNBOOK")));
+const PROCEDURES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("METAWATCH_PROCEDURES")));
 
-/// What the runbook says about one alert or task.
+const ACTION: &str = "Action";
+/// The labels that begin the parts of an entry, in order. Alerts use the first three, and procedures the rest.
+const PARTS: [&str; 5] = [ACTION, "Diagnosis", "Caution", "Steps", "Background"];
+
+/// What the manual says about one alert or procedure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunbookEntry {
     pub(crate) code: &'static str,
@@ -20,9 +23,13 @@ pub(crate) struct RunbookEntry {
     body: &'static str,
 }
 
-/// Returns the entries in the order of the page.
+/// Returns the alerts and then the procedures, in the order of the manual.
 pub(crate) fn entries() -> impl Iterator<Item = RunbookEntry> {
-    PAGE.split("\n## ").skip(1).filter_map(|section| {
+    entries_in(ALERTS).chain(entries_in(PROCEDURES))
+}
+
+fn entries_in(page: &'static str) -> impl Iterator<Item = RunbookEntry> {
+    page.split("\n## ").skip(1).filter_map(|section| {
         let (heading, body) = section.split_once('\n')?;
         let (code, title) = heading.trim_end().split_once(": ")?;
         Some(RunbookEntry { code, title, body })
@@ -35,48 +42,80 @@ impl RunbookEntry {
         self.body.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("Metawatch"))
     }
 
-    /// Returns the heading and the text of each part about causes.
-    fn parts(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        self.body.split("\n### ").skip(1).filter_map(|part| part.split_once('\n'))
+    /// Returns the heading and the text of each section about causes.
+    fn sections(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        self.body.split("\n### ").skip(1).filter_map(|section| section.split_once('\n'))
     }
 
-    /// Returns the causes that have a part of their own.
+    /// Returns the causes that have a section of their own.
     pub(crate) fn causes(&self) -> impl Iterator<Item = &'static str> {
-        self.parts().flat_map(|(heading, _)| causes_in(heading))
+        self.sections().flat_map(|(heading, _)| causes_in(heading))
     }
 
-    /// Whether this cause selects something. An entry without parts answers for every cause that events carry.
+    /// Whether this cause selects something. An entry without sections covers every cause that events carry.
     pub(crate) fn covers(&self, cause: &str) -> bool {
-        if self.parts().next().is_some() {
+        if self.sections().next().is_some() {
             return self.causes().any(|own| own == cause);
         }
         serde_json::from_value(cause.into()).is_ok_and(|kind: CauseKind| kind.to_string() == cause)
     }
 
-    /// Returns the entry with the part about this cause. Without a cause, it ends with a list of the causes.
+    /// Returns the entry, merged part by part with the section about this cause so that the action comes first.
+    /// If the entry has causes and none is given, a list of them takes the place of the action.
     pub(crate) fn text(&self, cause: Option<&str>, style: Style, columns: usize) -> String {
-        let mut text = style.paint(Tone::Strong, &format!("{}: {}", self.code, self.title)) + "\n";
-        text += &paragraphs(self.body.split("\n### ").next().unwrap_or_default(), style, columns);
-        let Some(cause) = cause else { return text + &self.list_of_causes(style, columns) };
-        for (heading, part) in self.parts().filter(|(heading, _)| causes_in(heading).any(|own| own == cause))
-        {
-            text += &format!("\n{}\n", style.paint(Tone::Strong, &format!("Cause: {}", heading.trim())));
-            text += &paragraphs(part, style, columns);
+        let block = |heading: &str, markdown: &str| {
+            format!(
+                "{}\n{}",
+                style.paint(Tone::Strong, heading),
+                markdown::render(markdown, columns, link_text)
+            )
+        };
+        let general = self.body.split("\n### ").next().unwrap_or_default();
+        let section = self.sections().find(|(heading, _)| causes_in(heading).any(|own| Some(own) == cause));
+        let mut blocks = vec![block(&format!("{}: {}", self.code, self.title), until_next_part(general))];
+        blocks.extend(match section {
+            Some((heading, text)) => {
+                Some(block(&format!("Cause: {}", heading.trim()), until_next_part(text)))
+            }
+            None => self.list_of_causes(style, columns),
+        });
+        for label in PARTS {
+            let specific = section.and_then(|(_, text)| part(text, label));
+            // The general action of an entry with causes only points to their sections.
+            let general = part(general, label).filter(|_| label != ACTION || self.causes().next().is_none());
+            let texts: Vec<&str> = specific.into_iter().chain(general).collect();
+            if !texts.is_empty() {
+                blocks.push(block(label, &texts.join("\n\n")));
+            }
         }
-        text
+        blocks.join("\n")
     }
 
-    /// Lists the causes, each with the first sentence about it. Empty if the entry has no parts.
-    fn list_of_causes(&self, style: Style, columns: usize) -> String {
-        let Some(first) = self.causes().next() else { return String::new() };
-        let mut text = format!("\n{}\n", style.paint(Tone::Strong, "Causes"));
-        for (heading, part) in self.parts() {
-            let paragraph = part.trim_start().lines().next().unwrap_or_default();
+    /// Lists the causes, each with the first sentence about it. `None` if the entry has no causes.
+    fn list_of_causes(&self, style: Style, columns: usize) -> Option<String> {
+        let first = self.causes().next()?;
+        let mut text = format!("{}\n", style.paint(Tone::Strong, "Causes"));
+        for (heading, section) in self.sections() {
+            let paragraph = section.trim_start().lines().next().unwrap_or_default();
             let sentence = paragraph.split_inclusive(". ").next().unwrap_or_default().trim_end();
             let lines = wrapped(&format!("{}: {sentence}", heading.trim()), columns.saturating_sub(4));
             text += &format!("  {}\n", lines.join("\n    "));
         }
-        text + &format!("\nTo see what to do, name the cause: metawatch explain {} {first}\n", self.code)
+        Some(
+            text + &format!(
+                "\n  To see what to do, name the cause: metawatch explain {} {first}\n",
+                self.code
+            ),
+        )
+    }
+
+    /// Returns the arguments of `explain` for an anchor, if it belongs to this entry or one of its causes.
+    fn topic_at(&self, anchor: &str) -> Option<String> {
+        if markdown::anchor(&format!("{}: {}", self.code, self.title)) == anchor {
+            return Some(self.code.to_owned());
+        }
+        let (heading, _) = self.sections().find(|(heading, _)| markdown::anchor(heading) == anchor)?;
+        Some(format!("{} {}", self.code, causes_in(heading).next()?))
     }
 }
 
@@ -84,45 +123,25 @@ fn causes_in(heading: &str) -> impl Iterator<Item = &str> {
     heading.split(',').map(str::trim)
 }
 
-/// Wraps paragraphs of one line each. The text of a step stands to the right of its label. The lines of a code block
-/// are never wrapped, so that they can be copied.
-fn paragraphs(markdown: &str, style: Style, columns: usize) -> String {
-    const INDENT: usize = 11;
-    let mut text = String::new();
-    let (mut indent, mut is_code) = (2, false);
-    for paragraph in markdown.lines().filter(|line| !line.trim().is_empty()) {
-        let is_fence = paragraph.starts_with("```");
-        if !is_code && !text.is_empty() {
-            text.push('\n');
-        }
-        is_code ^= is_fence;
-        if is_fence {
-            continue;
-        }
-        if is_code {
-            text += &format!("{:indent$}  {paragraph}\n", "");
-            continue;
-        }
-        let step =
-            STEPS.iter().find_map(|step| Some((*step, paragraph.strip_prefix(&format!("**{step}:** "))?)));
-        let (mut label, words) = step.unwrap_or(("", paragraph));
-        if step.is_some() {
-            indent = INDENT;
-        }
-        for line in wrapped(&with_whole_commands(words), columns.saturating_sub(indent)) {
-            let (gap, line) = (indent - 2 - label.len(), line.replace(UNBROKEN, " "));
-            text += &format!("  {}{:gap$}{line}\n", style.paint(Tone::Strong, label), "");
-            label = "";
-        }
-    }
-    text
+/// Returns the text of the part that begins with `**label:**`.
+fn part<'a>(markdown: &'a str, label: &str) -> Option<&'a str> {
+    markdown.split_once(&format!("\n**{label}:**")).map(|(_, rest)| until_next_part(rest))
 }
 
-fn with_whole_commands(words: &str) -> String {
-    let pieces = words.split('`').enumerate();
-    let kept =
-        pieces.map(|(at, piece)| if at % 2 == 1 { piece.replace(' ', UNBROKEN) } else { piece.to_owned() });
-    kept.collect::<Vec<_>>().join("`")
+fn until_next_part(markdown: &str) -> &str {
+    let end = PARTS.iter().filter_map(|label| markdown.find(&format!("\n**{label}:**"))).min();
+    markdown[..end.unwrap_or(markdown.len())].trim()
+}
+
+/// Turns a link into something that a terminal user can follow: the `explain` command for another entry, or else
+/// the link's text as a title in the manual.
+fn link_text(words: &str, target: &str) -> String {
+    let topic =
+        target.split_once('#').and_then(|(_, anchor)| entries().find_map(|entry| entry.topic_at(anchor)));
+    match topic {
+        Some(topic) => format!("{words} (`metawatch explain {topic}`)"),
+        None => format!("\"{words}\" in the manual"),
+    }
 }
 
 #[cfg(test)]
@@ -130,38 +149,83 @@ mod tests {
     use super::*;
     use crate::decide::check::CHECKS;
 
+    /// Returns everything that `explain` can print for an entry, each with its cause.
+    fn printed(entry: RunbookEntry) -> Vec<(Option<&'static str>, String)> {
+        let causes = entry.causes().map(Some).chain([None]);
+        causes.map(|cause| (cause, entry.text(cause, Style::new(false), 80))).collect()
+    }
+
+    fn labels(markdown: &str) -> Vec<&str> {
+        markdown.lines().filter_map(|line| Some(line.strip_prefix("**")?.split_once(":**")?.0)).collect()
+    }
+
     #[test]
-    fn every_check_has_one_entry_with_every_step() {
+    fn every_check_has_one_entry_and_a_row_in_the_table() {
         for code in CHECKS.iter().map(|check| check.code).chain(["MetawatchQuiet"]) {
             assert_eq!(entries().filter(|entry| entry.code == code).count(), 1, "{code}");
         }
-        assert_eq!(entries().count(), PAGE.matches("\n## ").count(), "a heading is not `CODE: title`");
-        for entry in entries() {
-            let causes: Vec<_> = entry.causes().map(Some).collect();
-            for cause in causes.into_iter().chain([None]) {
-                let text = entry.text(cause, Style::new(false), 80);
-                let is_a_list = cause.is_none() && entry.causes().next().is_some();
-                for step in STEPS.into_iter().filter(|_| !is_a_list) {
-                    assert!(text.contains(&format!("\n  {step} ")), "{step} is missing:\n{text}");
-                }
-                assert!(
-                    !["**", "](", "```"].iter().any(|mark| text.contains(mark)),
-                    "markup is left:\n{text}"
-                );
-                assert!(text.lines().all(|line| line.chars().count() <= 80), "too wide:\n{text}");
+        for check in CHECKS {
+            let row = ALERTS.lines().find(|line| line.starts_with(&format!("| [{}]", check.code))).unwrap();
+            assert_eq!(row.contains("| yes |"), check.usual, "{row}");
+        }
+        let headings = [ALERTS, PROCEDURES].into_iter().flat_map(str::lines);
+        let headings = headings.filter(|line| line.starts_with("## ") && *line != "## Checks");
+        assert_eq!(entries().count(), headings.count(), "a heading is not `CODE: title`");
+    }
+
+    #[test]
+    fn every_alert_has_the_same_parts_with_the_action_on_the_first_screen() {
+        for entry in entries_in(ALERTS) {
+            let general = entry.body.split("\n### ").next().unwrap();
+            assert_eq!(labels(general), PARTS[..3], "{}", entry.code);
+            for (heading, section) in entry.sections() {
+                assert!([&PARTS[..2], &PARTS[..3]].contains(&&labels(section)[..]), "{heading}");
             }
-            for (heading, part) in entry.parts() {
-                assert!(part.contains("**Confirm:** ") && part.contains("**Do:** "), "{heading}");
+            for (cause, text) in printed(entry) {
+                let first =
+                    if cause.is_none() && entry.causes().next().is_some() { "Causes" } else { ACTION };
+                let at = |label| text.lines().position(|line| line == label).unwrap();
+                assert!(
+                    at(first) < 12 && at(first) < at("Diagnosis") && at("Diagnosis") < at("Caution"),
+                    "{text}"
+                );
             }
         }
     }
 
     #[test]
-    fn a_code_block_stands_apart_and_is_never_wrapped() {
-        let markdown = "\nIt is down.\n\n**Do:** start it again.\n\n```sh\n# On its host\nsystemctl start nats\n```\n\nWait.\n";
-        let expected = "  It is down.\n\n  Do       start it\n           again.\n\n             # On its host\n             \
-                        systemctl start nats\n\n           Wait.\n";
-        assert_eq!(paragraphs(markdown, Style::new(false), 22), expected);
+    fn every_procedure_has_consecutively_numbered_steps() {
+        for entry in entries_in(PROCEDURES) {
+            assert!([&PARTS[3..4], &PARTS[3..]].contains(&&labels(entry.body)[..]), "{}", entry.code);
+            let steps = part(entry.body, "Steps").unwrap().lines();
+            let numbers: Vec<usize> =
+                steps.filter_map(|line| line.split_once(". ")?.0.parse().ok()).collect();
+            assert!(numbers.len() > 1 && numbers.iter().copied().eq(1..=numbers.len()), "{}", entry.code);
+        }
+    }
+
+    #[test]
+    fn every_entry_fits_80_columns_without_markup() {
+        for (_, text) in entries().flat_map(printed) {
+            assert!(
+                !["**", "](", "```", "\n  |"].iter().any(|mark| text.contains(mark)),
+                "markup is left:\n{text}"
+            );
+            assert!(text.lines().all(|line| line.chars().count() <= 80), "too wide:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_link_becomes_an_explain_command_or_a_title_in_the_manual() {
+        for (target, expected) in [
+            ("procedures.md#restart-what-a-restart-can-cost", "this (`metawatch explain restart`)"),
+            ("#meta_103-a-crash-loop", "this (`metawatch explain META_103`)"),
+            ("#ghost-replaced", "this (`metawatch explain META_001 ghost`)"),
+            ("retiring.md#retiring-a-leaf-domain", "\"this\" in the manual"),
+            ("retiring.md", "\"this\" in the manual"),
+        ] {
+            assert_eq!(link_text("this", target), expected);
+        }
     }
 
     #[test]

@@ -301,7 +301,7 @@ fn nothing_that_the_program_prints_points_into_the_repository() {
     let example = Regex::new(r"metawatch example ([\w/-]+\.[\w.]*\w)").unwrap();
     let read = |file: &PathBuf| fs::read_to_string(file).unwrap_or_default();
     let mut text = metawatch(&["man"]).replace("\\-", "-");
-    text += &read(&root().join("docs/runbook.md"));
+    text.extend(["docs/runbook.md", "docs/procedures.md"].map(|page| read(&root().join(page))));
     text.extend(files(&root().join("examples/deploy")).iter().map(read));
     let sources = files(&root().join("src"));
     let printing = sources.iter().filter(|file| !file.to_string_lossy().contains("test"));

@@ -59,7 +59,9 @@ fn every_entry_that_a_page_names_can_be_printed() {
     assert!(named.is_match(&text));
     for found in named.captures_iter(&text) {
         let words: Vec<&str> = found[1].trim_end_matches('`').split(' ').collect();
-        check(&[&["explain"], &words[..]].concat(), "", 0, &[words[0], "Confirm"], &[]);
+        let is_procedure = words[0].starts_with(char::is_lowercase);
+        let part = if is_procedure { "\nSteps\n" } else { "\nDiagnosis\n" };
+        check(&[&["explain"], &words[..]].concat(), "", 0, &[words[0], part], &[]);
     }
 }
 
@@ -78,7 +80,13 @@ fn explain_prints_an_entry_or_one_cause_of_it() {
     for heading in headings {
         assert!(listed.contains(&format!("\n  {heading}: ")), "{heading}:\n{listed}");
         for cause in heading.split(", ") {
-            check(&["explain", "META_001", cause], "", 0, &[&format!("Cause: {heading}\n"), "\n  Do "], &[]);
+            check(
+                &["explain", "META_001", cause],
+                "",
+                0,
+                &[&format!("Cause: {heading}\n"), "\nAction\n"],
+                &[],
+            );
         }
     }
     let words = ["metawatch ok-to-stop", "Cause: crashed,", "systemctl status nats-server", "dmesg -T"];
@@ -86,6 +94,25 @@ fn explain_prints_an_entry_or_one_cause_of_it() {
     assert_eq!(one.out.matches("Cause:").count(), 1, "{}", one.out);
     // A page may name the cause of any alert.
     check(&["explain", "META_006", "too_few_members"], "", 0, &["nats server cluster rescue"], &[]);
+}
+
+#[test]
+fn explain_crashed_says_to_start_the_server_on_the_first_screen() {
+    let printed = check(&["explain", "META_001", "crashed"], "", 0, &[], &[]).out;
+    let screen = printed.lines().take(23).collect::<Vec<_>>().join("\n");
+    let at = |words| screen.find(words).unwrap_or_else(|| panic!("{words} is missing:\n{screen}"));
+    assert!(at("1. Start the server") < at("`metawatch explain lost-store`"));
+    assert!(at("`metawatch explain lost-store`") < at("systemctl start nats-server"));
+}
+
+/// Events, scripts and older manuals name these topics, so each must keep working.
+#[test]
+fn explain_keeps_every_released_procedure() {
+    let topics = "all-down differing edit evacuate interest leftovers lost-store rebuild rejoin remove restart scale \
+                  scale-down stale-voters";
+    for topic in topics.split(' ') {
+        check(&["explain", topic], "", 0, &[&format!("{topic}: "), "\nSteps\n  1. "], &[]);
+    }
 }
 
 /// The gate says OK although replicas differ, so its exit code alone does not protect the fullest copy.
@@ -102,7 +129,7 @@ fn recipes_that_discard_a_copy_stop_for_differing_replicas() {
 fn explain_knows_every_alert_of_the_prometheus_rules() {
     let rules = check(&["example", "metawatch.rules.yml"], "", 0, &["- alert: "], &[]).out;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-        check(&["explain", alert], "", 0, &[alert, "Confirm"], &[]);
+        check(&["explain", alert], "", 0, &[alert, "\nDiagnosis\n"], &[]);
     }
     check(&["explain", "metawatchpeeroffline", "crashed"], "", 0, &["META_001: ", "Cause: crashed"], &[]);
     check(&["explain", "MetawatchQuorumLost"], "", 0, &["META_006: "], &[]);

@@ -148,7 +148,7 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
     });
     // The benchmarks take hours, and the path to a first page has a test of its own. The runbook's commands need a
     // fault to repair, so `tests/recipes` runs them.
-    let apart = ["docs/internals/figures.md", first_page::PAGE, "docs/runbook.md"];
+    let apart = ["docs/internals/figures.md", first_page::PAGE, "docs/runbook.md", "docs/procedures.md"];
     let mut files: Vec<String> =
         pages.filter(|page| page.ends_with(".md") && !apart.contains(&page.as_str())).collect();
     files.sort();

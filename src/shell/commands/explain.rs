@@ -1,4 +1,4 @@
-//! `metawatch explain`: the runbook, for those who have only the program.
+//! `metawatch explain`: prints the runbook and the procedures, for users who don't have the manual at hand.
 
 use clap::Args;
 
@@ -12,7 +12,8 @@ Examples:
   metawatch explain
   metawatch explain META_006
   metawatch explain MetawatchPeerOffline
-  metawatch explain META_001 crashed";
+  metawatch explain META_001 crashed
+  metawatch explain restart";
 
 /// Longer lines are hard to read.
 const COLUMNS_MAX: usize = 100;
@@ -21,9 +22,9 @@ const COLUMNS: usize = 80;
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// The code of an alert, such as META_001; without one, all entries are listed
+    /// An alert such as META_001, or a procedure such as restart; omit it to list them all
     code: Option<String>,
-    /// The cause that the alert names, such as crashed; without one, the causes are listed
+    /// The cause that the alert names, such as crashed; omit it to list the causes
     cause: Option<String>,
 }
 
