@@ -2,6 +2,7 @@
 //! own.
 
 mod format;
+mod ping;
 mod receiver;
 mod saver;
 mod setup;
@@ -29,6 +30,7 @@ use crate::shell::service_manager::StatusLine;
 use crate::tools::doctor::forwarders;
 use crate::tools::forward::answer::{Answer, Meaning};
 use crate::tools::forward::{Forward, ForwardRules, LinkState, ReceiverKind};
+use ping::{PingService, Pinger};
 use receiver::{HttpReceiver, PostResult};
 use saver::Saver;
 use setup::receivers;
@@ -73,6 +75,8 @@ pub(crate) struct ForwardConfig {
     pub(crate) templates: Vec<PathBuf>,
     /// Whether webhooks and Slack get only what PagerDuty gets.
     pub(crate) only_critical: bool,
+    /// The URL of a dead man's switch, or a pointer to it.
+    pub(crate) ping_url: Option<Secret>,
 }
 
 impl ForwardConfig {
@@ -84,6 +88,7 @@ impl ForwardConfig {
             pagerduty_url: None,
             templates: Vec::new(),
             only_critical: false,
+            ping_url: None,
         }
     }
 }
@@ -97,6 +102,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     tokio::pin!(shutdown);
     let (options, receivers) = (&config.options, receivers(config, env)?);
+    let ping_service = PingService::from_config(config, env)?;
     let clock = Clock::new();
     let usual = || saver::usual_location(env, connection, &options.prefix, &names(&receivers));
     let (saver, held) = Saver::open(&options.state.clone().unwrap_or_else(usual))?;
@@ -109,7 +115,8 @@ pub(crate) async fn run(
     }
     forward.set_link(LinkState::NotAdmitted, clock.now());
     let receivers = receivers.into_iter().map(Arc::new).collect();
-    let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new() };
+    let pinger = ping_service.map(|service| Pinger::new(service, clock.now()));
+    let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new(), pinger };
     let show = |failure: &Failure| status.show_failure(failure);
     // Even without a connection, receivers must learn that no heartbeat arrives.
     let link = tokio::select! {
@@ -163,6 +170,8 @@ pub(crate) async fn test(
     env: &Env,
 ) -> Result<Vec<(String, Answer, String)>, Failure> {
     let receivers = receivers(config, env)?;
+    // The test pages real people, so an invalid flag must fail it before anything is sent.
+    PingService::from_config(config, env)?;
     let now = Clock::new().now();
     let mut forward = forwarder(&receivers, config, now);
     forward.test(now).iter().for_each(log);
@@ -183,6 +192,15 @@ pub(crate) async fn test(
         answers.push((receiver.name.clone(), answer, says));
     }
     Ok(answers)
+}
+
+/// Calls `--ping-url` once, if it is given. Returns the name of its service, and why it did not accept the ping.
+pub(crate) async fn test_ping(
+    config: &ForwardConfig,
+    env: &Env,
+) -> Result<Option<(String, Option<String>)>, Failure> {
+    let Some(service) = PingService::from_config(config, env)? else { return Ok(None) };
+    Ok(Some((service.name.clone(), service.ping().await.err())))
 }
 
 fn names(receivers: &[HttpReceiver]) -> Vec<(ReceiverKind, String)> {
@@ -209,6 +227,7 @@ struct Driver {
     clock: Clock,
     saver: Saver,
     posts: JoinSet<(usize, PostResult)>,
+    pinger: Option<Pinger>,
 }
 
 /// A type without values, for a function that never returns.
@@ -244,7 +263,8 @@ impl Driver {
             self.posts.spawn(async move { (post.receiver, receiver.post(&post, is_over, now).await) });
         }
         self.saver.save(&self.forward, &self.clock);
-        let wakes = [self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];
+        let next_ping = self.pinger.as_mut().and_then(|pinger| pinger.poll(&self.forward, now));
+        let wakes = [next_ping, self.forward.next_wake(now), self.saver.next_at(&self.forward, now)];
         let until =
             wakes.into_iter().flatten().min_by_key(|at| at.steady_ns()).map(|at| self.clock.instant(at));
         tokio::select! {
@@ -259,6 +279,7 @@ impl Driver {
                 }
                 None
             }
+            Some(()) = async { self.pinger.as_mut()?.join().await } => None,
             next = next => Some(next),
             // This comes last: a heartbeat that is waiting to be read is not missing.
             () = overdue(until) => {
@@ -270,6 +291,7 @@ impl Driver {
 
     /// Posts what is left, as far as time allows, and writes the state file.
     async fn leave(mut self) {
+        self.pinger = None;
         let posting = async {
             while !self.forward.is_idle(self.clock.now()) {
                 self.step(std::future::pending::<()>()).await;

@@ -25,6 +25,8 @@
 //! limit, and concerns only its own group (`ends`, `evidence`). A blind watcher is no watcher (`blind`). A
 //! forwarder that starts pages only what is still true (`held`).
 //!
+//! If it cannot page at all, it stops calling an outside service, which then pages instead (`ping`).
+//!
 //! **Invariants:** each receiver gets one post at a time, and one that is down delays no other. An event is posted
 //! until the receiver has accepted it, a newer one of its incident has replaced it, or it is dropped, counted
 //! and logged. Every queue has a limit. Undelivered events and open alerts can be saved and restored
@@ -45,6 +47,7 @@ mod missed_events;
 mod notice;
 mod orphans;
 mod pacing;
+pub(crate) mod ping;
 mod receiver;
 mod reconcile;
 mod saved;

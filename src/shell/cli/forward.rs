@@ -47,7 +47,7 @@ pub struct ForwardFlags {
     /// [default: a file under $STATE_DIRECTORY, else $XDG_STATE_HOME, else ~/.local/state]
     #[arg(long, env = "METAWATCH_FORWARD_STATE", hide_env_values = true, value_name = "FILE|none")]
     pub state: Option<PathBuf>,
-    /// Send a test alert to every receiver, print whether they accept it, and exit
+    /// Send a test alert to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
     pub test: bool,
     /// First part of the subjects of alerts and heartbeats

@@ -37,6 +37,10 @@ pub(crate) struct ReceiverFlags {
     #[arg(long, env = "METAWATCH_ONLY_CRITICAL", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     only_critical: bool,
+    /// Call this URL of a dead man's switch once a minute, unless a critical notification has waited that long for a
+    /// receiver; env://NAME and file://PATH keep it secret
+    #[arg(long, env = "METAWATCH_PING_URL", hide_env_values = true, value_name = "URL")]
+    ping_url: Option<Secret>,
 }
 
 /// Posts alerts to receivers until SIGINT or SIGTERM.
@@ -45,7 +49,8 @@ pub(super) fn run(
     invocation: &Invocation<'_>,
     out: &mut Out,
 ) -> Result<u8, Failure> {
-    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template, only_critical } = receivers;
+    let ReceiverFlags { slack, pagerduty, pagerduty_url, webhook_template, only_critical, ping_url } =
+        receivers;
     let is_test = flags.test;
     let config = ForwardConfig {
         options: flags.into_options(),
@@ -54,6 +59,7 @@ pub(super) fn run(
         pagerduty_url: pagerduty_url.filter(|url| !url.expose().is_empty()),
         templates: webhook_template,
         only_critical,
+        ping_url: ping_url.filter(|url| !url.expose().is_empty()),
     };
     if is_test {
         return test_receivers(&config, invocation.env, out);
@@ -61,7 +67,7 @@ pub(super) fn run(
     block_on(forward::run(&invocation.config()?, &config, invocation.env, stop_signal())).map(|()| 0)
 }
 
-/// Posts a test alert to every receiver, and prints whether they accept it. Returns the exit code.
+/// Posts a test alert to every receiver, calls the ping URL, and prints the results. Returns the exit code.
 fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8, Failure> {
     let mut code = 0;
     for (name, answer, says) in block_on(forward::test(config, env))? {
@@ -75,6 +81,16 @@ fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8
         let hint = "check its address, the login in its header, and its own log";
         report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
         code = 1;
+    }
+    match block_on(forward::test_ping(config, env))? {
+        Some((name, None)) => out.write(&format!("{name} accepts pings\n"))?,
+        Some((name, Some(why))) => {
+            let hint = "compare --ping-url with the URL that the service shows";
+            let message = format!("{name} does not accept pings: {why}");
+            report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
+            code = 1;
+        }
+        None => {}
     }
     Ok(code)
 }

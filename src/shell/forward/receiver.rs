@@ -25,9 +25,9 @@ use crate::tools::forward::answer::Answer;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How long it may take to connect. The addresses of a host share this time.
 const CONNECT_MAX: Duration = Duration::from_secs(9);
-/// How many bytes of a refusal are read ...
-const REFUSAL_READ_MAX: usize = 8 << 10;
-/// ... and shown.
+/// How many bytes of a response body are read.
+const BODY_READ_MAX: usize = 8 << 10;
+/// How many bytes of a refusal are shown.
 const REFUSAL_SHOWN_MAX: usize = 300;
 /// The path of an Alertmanager's API. Source: prometheus/alertmanager 0.16 and later, `api/v2/openapi.yaml`.
 const ALERTS_PATH: &str = "/api/v2/alerts";
@@ -42,6 +42,14 @@ pub(super) struct HttpReceiver {
     client: Client,
     headers: Vec<Header>,
     env: Env,
+}
+
+/// An HTTP URL, and a client for it.
+pub(super) struct Endpoint {
+    /// The scheme, host and port as they were written. Unlike the rest of the URL, they may be logged.
+    pub(super) origin: String,
+    pub(super) url: Url,
+    pub(super) client: Client,
 }
 
 /// The result of a post.
@@ -102,6 +110,38 @@ impl Header {
     }
 }
 
+impl Endpoint {
+    /// Parses the URL of a flag. `given` may be a pointer to it. No error repeats the URL.
+    pub(super) fn parse(
+        flag: &str,
+        given: &Secret,
+        login_hint: &str,
+        tls: &ClientConfig,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let bad = |what: &str, hint: &str| Failure::new(FailureKind::Config, format!("{flag} {what}"), hint);
+        let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
+        let text = pointed_to(flag, given.expose(), env)?;
+        let text = text.expose().trim();
+        let url = Url::parse(text).map_err(|error| bad(&format!("is not a valid address: {error}"), hint))?;
+        let authority = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#', '\\']).next());
+        let authority = authority.filter(|authority| !authority.is_empty());
+        let (scheme @ ("http" | "https"), Some(authority)) = (url.scheme(), authority) else {
+            return Err(bad("is not an http or https address", hint));
+        };
+        if let Some(place) = text.chars().position(char::is_whitespace) {
+            return Err(bad(&format!("is not a valid address: character {} is a blank", place + 1), hint));
+        }
+        if authority.contains('@') {
+            return Err(bad("has a login in its address", login_hint));
+        }
+        let origin = format!("{scheme}://{}", printable(authority));
+        let client =
+            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
+        Ok(Self { origin, url, client })
+    }
+}
+
 impl HttpReceiver {
     /// Parses an address. `given` may be a pointer to it.
     pub(super) fn parse(
@@ -112,26 +152,10 @@ impl HttpReceiver {
         env: &Env,
     ) -> Result<Self, Failure> {
         let (flag, word) = format.words();
-        let bad = |what: &str, hint: &str| Failure::new(FailureKind::Config, format!("{flag} {what}"), hint);
-        let hint = "write http://HOST:PORT/PATH or https://HOST/PATH, or point to it with env://NAME";
-        let text = pointed_to(flag, given.expose(), env)?;
-        let text = text.expose().trim();
-        let mut url =
-            Url::parse(text).map_err(|error| bad(&format!("is not a valid address: {error}"), hint))?;
-        let authority = text.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#', '\\']).next());
-        let authority = authority.filter(|authority| !authority.is_empty());
-        let (scheme @ ("http" | "https"), Some(authority)) = (url.scheme(), authority) else {
-            return Err(bad("is not an http or https address", hint));
-        };
-        if let Some(place) = text.chars().position(char::is_whitespace) {
-            return Err(bad(&format!("is not a valid address: character {} is a blank", place + 1), hint));
-        }
-        if authority.contains('@') {
-            let hint = "give the login as a header: --webhook-header or --alertmanager-header 'Authorization: env://NAME'";
-            return Err(bad("has a login in its address", hint));
-        }
+        let login_hint = "give the login as a header: --webhook-header or --alertmanager-header 'Authorization: env://NAME'";
+        let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, login_hint, tls, env)?;
         // As it was written: saved queues and the default state file go by this name.
-        let name = format!("{word} {scheme}://{}", printable(authority));
+        let name = format!("{word} {origin}");
         if format.routing_key().is_some() && url.path() == "/" {
             url.set_path("/v2/enqueue");
         }
@@ -139,8 +163,6 @@ impl HttpReceiver {
             let base = url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH);
             url.set_path(&format!("{base}{ALERTS_PATH}"));
         }
-        let client =
-            client(&url, tls).map_err(|error| bad(&format!("cannot be used: {}", in_words(error)), hint))?;
         Ok(Self { name, format, url, client, headers, env: env.clone() })
     }
 
@@ -196,13 +218,8 @@ impl HttpReceiver {
 
     /// Returns the beginning of what the receiver wrote in its answer, without our address, headers and key.
     pub(super) async fn explanation(&self, result: PostResult) -> String {
-        let Some(mut response) = result.response else { return String::new() };
-        let mut body = Vec::new();
-        while body.len() < REFUSAL_READ_MAX
-            && let Ok(Some(chunk)) = response.chunk().await
-        {
-            body.extend_from_slice(&chunk);
-        }
+        let Some(response) = result.response else { return String::new() };
+        let body = read_beginning(response).await;
         let mut secrets = vec![self.url.path().trim_end_matches(ALERTS_PATH).to_owned()];
         secrets.extend(
             self.url
@@ -215,6 +232,17 @@ impl HttpReceiver {
         let text = String::from_utf8_lossy(&body).split_whitespace().collect::<Vec<_>>().join(" ");
         shortened(&printable(&redacted(&text, &secrets)), REFUSAL_SHOWN_MAX)
     }
+}
+
+/// Reads a body until it ends, fails, or exceeds [`BODY_READ_MAX`].
+pub(super) async fn read_beginning(mut response: Response) -> Vec<u8> {
+    let mut body = Vec::new();
+    while body.len() < BODY_READ_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        body.extend_from_slice(&chunk);
+    }
+    body
 }
 
 /// Hides every word of a secret. Going by words also finds a secret that was quoted or percent-encoded.
@@ -253,7 +281,7 @@ fn date_ns(text: &str) -> Option<i64> {
 }
 
 /// Returns why a post failed, without its address.
-fn in_words(error: reqwest::Error) -> String {
+pub(super) fn in_words(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
     let mut way = "it";

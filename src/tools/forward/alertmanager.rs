@@ -57,6 +57,11 @@ pub(super) struct PostedStates {
     alone: BTreeSet<AlertIdentity>,
     /// The alerts whose own refusal was logged.
     logged: BTreeSet<AlertIdentity>,
+    /// Since when each undelivered critical alert has been due. If it resolves meanwhile, the wait goes on until the
+    /// resolution is accepted.
+    critical_since: BTreeMap<AlertIdentity, Stamp>,
+    /// Whether the last post was not accepted.
+    is_failing: bool,
     /// How far its clock is ahead of ours, at least; `None` before its first answer.
     skew_ns: Option<i64>,
     /// When the last heartbeat arrived in time.
@@ -82,8 +87,7 @@ impl PostedStates {
     /// When to post an alert next, as far as that is known. An end is repeated only with a heartbeat: while we hear
     /// nothing, another forwarder may have opened the alert again, and our old end would close it.
     fn due_at(&self, alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> Option<Stamp> {
-        let ends_page = alert.ended.is_some() && alert.identity.is_page();
-        if ends_page && !systems.allows_end(&AlertSubject::of(&alert.identity), now) {
+        if waits_for_evidence(alert, systems, now) {
             return None;
         }
         let is_repeated_end = alert.ended.is_some_and(|ended| self.has_taken_end(alert, ended));
@@ -109,7 +113,37 @@ impl PostedStates {
             return Some(again).max(alert.paused_until);
         };
         let told = at.since(ended);
-        (told < ENDS_TOLD && !alert.is_foreign).then(|| ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))))
+        if told < ENDS_TOLD && !alert.is_foreign {
+            return Some(ended.max(at.plus(told.clamp(END_AGAIN, AGAIN))));
+        }
+        // Both the alert and its resolution were rejected. Only another attempt can show that this was repaired.
+        self.critical_since.contains_key(&alert.identity).then(|| at.plus(PAGE_AGAIN))
+    }
+
+    /// Starts the wait of each critical alert that has become due, even if nothing can be posted now.
+    pub(super) fn start_waits(
+        &mut self,
+        alerts: &BTreeMap<AlertIdentity, AlertmanagerAlert>,
+        systems: &Systems,
+        now: Stamp,
+    ) {
+        for alert in alerts.values().filter(|alert| alert.ended.is_none() && alert.identity.is_critical()) {
+            if !self.critical_since.contains_key(&alert.identity) && self.is_due(alert, systems, now) {
+                self.critical_since.insert(alert.identity.clone(), now);
+            }
+        }
+    }
+
+    /// Since when a critical alert has been waiting. While the Alertmanager works, an alert whose resolution we hold
+    /// back ourselves does not count.
+    pub(super) fn critical_waiting_since(
+        &self,
+        alert: &AlertmanagerAlert,
+        systems: &Systems,
+        now: Stamp,
+    ) -> Option<Stamp> {
+        let since = self.critical_since.get(&alert.identity).copied();
+        since.filter(|_| self.is_failing || !waits_for_evidence(alert, systems, now))
     }
 
     /// Returns the next post, if any alert is due, and counts it as being sent.
@@ -162,8 +196,10 @@ impl PostedStates {
 
     /// Records whether the current post was accepted.
     pub(super) fn done(&mut self, taken: bool, now: Stamp) {
+        self.is_failing = !taken;
         for (identity, state) in std::mem::take(&mut self.on_the_way) {
             if taken {
+                self.critical_since.remove(&identity);
                 self.alone.remove(&identity);
                 self.logged.remove(&identity);
                 self.taken.insert(identity, (state, now));
@@ -175,6 +211,7 @@ impl PostedStates {
     /// so that an unreadable one does not affect the others. Returns an alert that was refused alone, the
     /// first time.
     pub(super) fn refused(&mut self, now: Stamp) -> Option<AlertIdentity> {
+        self.is_failing = true;
         let mut on_the_way = std::mem::take(&mut self.on_the_way);
         if on_the_way.len() > 1 {
             self.alone.extend(on_the_way.into_iter().map(|(identity, _)| identity));
@@ -199,6 +236,7 @@ impl PostedStates {
     /// Whether the current state of an alert was accepted.
     pub(super) fn has_taken(&self, alert: &AlertmanagerAlert) -> bool {
         self.taken.get(&alert.identity).is_some_and(|(state, _)| *state == alert.state)
+            && !self.critical_since.contains_key(&alert.identity)
     }
 
     /// Whether this alert needs no further post.
@@ -211,5 +249,12 @@ impl PostedStates {
         self.taken.remove(identity);
         self.alone.remove(identity);
         self.logged.remove(identity);
+        self.critical_since.remove(identity);
     }
+}
+
+/// Whether an alert has resolved, but the heartbeats do not yet confirm that its page may be closed.
+fn waits_for_evidence(alert: &AlertmanagerAlert, systems: &Systems, now: Stamp) -> bool {
+    let ends_page = alert.ended.is_some() && alert.identity.is_page();
+    ends_page && !systems.allows_end(&AlertSubject::of(&alert.identity), now)
 }

@@ -107,6 +107,9 @@ impl Receiver {
         systems: &Systems,
         now: Stamp,
     ) -> Option<(Option<String>, Arc<str>)> {
+        if let ReceiverBacklog::States(posted) = &mut self.backlog {
+            posted.start_waits(alerts, systems, now);
+        }
         if self.on_the_way || self.again_at.is_some_and(|until| !now.has_reached(until)) {
             return None;
         }

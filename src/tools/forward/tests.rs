@@ -20,6 +20,7 @@ mod cuts;
 mod gaps;
 mod healing;
 mod only_critical;
+mod ping;
 mod promises;
 mod refusals;
 mod restart;

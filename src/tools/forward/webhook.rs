@@ -67,6 +67,12 @@ pub(super) struct Delivery {
     pub(super) priority: Priority,
 }
 
+impl Delivery {
+    fn is_critical_alert(&self) -> bool {
+        !self.is_warning && !self.is_end
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct Lane {
     waiting: VecDeque<Delivery>,
@@ -78,6 +84,9 @@ struct Lane {
     parked_until: Option<Stamp>,
     /// Whether that event was replaced while it was being sent, and so is not tried again.
     is_replaced: bool,
+    /// Since when a critical alert has been waiting. If a newer event replaces it, the wait goes on until the
+    /// receiver accepts that one.
+    critical_since: Option<Stamp>,
 }
 
 impl Lane {
@@ -104,7 +113,16 @@ impl Lane {
     }
 
     fn leaves_a_page_open(&self) -> bool {
-        self.waiting.back().is_some_and(|last| !last.is_warning && !last.is_end)
+        self.waiting.back().is_some_and(Delivery::is_critical_alert)
+    }
+
+    /// Call this when the first event has been accepted, before it is removed.
+    fn update_wait_after_delivery(&mut self, now: Stamp) {
+        if !self.waiting.iter().skip(1).any(Delivery::is_critical_alert) {
+            self.critical_since = None;
+        } else if self.waiting.front().is_some_and(Delivery::is_critical_alert) {
+            self.critical_since = Some(now);
+        }
     }
 
     /// The events before such an end wait with it, because they are over.
@@ -123,6 +141,8 @@ pub(super) struct WebhookQueue {
     number: u64,
     pacer: Pacer,
     bytes: usize,
+    /// Whether the last post was not accepted.
+    is_failing: bool,
     /// How many events were replaced by a newer one of their incident.
     pub(super) overtaken: u64,
     /// How many events were dropped because there were too many incidents.
@@ -148,6 +168,9 @@ impl WebhookQueue {
         let lane = self.lanes.entry(name.clone()).or_default();
         if lane.waiting.is_empty() {
             lane.order = self.number;
+        }
+        if delivery.is_critical_alert() {
+            lane.critical_since.get_or_insert(now);
         }
         lane.waiting.push_back(delivery);
         if lane.parked_until.is_some() {
@@ -185,7 +208,7 @@ impl WebhookQueue {
     /// and one that is being sent.
     fn outdated(&self, name: &str) -> Vec<usize> {
         let Some(Lane { waiting, .. }) = self.lanes.get(name) else { return Vec::new() };
-        let page = waiting.iter().rposition(|delivery| !delivery.is_warning && !delivery.is_end);
+        let page = waiting.iter().rposition(Delivery::is_critical_alert);
         let older = usize::from(self.is_on_the_way(name))..waiting.len().saturating_sub(1);
         older.filter(|place| Some(*place) != page).collect()
     }
@@ -250,6 +273,10 @@ impl WebhookQueue {
     pub(super) fn taken(&mut self, is_repeated: impl FnOnce(&Delivery) -> bool, now: Stamp) {
         let Some(name) = self.on_the_way.take() else { return };
         self.pacer.record(now);
+        self.is_failing = false;
+        if let Some(lane) = self.lanes.get_mut(&name) {
+            lane.update_wait_after_delivery(now);
+        }
         let first = self.lanes.get_mut(&name).and_then(|lane| lane.waiting.front_mut());
         let Some(first) = first.filter(|first| is_repeated(first)) else { return drop(self.pop(&name)) };
         self.bytes -= first.body.len();
@@ -276,6 +303,7 @@ impl WebhookQueue {
     /// Records that the current event was not accepted. It is tried again together with the receiver.
     pub(super) fn not_taken(&mut self) {
         let Some(name) = self.on_the_way.take() else { return };
+        self.is_failing = true;
         if self.lanes.get(&name).is_some_and(|lane| lane.is_replaced) {
             self.pop(&name);
         }
@@ -284,6 +312,7 @@ impl WebhookQueue {
     /// Records that the current event was refused. Its lane waits, and the others continue.
     pub(super) fn refused(&mut self, now: Stamp) -> Option<RefusalEffect> {
         let name = self.on_the_way.take()?;
+        self.is_failing = true;
         let lane = self.lanes.get_mut(&name)?;
         lane.refused = lane.refused.saturating_add(1);
         let (again, newer) = (lane.refused > 1, lane.waiting.len() > 1);
@@ -307,6 +336,17 @@ impl WebhookQueue {
             return Some(now);
         }
         lanes().map(|lane| lane.ready_at(self.pacer, now)).min_by_key(|at| at.steady_ns())
+    }
+
+    /// Since when the oldest undelivered critical alert has been waiting. While the receiver works, what we hold back
+    /// ourselves does not count: an incident whose resolution waits for evidence, or a paced update.
+    pub(super) fn critical_waiting_since(&self, systems: &Systems, now: Stamp) -> Option<Stamp> {
+        let is_held_back = |lane: &Lane| {
+            lane.waits_for_evidence(systems, now)
+                || (lane.priority() != Priority::Immediate && lane.refused == 0)
+        };
+        let lanes = self.lanes.values().filter(|lane| self.is_failing || !is_held_back(lane));
+        lanes.filter_map(|lane| lane.critical_since).min_by_key(|at| at.steady_ns())
     }
 
     /// Lets the events that would open a page wait, unless a newer one of their incident comes.

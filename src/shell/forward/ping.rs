@@ -1,0 +1,72 @@
+//! Calls `--ping-url` when [`PingSchedule`] says so, in a task of its own so that no notification waits for it.
+
+use reqwest::Client;
+use tokio::task::JoinSet;
+use url::Url;
+
+use super::ForwardConfig;
+use super::receiver::{Endpoint, in_words, read_beginning, trust};
+use crate::base::stamp::Stamp;
+use crate::shell::daemon::log;
+use crate::shell::failure::Failure;
+use crate::shell::nats::config::Env;
+use crate::tools::forward::Forward;
+use crate::tools::forward::ping::{PingSchedule, outcome};
+
+/// The outside service that pages when the pings stop.
+#[derive(Clone)]
+pub(super) struct PingService {
+    /// The name for messages. It has neither the path nor the query, which are secrets.
+    pub(super) name: String,
+    url: Url,
+    client: Client,
+}
+
+impl PingService {
+    /// Returns `None` if `--ping-url` is not given.
+    pub(super) fn from_config(config: &ForwardConfig, env: &Env) -> Result<Option<Self>, Failure> {
+        let Some(given) = &config.ping_url else { return Ok(None) };
+        let tls = trust(config.options.tls_ca.as_deref())?;
+        let login_hint = "use a URL that has its token in the path or the query, such as ?apiKey=KEY";
+        let Endpoint { origin, url, client } = Endpoint::parse("--ping-url", given, login_hint, &tls, env)?;
+        Ok(Some(Self { name: format!("ping service {origin}"), url, client }))
+    }
+
+    /// Sends one ping. It is a GET, because older versions of Uptime Kuma accept nothing else. healthchecks.io, Dead
+    /// Man's Snitch, Opsgenie and Grafana OnCall accept GET too.
+    pub(super) async fn ping(self) -> Result<(), String> {
+        let response = self.client.get(self.url).send().await.map_err(in_words)?;
+        outcome(response.status().as_u16(), &read_beginning(response).await)
+    }
+}
+
+/// The pings of a running forwarder.
+pub(super) struct Pinger {
+    service: PingService,
+    schedule: PingSchedule,
+    in_flight: JoinSet<Result<(), String>>,
+}
+
+impl Pinger {
+    pub(super) fn new(service: PingService, now: Stamp) -> Self {
+        tracing::info!("calling {} once a minute", service.name);
+        Self { schedule: PingSchedule::new(service.name.clone(), now), service, in_flight: JoinSet::new() }
+    }
+
+    /// Starts a ping if one is due. Returns when the next one is.
+    pub(super) fn poll(&mut self, forward: &Forward, now: Stamp) -> Option<Stamp> {
+        let (is_due, line) = self.schedule.poll(forward, now);
+        line.iter().for_each(log);
+        if is_due {
+            self.in_flight.spawn(self.service.clone().ping());
+        }
+        self.schedule.next_wake(now)
+    }
+
+    /// Waits for the ping in flight, and handles its outcome. Returns `None` at once if there is none.
+    pub(super) async fn join(&mut self) -> Option<()> {
+        let outcome = self.in_flight.join_next().await?.ok()?;
+        self.schedule.handle_outcome(&outcome).iter().for_each(log);
+        Some(())
+    }
+}

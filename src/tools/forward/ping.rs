@@ -1,0 +1,110 @@
+//! The dead man's switch: decides when to call `--ping-url`.
+//!
+//! An outside service pages when the pings stop, so a ping means "this forwarder can page". It is withheld while a
+//! critical notification has been waiting for a minute. A forwarder that has no NATS connection keeps pinging as long
+//! as its receivers accept the notification about that.
+
+use std::time::Duration;
+
+use super::Forward;
+use super::receiver::ReceiverBacklog;
+use crate::base::stamp::Stamp;
+use crate::watcher::daemon::Line;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+/// How long a critical notification may wait before the pings stop.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The delay of the first ping. A new forwarder needs about 15 s to report an open incident or missing heartbeats, so
+/// one that keeps crashing sooner cannot page, and must not ping.
+const FIRST_AFTER: Duration = Duration::from_secs(30);
+
+/// The schedule of the pings, and what has been logged about them.
+#[derive(Clone, Debug)]
+pub(crate) struct PingSchedule {
+    /// The name of the ping service in log lines.
+    service: String,
+    due_at: Stamp,
+    has_pinged: bool,
+    is_withheld: bool,
+    is_failing: bool,
+}
+
+impl PingSchedule {
+    pub(crate) fn new(service: String, now: Stamp) -> Self {
+        let due_at = now.plus(FIRST_AFTER);
+        Self { service, due_at, has_pinged: false, is_withheld: false, is_failing: false }
+    }
+
+    /// Returns whether to ping now, and a line to log if the pings stop or resume. Call this after every change of
+    /// `forward`, once its posts have been polled: a withheld ping is sent as soon as the receiver recovers.
+    pub(crate) fn poll(&mut self, forward: &Forward, now: Stamp) -> (bool, Option<Line>) {
+        if !now.has_reached(self.due_at) {
+            return (false, None);
+        }
+        match forward.longest_wait(now) {
+            Some((since, receiver)) if now.since(since) >= WAIT_MAX => {
+                let text = format!("pings stop: a critical notification has waited a minute for {receiver}");
+                let line = Line::error(text).hint("repair the receiver; the pings then resume by themselves");
+                return (false, (!std::mem::replace(&mut self.is_withheld, true)).then_some(line));
+            }
+            // Waiting times are not saved, so this notification may have been waiting since long before a restart.
+            Some(_) if !self.has_pinged => return (false, None),
+            Some(_) | None => {}
+        }
+        (self.due_at, self.has_pinged) = (now.plus(INTERVAL), true);
+        (true, std::mem::take(&mut self.is_withheld).then(|| Line::warn("pings resume")))
+    }
+
+    /// Handles the outcome of a ping. A failed one is not retried, because the next is only a minute away.
+    pub(crate) fn handle_outcome(&mut self, outcome: &Result<(), String>) -> Option<Line> {
+        let service = &self.service;
+        match (std::mem::replace(&mut self.is_failing, outcome.is_err()), outcome) {
+            (false, Err(why)) => Some(
+                Line::error(format!("{service} does not accept pings: {why}"))
+                    .hint("check --ping-url and the service; notifications are not affected"),
+            ),
+            (true, Ok(())) => Some(Line::warn(format!("{service} accepts pings again"))),
+            (false, Ok(())) | (true, Err(_)) => None,
+        }
+    }
+
+    /// When the next ping is due; `None` while it waits for a receiver.
+    pub(crate) fn next_wake(&self, now: Stamp) -> Option<Stamp> {
+        Some(self.due_at).filter(|at| !now.has_reached(*at))
+    }
+}
+
+/// Judges the response to a ping. The error is the reason, and quotes nothing from the body, which may repeat the URL.
+pub(crate) fn outcome(status: u16, body: &[u8]) -> Result<(), String> {
+    match status {
+        // healthchecks.io responds like this to a UUID that it does not know.
+        200 if body.trim_ascii() == b"OK (not found)" => Err("it has no check with this URL".to_owned()),
+        200..=299 => Ok(()),
+        300..=399 => Err(format!("it answers {status}: redirects are not followed")),
+        _ => Err(format!("it answers {status}")),
+    }
+}
+
+impl Forward {
+    /// Returns since when the oldest undelivered critical notification has been waiting, and for which receiver.
+    fn longest_wait(&self, now: Stamp) -> Option<(Stamp, &str)> {
+        let (mut waits, mut alertmanagers) = (Vec::new(), Vec::new());
+        for receiver in &self.receivers {
+            match &receiver.backlog {
+                ReceiverBacklog::States(posted) => alertmanagers.push(posted),
+                ReceiverBacklog::Events(queue) => {
+                    let since = queue.critical_waiting_since(&self.systems, now);
+                    waits.extend(since.map(|since| (since, receiver.name.as_str())));
+                }
+            }
+        }
+        // Any member of an Alertmanager cluster can notify, so an alert waits only while it waits for all of them.
+        for alert in self.alerts.values() {
+            let at_each: Option<Vec<Stamp>> =
+                alertmanagers.iter().map(|it| it.critical_waiting_since(alert, &self.systems, now)).collect();
+            let since = at_each.into_iter().flatten().max_by_key(|at| at.steady_ns());
+            waits.extend(since.map(|since| (since, "Alertmanager")));
+        }
+        waits.into_iter().min_by_key(|(since, _)| since.steady_ns())
+    }
+}
