@@ -6,9 +6,15 @@ metadata:
   name: metawatch-forward
   labels: { app.kubernetes.io/name: metawatch-forward }
 spec:
-  # Either forwarder may fail with its node. Together they page once.
+  # Run two or three forwarders per NATS system; together they page once. If a supercluster spans several Kubernetes
+  # clusters, run one replica in each of two or three of them.
   replicas: 2
-  strategy: { type: Recreate }
+  # An old pod stops only after its replacement has run for 30 seconds, so a wrong image or flag leaves the old
+  # forwarders running.
+  minReadySeconds: 30
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: { maxUnavailable: 0, maxSurge: 1 }
   selector:
     matchLabels: { app.kubernetes.io/name: metawatch-forward }
   template:
@@ -17,14 +23,22 @@ spec:
       # Otherwise the emptyDir keeps cluster-autoscaler from removing the node.
       annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: { app.kubernetes.io/name: metawatch-forward }
+      # Replicas share a node only if there is no other. matchLabelKeys keeps them apart after a rollout too, because
+      # the pods that are about to be replaced don't count.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: metawatch-forward }
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: metawatch-forward }
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 10
@@ -51,6 +65,11 @@ spec:
             - { name: METAWATCH_USER, value: metawatch }
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
             - { name: METAWATCH_FORWARD_STATE, value: /state/forward.json }
+            # Recommended: a dead man's switch, which pages you when no forwarder can. Before you apply this file, run
+            #   kubectl create secret generic metawatch-ping --from-literal=url=PING_URL
+            - name: METAWATCH_PING_URL
+              valueFrom:
+                secretKeyRef: { name: metawatch-ping, key: url, optional: true }
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { memory: 128Mi }
