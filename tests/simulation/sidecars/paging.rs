@@ -45,17 +45,13 @@ const FAILED_ONCE: &[u64] = &[
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
         seeds: &[30257],
-        report: "promise 1",
+        report: r#"promise 1: no page about Server("s1") is open at PagerDuty, owed since 19100 ms"#,
         exception: "A watcher that has just started may not know which server is silent",
     },
-    KnownFailure {
-        seeds: &[30902],
-        report: "promise 1",
-        exception: "pages only after a leader has missed it",
-    },
+    KnownFailure { seeds: &[30902], report: "TODO1", exception: "pages only after a leader has missed it" },
     KnownFailure {
         seeds: &[40234],
-        report: "promise 1",
+        report: "TODO1",
         exception: "A host that is cut off just as its watcher resolves an alert",
     },
     KnownFailure {
@@ -75,7 +71,7 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
     },
     KnownFailure {
         seeds: &[40214, 40224, 40370, 40613],
-        report: "promise 3",
+        report: "TODO3",
         exception: "starts within seconds of the end of a cut",
     },
 ];
