@@ -6,7 +6,8 @@
 # `routes`, name your receivers in them, and run `amtool check-config` before you reload. They match no other alerts.
 #
 # If both `forward` and the rules report a fault, each of them pages. `metawatch example compose/prometheus.yml` shows
-# how to leave that to `forward`. Do not put both into one group: an old end from Prometheus would hold back a new page.
+# how to leave that to `forward`, except for a lost quorum, which pages from both in case all forwarders are down.
+# Do not put both into one group: a repeated resolution from Prometheus would delay the next notification.
 route:
   receiver: nobody
   routes:

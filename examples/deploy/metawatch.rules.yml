@@ -44,6 +44,7 @@ groups:
           description: "The alert event, the status page and `metawatch check` say what happened, why metawatch thinks so, and what to do."
 
       - alert: MetawatchQuorumLost
+        # Never drop this alert by relabeling. If all forwarders are down, nothing else reports a lost quorum.
         expr: (job:metawatch_meta_quorum_lost:held == 1) * on (job) group_left (system) job:metawatch_system:held
         labels:
           severity: critical

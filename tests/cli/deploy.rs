@@ -258,14 +258,18 @@ fn the_route_repeats_a_page_as_soon_as_the_manual_says() {
 fn compose_and_the_manual_drop_only_the_rules_that_repeat_a_forwarder() {
     let prometheus = shipped("compose/prometheus.yml");
     let line = prometheus.lines().find(|line| line.contains("action: drop")).unwrap();
-    assert!(shipped("../../docs/metrics.md").contains(line), "{line}");
+    let manual = shipped("../../docs/metrics.md");
+    let printed: Vec<&str> = manual.lines().filter(|line| line.contains("action: drop")).collect();
+    assert!(!printed.is_empty() && printed.iter().all(|printed| *printed == line), "{printed:?}");
     let dropped = Regex::new(&format!("^(?:{})$", line.split('\'').nth(1).unwrap())).unwrap();
     let rules = shipped("metawatch.rules.yml");
     let (of_servers, of_watchers) = rules.split_once("name: metawatch-watchers").unwrap();
     for (group, is_forwarded) in [(of_servers, true), (of_watchers, false)] {
         for rule in group.split("- alert: ").skip(1) {
             let (name, can_page) = (rule.lines().next().unwrap(), !rule.contains("severity: warning"));
-            assert_eq!(dropped.is_match(name), is_forwarded && can_page, "{name}");
+            // A lost quorum must page even if all forwarders are down.
+            let is_kept = name == "MetawatchQuorumLost";
+            assert_eq!(dropped.is_match(name), is_forwarded && can_page && !is_kept, "{name}");
         }
     }
 }

@@ -3,6 +3,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long something is waited for is real time")]
 
+mod dead_forwarders;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::SocketAddr;

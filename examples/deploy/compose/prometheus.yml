@@ -7,7 +7,9 @@ scrape_configs:
 rule_files: [/etc/prometheus/metawatch.rules.yml]
 alerting:
   # The forwarders report these faults, so the rules need not page a second time. Without forwarders, leave this out.
+  # Do not add MetawatchQuorumLost: a lost quorum must page even if all forwarders are down.
+  # With the Prometheus Operator, put this rule in additionalAlertRelabelConfigs.
   alert_relabel_configs:
-    - { action: drop, source_labels: [alertname], regex: 'Metawatch(PeerOffline|QuorumLost|Incident)' }
+    - { action: drop, source_labels: [alertname], regex: 'Metawatch(PeerOffline|Incident)' }
   alertmanagers:
     - static_configs: [{ targets: ["alertmanager:9093"] }]
