@@ -1,6 +1,7 @@
 //! Pages for metawatch's critical alerts, and when nobody is watching. The rules are in the library's `Pager`.
 //!
 //! Set `NATS_USER`, `NATS_PASSWORD`, and `NATS_URL` with all your servers: `nats://host1:4222,nats://host2:4222`.
+//! In operator mode, set `NATS_CREDS` to a credentials file instead of the user and password.
 //! In metawatch's repository, start it with `cargo run --example subscriber`.
 
 use std::env;
@@ -64,6 +65,11 @@ async fn connect(servers: &str) -> Result<Client, Error> {
         options = options.user_and_password(percent_decode(user)?, percent_decode(password)?);
     } else if let (Ok(user), Ok(password)) = (env::var("NATS_USER"), env::var("NATS_PASSWORD")) {
         options = options.user_and_password(user, password);
+    }
+    if let Some(file) = env::var_os("NATS_CREDS").filter(|file| !file.is_empty()) {
+        // The file is read only once, so restart the pager after renewing the credentials.
+        let loaded = options.credentials_file(&file).await;
+        options = loaded.map_err(|error| format!("NATS_CREDS={}: {error}", file.to_string_lossy()))?;
     }
     Ok(options.connect(servers).await?)
 }

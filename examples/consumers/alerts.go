@@ -2,6 +2,8 @@
 //
 //	go mod init pager && go mod tidy
 //	NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… go run .
+//
+// In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
 package main
 
 import (
@@ -170,12 +172,17 @@ func route(systems map[string]*system, beat heartbeat) {
 // listen passes the heartbeats on until the client gives up, as it does when its login is refused twice.
 func listen(messages chan *nats.Msg) error {
 	closed := make(chan struct{})
-	client, err := nats.Connect(cmp.Or(os.Getenv("NATS_URL"), nats.DefaultURL),
+	options := []nats.Option{
 		nats.UserInfo(os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")),
 		// With the default pings it would stay on a frozen server for minutes.
 		nats.PingInterval(time.Second),
 		nats.MaxReconnects(-1),
-		nats.ClosedHandler(func(*nats.Conn) { close(closed) }))
+		nats.ClosedHandler(func(*nats.Conn) { close(closed) }),
+	}
+	if file := os.Getenv("NATS_CREDS"); file != "" {
+		options = append(options, nats.UserCredentials(file))
+	}
+	client, err := nats.Connect(cmp.Or(os.Getenv("NATS_URL"), nats.DefaultURL), options...)
 	if err != nil {
 		return err
 	}

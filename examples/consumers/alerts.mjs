@@ -1,8 +1,13 @@
 // Pages for metawatch's critical alerts, by the three rules of docs/consumers.md.
 //
-// npm install @nats-io/transport-node; node alerts.mjs host:4222,host:4222 user password
+// npm install @nats-io/transport-node
+// NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… node alerts.mjs
+//
+// In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
+// The servers, the user and the password can also be given as arguments, in that order.
 
-import { connect } from "@nats-io/transport-node";
+import { readFileSync } from "node:fs";
+import { connect, credsAuthenticator } from "@nats-io/transport-node";
 
 /**
  * @typedef {{check: string, group: string, peer?: string, state: string, severity: string, summary?: string,
@@ -100,14 +105,17 @@ function onHeartbeat(beat) {
 // This starts first, so that it also pages if no server can be reached.
 setInterval(() => systems.forEach((system, name) => system.tick(name)), 1_000);
 
-const [servers = "127.0.0.1:4222", user, pass] = process.argv.slice(2);
+const { NATS_URL, NATS_USER, NATS_PASSWORD, NATS_CREDS } = process.env;
+const [servers = NATS_URL || "127.0.0.1:4222", user = NATS_USER, pass = NATS_PASSWORD] = process.argv.slice(2);
+// The file is read for each connection attempt, so renewed credentials need no restart.
+const authenticator = NATS_CREDS ? credsAuthenticator(() => readFileSync(NATS_CREDS)) : undefined;
 // With the default pings and timeout it would stay on a frozen server for minutes. Its first reconnect tries
 // that server again, and without `resolve: false` it would wait once for each of its addresses.
 const options = { user, pass, pingInterval: 500, timeout: 2_000, resolve: false, maxReconnectAttempts: -1 };
 for (;;) {
   let client;
   try {
-    client = await connect({ ...options, servers: servers.split(",") });
+    client = await connect({ ...options, authenticator, servers: servers.split(",") });
     console.log("listening");
     for await (const message of client.subscribe("metawatch.heartbeat")) {
       try {

@@ -1,13 +1,19 @@
 """Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. It needs Python 3.11.
 
-pip install nats-py; python alerts.py nats://user:password@127.0.0.1:4222,nats://…
+pip install 'nats-py[nkeys]'
+NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… python alerts.py
+
+In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
+The servers can also be given as an argument, such as nats://user:password@host1:4222,nats://host2:4222.
 """
 
 import asyncio
 import asyncio.constants
 import json
 import math
+import os
 import sys
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -118,7 +124,14 @@ async def main(servers: list[str]) -> None:
     # The login is also for the servers that the cluster advertises.
     first = urlsplit(servers[0])
     user, password = unquote(first.username or ""), unquote(first.password or "")
+    if not user:
+        user, password = os.getenv("NATS_USER", ""), os.getenv("NATS_PASSWORD", "")
     login: Json = {"user": user, "password": password} if password else {"token": user} if user else {}
+    if credentials_file := os.getenv("NATS_CREDS"):
+        # With any other file, the client hangs or fails without naming the cause.
+        if b"BEGIN NATS USER JWT" not in Path(credentials_file).read_bytes():
+            sys.exit(f"NATS_CREDS={credentials_file}: not a credentials file")
+        login["user_credentials"] = credentials_file
     # By default, it would notice a frozen server after minutes, and then wait 30 s for it to end TLS.
     asyncio.constants.SSL_SHUTDOWN_TIMEOUT = 0.1
     # The client closes for good when a server withdraws its login, so a new client takes its place.
@@ -132,5 +145,5 @@ async def main(servers: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    given = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:4222"
+    given = sys.argv[1] if len(sys.argv) > 1 else os.getenv("NATS_URL") or "127.0.0.1:4222"
     asyncio.run(main([one if "://" in one else f"nats://{one}" for one in given.split(",") if one]))

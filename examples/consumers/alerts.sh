@@ -3,6 +3,7 @@
 #
 # ./alerts.sh --server nats://host1:4222,nats://host2:4222 --user … --password …
 #
+# In operator mode, use --creds FILE or set NATS_CREDS instead of the user and password.
 # List all your servers: this script cannot learn of others.
 set -u
 

@@ -88,6 +88,15 @@ fn the_rights_are_the_same_for_servers_charts_and_nsc() {
 }
 
 #[test]
+fn pager_user_has_the_same_permissions_in_the_server_config_and_in_nsc() {
+    let guide = shipped("../../docs/consumers.md");
+    let publish = subjects(&guide, "publish: [", "]");
+    assert!(publish.contains("metawatch.alerts"));
+    assert_eq!(subjects(&guide, "--allow-pub '", "'"), publish);
+    assert_eq!(subjects(&guide, "--allow-sub '", "'"), subjects(&guide, "subscribe: [", "]"));
+}
+
+#[test]
 fn the_units_are_hardened_and_run_what_the_install_command_puts_there() {
     let readme = shipped("../../docs/install.md");
     assert!(readme.contains(" /usr/local/bin/"), "the program is installed there");

@@ -3,6 +3,7 @@
 //! The certificate has only a host name, and the servers advertise their IP addresses. So a client knows each server
 //! twice, which makes it slow to leave a frozen server.
 
+mod operator_mode;
 mod pagers;
 
 use std::path::Path;
@@ -13,7 +14,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use self::pagers::{MANUAL, PASSWORD, Pagers};
+use self::pagers::{PASSWORD, Pagers};
 use crate::cluster::application::Application;
 use crate::cluster::sidecar::Sidecar;
 use crate::cluster::{Cluster, LONG, Layout, tested_version};
@@ -166,7 +167,7 @@ impl Site {
         Pagers::start(
             step,
             pagers::one_of_each(&self.urls(servers), self.user),
-            &self.ca,
+            Some(&self.ca),
             &self.cluster.folder(),
         )
     }
@@ -224,7 +225,7 @@ async fn many_copies_of_the_front_page_report_a_freeze_of_their_server_and_nothi
     let [leader, own, other] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
     let copies = pagers::front_page(copies, &site.urls(&ALL), site.user);
-    let mut pagers = Pagers::start("a healthy system", copies, &site.ca, &site.cluster.folder());
+    let mut pagers = Pagers::start("a healthy system", copies, Some(&site.ca), &site.cluster.folder());
     for _ in 0..freezes {
         site.gather(&pagers, own, &[leader, other]).await;
         sleep(HOLD).await;
@@ -243,7 +244,11 @@ async fn pagers_hear_again_after_their_login_was_refused() {
     let mut site = Site::prepare("pager").await;
     let [leader, _, other] = site.boot().await;
     let _watcher = site.watcher(leader, "admin", "ok").await;
-    let mut pagers = site.pagers("a refused login", &[leader]);
+    // The other tests pass the password as an argument, so this one covers the environment variables.
+    let url = site.urls(&[leader]);
+    let variables = [("NATS_URL", url.as_str()), ("NATS_USER", site.user), ("NATS_PASSWORD", PASSWORD)];
+    let commands = pagers::from_environment(&variables);
+    let mut pagers = Pagers::start("a refused login", commands, Some(&site.ca), &site.cluster.folder());
     site.wait_for(pagers.count(), leader).await;
     sleep(HOLD).await;
     site.set_password(&ALL, "refused");
@@ -350,7 +355,6 @@ async fn pagers_end_a_page_only_on_evidence_from_its_own_system() {
     repeat(&sender, 2, &[&whole]).await;
     pagers.expect(&["-META_001"]).await;
 
-    pagers.stop(MANUAL);
     pagers.step("a second system");
     let other = with(&well, json!({"system": "other", "system_aliases": []}));
     // One heartbeat with a long interval delays no page.

@@ -1,111 +1,88 @@
-//! The recipe in the README for a user of an operator, run by the real nsc and with real servers.
+//! The manual's steps for operator mode, run as written with the real nsc against a running cluster.
 
-use std::fs;
-use std::path::Path;
-use std::process::{Command, Output};
-use std::time::Duration;
+pub(crate) mod operator;
 
-use metawatch::shell::demo::binary::nats_server;
-use metawatch::shell::demo::process::{Process, Reaper, free_port};
-use tokio::time::{sleep, timeout};
+use std::process::Command;
 
-use crate::cluster::{LONG, tested_version};
+use futures_util::StreamExt;
+use metawatch::shell::demo::process::free_port;
+use tokio::time::timeout;
+
+use self::operator::{OperatorCluster, nsc_steps};
+use crate::cluster::LONG;
+use crate::fixtures::commands::eventually;
+use crate::fixtures::forward::Mock;
+use crate::readme::{commands, goes_on};
 use crate::support::skipped;
 
-/// Returns the commands of the recipe from the README.
-fn recipe() -> String {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/permissions.md");
-    let text = fs::read_to_string(file).unwrap();
-    let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let recipe: Vec<&str> = blocks.filter(|block| block.starts_with("nsc ")).collect();
-    assert!(!recipe.is_empty(), "the README has no recipe for nsc");
-    recipe.concat()
-}
-
-/// Runs a shell script with its own home directory and this metawatch.
-fn shell(home: &Path, script: &str) -> Output {
-    let mut command = Command::new("sh");
-    let folder = Path::new(env!("CARGO_BIN_EXE_metawatch")).parent().unwrap();
-    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
-    command.args(["-ec", script]).current_dir(home).env_clear().env("PATH", path).env("HOME", home);
-    for (name, folder) in [("NSC_HOME", "nsc"), ("NKEYS_PATH", "keys"), ("XDG_DATA_HOME", "data")] {
-        command.env(name, home.join(folder));
-    }
-    command.env("XDG_CONFIG_HOME", home.join("config")).output().unwrap()
-}
-
-#[track_caller]
-fn done(home: &Path, script: &str) -> String {
-    let output = shell(home, script);
-    assert!(output.status.success(), "{script}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
 #[tokio::test]
-async fn the_user_of_the_recipe_may_all_that_a_watcher_does_and_an_application_hears_it() {
-    if Command::new("nsc").arg("--version").output().is_err() {
-        return skipped("the recipe for nsc, because there is no nsc");
-    }
-    let home = tempfile::tempdir().unwrap();
-    let home = home.path();
-    done(home, "nsc add operator --sys --name O 2>&1; nsc add account --name APP 2>&1");
-    done(home, "nsc edit account --name APP --js-disk-storage -1 --js-mem-storage -1 2>&1");
-    done(
-        home,
-        "nsc add user --account APP --name app 2>&1; nsc generate creds --account APP --name app > app.creds",
-    );
-    done(home, &recipe().replace("sudo ", "").replace("/etc/metawatch/", ""));
-    let operator = done(home, "nsc generate config --mem-resolver --sys-account SYS");
-    let mut reaper = Reaper::start(&home.join("gone")).unwrap();
-    let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port().unwrap(), free_port().unwrap())).collect();
-    let routes: Vec<String> = ports.iter().map(|(_, route)| format!("nats://127.0.0.1:{route}")).collect();
-    let servers: Vec<String> = ports.iter().map(|(port, _)| format!("nats://127.0.0.1:{port}")).collect();
-    let binary = nats_server(tested_version().as_deref()).unwrap();
-    let mut processes = Vec::new();
-    for (number, (port, route)) in ports.iter().enumerate() {
-        let (config, log) = (home.join(format!("s{number}.conf")), home.join(format!("s{number}.log")));
-        let text = format!(
-            "server_name: s{number}\nlisten: \"127.0.0.1:{port}\"\njetstream {{ store_dir: {:?} }}\n\
-             cluster {{ name: c, listen: \"127.0.0.1:{route}\", routes: {routes:?} }}\n{operator}",
-            home.join(format!("js{number}"))
-        );
-        fs::write(&config, text).unwrap();
-        processes.push(Process::start(&binary, &config, &log, &mut reaper).unwrap());
-    }
-    let servers = servers.join(",");
+async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
+    let Some(mut cluster) = OperatorCluster::start().await else { return };
+    cluster.run(&nsc_steps("docs/permissions.md"));
+    let application = cluster.client("app.creds").await;
+    let mut received = application.subscribe("metawatch.>").await.unwrap();
+    // The server rejects this. Otherwise it would be the first message to arrive.
+    application.publish("metawatch.heartbeat", "forged".into()).await.unwrap();
+    application.flush().await.unwrap();
+    let servers = cluster.urls();
     let flags = format!("--no-context --server {servers} --inbox-prefix _METAWATCH");
-    let mut watcher = Command::new(env!("CARGO_BIN_EXE_metawatch"));
-    watcher.arg("run").args(flags.split(' ')).args(["--state", "none", "--creds", "nats.creds"]);
-    watcher.current_dir(home).env_clear();
-    let log = home.join("watcher.log");
-    processes.push(Process::spawn(watcher, &log, &mut reaper).unwrap());
-    let check = format!("metawatch check {flags} --creds nats.creds");
-    let well = async {
-        while shell(home, &check).status.code() != Some(0) {
-            sleep(Duration::from_millis(500)).await;
-        }
-    };
-    let said = || fs::read_to_string(&log).unwrap_or_default();
-    assert!(timeout(LONG, well).await.is_ok(), "{:?}\n{}", shell(home, &check), said());
+    cluster.spawn("watcher", &format!("metawatch run {flags} --state none --creds nats.creds"));
+    let first = timeout(LONG, received.next()).await.expect("the exports have reached the servers").unwrap();
+    assert!(first.payload.starts_with(b"{"), "{first:?}");
+    cluster.run(&format!("metawatch check {flags} --creds nats.creds"));
+
     // A user without any permission is shown the commands that grant all of them.
-    done(home, "nsc add user --account SYS --name bare --allow-pub a --allow-sub b 2>&1");
-    done(home, "nsc generate creds --account SYS --name bare --output-file bare.creds 2>&1");
+    cluster.run("nsc add user --account SYS --name bare --allow-pub a --allow-sub b");
+    cluster.run("nsc generate creds --account SYS --name bare --output-file bare.creds");
     let doctor = format!("metawatch doctor {flags} --state none --creds bare.creds");
-    let reported = String::from_utf8(shell(home, &doctor).stdout).unwrap();
+    let reported = String::from_utf8(cluster.output(&doctor).stdout).unwrap();
     let commands = reported.find("\nnsc edit user").unwrap_or_else(|| panic!("{reported}"));
     let end =
         commands + reported[commands..].find("bare.creds\n").expect("the last command") + "bare.creds".len();
-    done(home, &reported[commands..end]);
-    let reported = String::from_utf8(shell(home, &doctor).stdout).unwrap();
+    cluster.run(&reported[commands..end]);
+    let reported = String::from_utf8(cluster.output(&doctor).stdout).unwrap();
     assert!(!reported.contains("may not") && reported.contains("23 of 23 are granted"), "{reported}");
+
     let listen = format!("metawatch listen --no-context --server {servers} --creds app.creds --heartbeats");
-    let heard = shell(home, &format!("timeout 8 {listen} || true"));
-    let heard = String::from_utf8_lossy(&heard.stdout).into_owned();
-    assert!(heard.contains("3 of 3 meta peers online"), "{heard}\n{}", said());
+    let heard = cluster.run(&format!("timeout 8 {listen} || true"));
+    let log = cluster.log("watcher");
+    assert!(heard.contains("3 of 3 meta peers online"), "{heard}\n{log}");
     for word in ["may not", "ermission", "cannot hear other watchers", "not offered"] {
-        assert!(!said().contains(word), "{}", said());
+        assert!(!log.contains(word), "{log}");
     }
-    for process in processes {
-        process.kill(&mut reaper).unwrap();
+}
+
+#[tokio::test]
+async fn quick_start_with_a_credentials_file_delivers_a_test_alert() {
+    if Command::new("nats").arg("--version").output().is_err() {
+        return skipped("the quick start in operator mode, because there is no nats CLI");
     }
+    let Some(mut cluster) = OperatorCluster::start().await else { return };
+    cluster.run(&nsc_steps("docs/permissions.md"));
+    let mut heartbeats = cluster.client("sys.creds").await.subscribe("metawatch.heartbeat").await.unwrap();
+    let receiver = Mock::default();
+    let (webhook, port) = (receiver.listen().await, free_port().unwrap());
+    for step in commands("docs/start.md").into_iter().skip_while(|step| !step.contains("--creds")) {
+        // Only the addresses differ from the guide.
+        let step = step
+            .replace("nats://10.0.0.1:4222", cluster.url("s1"))
+            .replace("nats://10.0.0.2:4222", cluster.url("s2"))
+            .replace("--listen 7778", &format!("--listen {port}"))
+            .replace("127.0.0.1:5001", &webhook);
+        if goes_on(&step) {
+            cluster.spawn(step.split(' ').nth(1).unwrap(), &step);
+            timeout(LONG, heartbeats.next()).await.expect("a heartbeat");
+            continue;
+        }
+        if step.contains("--test-alert") {
+            eventually(async || {
+                let log = cluster.log("forward");
+                (log.contains("forwarding to"), log.into())
+            })
+            .await;
+        }
+        cluster.run(&step);
+    }
+    let (_, notification) = receiver.sent(1).await.remove(0);
+    assert_eq!(notification["check"], "METAWATCH_000", "{notification}");
 }

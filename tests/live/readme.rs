@@ -116,7 +116,7 @@ pub(super) fn shell(folder: &Path, contexts: &[(&str, Value)], command: &str) ->
 }
 
 /// Whether a command runs until it is stopped.
-fn goes_on(command: &str) -> bool {
+pub(super) fn goes_on(command: &str) -> bool {
     let long = ["metawatch run", "metawatch listen", "metawatch forward"]
         .iter()
         .any(|long| command.starts_with(long));

@@ -1,4 +1,4 @@
-//! Runs the six example pagers side by side, and compares what they print with a story.
+//! Runs the five example pagers side by side, and compares what they print with a story.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::LONG;
 
 /// The versions of the client libraries with which the consumers are tested.
-const PYTHON_CLIENT: &str = "nats-py==2.11.0";
+const PYTHON_CLIENT: &str = "nats-py[nkeys]==2.11.0";
 const GO_CLIENT: &str = "github.com/nats-io/nats.go@v1.53.1";
 const NODE_CLIENT: &str = "@nats-io/transport-node@3.2.0";
 /// If a registry does not answer within this time, the test treats it as missing.
@@ -38,20 +38,9 @@ fn succeeds(program: &str, arguments: &[&str], folder: &Path) -> bool {
 
 /// Returns the command for `alerts.py`, if Python and its client library are available.
 fn python() -> Option<Command> {
-    python_with(&[consumer("alerts.py").to_str().unwrap()])
-}
-
-/// Returns the command for the pager, as it stands on the subscribers' page.
-fn pager() -> Option<Command> {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/consumers.md")).unwrap();
-    let code = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
-    python_with(&["-c", code])
-}
-
-fn python_with(arguments: &[&str]) -> Option<Command> {
     let folder = libraries("python");
     let site = folder.display().to_string();
-    let installed = folder.join("nats").is_dir()
+    let installed = ["nats", "nkeys"].iter().all(|package| folder.join(package).is_dir())
         || succeeds(
             "python3",
             &["-m", "pip", "install", "--quiet", "--target", &site, PYTHON_CLIENT],
@@ -59,7 +48,7 @@ fn python_with(arguments: &[&str]) -> Option<Command> {
         );
     installed.then(|| {
         let mut command = Command::new("python3");
-        command.env("PYTHONPATH", folder).args(arguments);
+        command.env("PYTHONPATH", folder).arg(consumer("alerts.py"));
         command
     })
 }
@@ -116,8 +105,6 @@ fn rust() -> Option<Command> {
     binary.is_file().then(|| Command::new(binary))
 }
 
-pub(super) const MANUAL: &str = "the manual";
-
 /// The password of every pager.
 pub(super) const PASSWORD: &str = "a=b+c/d@e%=";
 /// People leave `=` and `+` as they are.
@@ -136,15 +123,33 @@ pub(super) fn front_page(copies: usize, servers: &str, user: &str) -> Commands {
     available((0..copies).map(|_| ("subscriber.rs", rust().map(|it| with_login(it, servers, user)), &[][..])))
 }
 
-/// Returns one pager of each kind.
+/// Keeps two tests from installing the client libraries at the same time.
+static INSTALLING: Mutex<()> = Mutex::new(());
+
+/// Returns one pager of each kind, configured only by these environment variables.
+pub(super) fn from_environment(variables: &[(&str, &str)]) -> Commands {
+    let _alone = INSTALLING.lock().unwrap();
+    let all: [(&'static str, Option<Command>, &[&str]); 5] = [
+        ("subscriber.rs", rust(), &[]),
+        ("alerts.go", go(), &[]),
+        ("alerts.py", python(), &[]),
+        ("alerts.mjs", node(), &[]),
+        ("alerts.sh", shell(), &["--no-context"]),
+    ];
+    let mut commands = available(all.into_iter());
+    for (_, command) in &mut commands {
+        command.envs(variables.iter().copied());
+    }
+    commands
+}
+
+/// Returns one pager of each kind, configured by arguments if it takes any.
 pub(super) fn one_of_each(servers: &str, user: &str) -> Commands {
-    static INSTALLING: Mutex<()> = Mutex::new(());
     let _alone = INSTALLING.lock().unwrap();
     // Only the first address contains the login.
     let login = servers.replacen("://", &format!("://{user}:{PASSWORD_IN_URL}@"), 1);
     let hosts = servers.replace("tls://", "");
-    let all: [(&'static str, Option<Command>, &[&str]); 6] = [
-        (MANUAL, pager().map(|it| with_login(it, servers, user)), &[]),
+    let all: [(&'static str, Option<Command>, &[&str]); 5] = [
         ("subscriber.rs", rust(), &[&login]),
         ("alerts.go", go().map(|it| with_login(it, servers, user)), &[]),
         ("alerts.py", python(), &[&login]),
@@ -209,7 +214,7 @@ impl Pager {
                 self.open.push(page.to_owned());
                 return (at, format!("+{page}"));
             }
-            let key = line.strip_prefix("all well ").or(line.strip_prefix("OVER "));
+            let key = line.strip_prefix("all well ");
             let index = self.open.iter().position(|page| page.split(' ').next() == key);
             let index =
                 index.unwrap_or_else(|| panic!("{}: {line:?} ends none of {:?}", self.name, self.open));
@@ -239,9 +244,11 @@ pub(super) struct Pagers {
 
 impl Pagers {
     /// Starts them, as the first step of a story. Their errors go to files in `logs`.
-    pub(super) fn start(step: &'static str, commands: Commands, ca: &str, logs: &Path) -> Self {
+    pub(super) fn start(step: &'static str, commands: Commands, ca: Option<&str>, logs: &Path) -> Self {
         let start = |(name, mut command): (&'static str, Command)| {
-            command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
+            if let Some(ca) = ca {
+                command.envs([("SSL_CERT_FILE", ca), ("NODE_EXTRA_CA_CERTS", ca)]);
+            }
             // async-nats would read all these certificates at each attempt, which is slow in a debug build.
             command.env_remove("SSL_CERT_DIR");
             Pager::start(name, command.stderr(std::fs::File::create(logs.join(name)).unwrap()))
@@ -251,10 +258,6 @@ impl Pagers {
 
     pub(super) fn count(&self) -> usize {
         self.all.len()
-    }
-
-    pub(super) fn stop(&mut self, name: &str) {
-        self.all.retain(|pager| pager.name != name);
     }
 
     /// Begins a step of the story. No pager may have printed more than was expected, such as an early end.

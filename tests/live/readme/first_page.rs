@@ -64,7 +64,8 @@ async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let (pager, folder) = (Mock::default(), tempfile::tempdir().unwrap());
     let (hook, port) = (pager.listen_on("127.0.0.1:0").await, free_port().unwrap().to_string());
-    let mut steps = commands(PAGE).into_iter();
+    // The tests of nsc run the variant with a credentials file.
+    let mut steps = commands(PAGE).into_iter().filter(|step| !step.contains("--creds"));
     let contexts = [("system", context(&steps.next().unwrap(), &cluster))];
     let mut running = Vec::new();
     for step in steps {
