@@ -38,7 +38,7 @@ use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
 use login_source::LoginSource;
 pub use login_source::jwt_user;
-use lookup::{LOOKUP_MAX, look_up, servers_behind};
+use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
 use servers_file::ServersFile;
 pub(crate) use tls::{authorities, public_authorities};
@@ -337,23 +337,20 @@ async fn log_in_at_any_address(
     if !dialer.config.servers.contains(&server) {
         return log_in(dialer, &server, connect_timeout).await;
     }
-    let behind = OnceCell::new();
     let by_address = async {
-        let addresses = behind.get_or_init(|| servers_behind(&server)).await;
+        let addresses = dialer.resolved.resolve(&server).await;
         let head_start = connect_timeout.head_start.checked_div(u32::try_from(addresses.len()).ok()?)?;
         sleep(head_start).await;
         let log_in_at = |address: ServerAddr| async move {
             let connect_timeout = ConnectTimeout { head_start, ..connect_timeout };
             log_in(&dialer.preferring(Some(address.clone())), &address, connect_timeout).await
         };
-        first_to_admit(&[], addresses, head_start, log_in_at, &mut Vec::new()).await
+        first_to_admit(&[], &addresses, head_start, log_in_at, &mut Vec::new()).await
     };
-    let link = tokio::select! {
-        outcome = log_in(dialer, &server, connect_timeout) => outcome?,
-        Some(link) = by_address => link,
-    };
-    link.state.servers().add(behind.get().into_iter().flatten().cloned());
-    Ok(link)
+    tokio::select! {
+        outcome = log_in(dialer, &server, connect_timeout) => outcome,
+        Some(link) = by_address => Ok(link),
+    }
 }
 
 /// Tries one server with the login and, if that is refused, with the other readings of the settings.
@@ -394,7 +391,8 @@ async fn attempt(
     let (sender, events) = mpsc::channel(EVENT_CAPACITY);
     // A search for a better server waits for all its probes, also for that of a frozen server.
     let probing = dialer.within(connect_timeout.head_start.max(ANSWER_MAX).min(limit));
-    let monitor = ConnectionMonitor::new(sender.clone(), probing);
+    // A preferred address is trusted only for this attempt, because another system may get it later.
+    let monitor = ConnectionMonitor::new(sender.clone(), probing.preferring(None));
     // The client looks the host up by itself, without a time limit, and then limits the time for each address
     // (async-nats 0.51, `try_connect_to_server`). Our look-up runs beside it, so a slow one is waited for once.
     let looked_up = OnceCell::new();
@@ -449,7 +447,7 @@ async fn refused_at_one(dialer: &Dialer, server: &ServerAddr, addresses: &[Socke
     let (config, each) = (&*dialer.config, dialer.limit / count);
     for address in addresses {
         let single: ServerAddr = format!("{}://{address}", server.scheme()).parse().ok()?;
-        let connecting = dialer.clone().probe(single.clone());
+        let connecting = dialer.clone().probe_address(single.clone());
         if let Ok(Err(error)) = timeout(each, connecting).await {
             let failure = diagnose::failure(&single, config, each, &error);
             if failure.kind() == FailureKind::Credentials {

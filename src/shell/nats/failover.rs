@@ -1,13 +1,15 @@
 //! Takes a poller whose server lacks routes, or is frozen, to a server that works.
 //!
 //! From behind a missing route, healthy peers look dead and other watchers cannot be heard. A poller moves
-//! only to where more servers answer, so it never goes back and forth.
+//! only to where more servers answer, so it never goes back and forth. It does not move to a server that reaches none
+//! of those that it knows, because another system may have taken over that address.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_nats::{Client, ServerAddr};
 use futures_util::StreamExt;
+use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -94,9 +96,15 @@ impl Failover {
 
     pub(super) fn epoch_ended(&mut self, epoch: &EpochData) {
         let reach = GroupReachability::of(epoch);
-        let mut ids = BTreeSet::new();
-        if matches!(reach, Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader)) {
-            ids.extend(epoch.replies.iter().map(|reply| reply.server.id.to_string()));
+        let answering = || epoch.replies.iter().map(|reply| reply.server.id.to_string()).collect();
+        let ids = match reach {
+            Some(GroupReachability::Majority | GroupReachability::LessThanTheLeader) => answering(),
+            Some(GroupReachability::All | GroupReachability::Minority | GroupReachability::Nobody) | None => {
+                BTreeSet::new()
+            }
+        };
+        if reach == Some(GroupReachability::All) || !ids.is_empty() {
+            self.failover_handle.majority_answered(answering());
         }
         if *self.majority.borrow() != ids {
             self.majority.send_replace(ids);
@@ -129,28 +137,51 @@ impl Failover {
     fn begin_search(&mut self, now: Stamp) {
         let Some((_, backoff)) = self.due.filter(|_| self.search.is_empty()) else { return };
         self.due = Some((now.plus(backoff), (backoff * 2).min(BACKOFF_MAX)));
-        let (failover_handle, here) = (self.failover_handle.clone(), self.failover_handle.client.clone());
+        let (failover_handle, here) = (self.failover_handle.clone(), self.failover_handle.clone());
         self.search.spawn(async move {
             failover_handle.move_if(move |there| hears_more(there, here.clone())).await
         });
     }
 }
 
-/// Asks through both at once, so that a server that has just returned counts for both.
-async fn hears_more(there: Client, here: Client) -> bool {
-    matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there > here.max(1))
+async fn hears_more(there: Client, here: FailoverHandle) -> bool {
+    count_replies(&there, &here).await.is_some_and(|(there, here)| there > here.max(1))
 }
 
 /// Takes a watcher back to its own server whenever as many servers answer there. Never returns.
 pub(crate) async fn return_home(failover_handle: FailoverHandle) {
-    let hears_as_much = async |there: Client, here: Client| matches!(tokio::join!(replies(&there), replies(&here)), (Some(there), Some(here)) if there >= here.max(2));
+    let here = &failover_handle;
+    let hears_as_much = |there: Client| async move {
+        count_replies(&there, here).await.is_some_and(|(there, here)| there >= here.max(2))
+    };
     failover_handle.return_home(hears_as_much).await;
 }
 
-async fn replies(client: &Client) -> Option<usize> {
+/// Returns how many servers answer there and here; `None` if a request fails, or `there` is another system.
+///
+/// Asks through both at once, so that a server that has just returned counts for both.
+async fn count_replies(there: &Client, here: &FailoverHandle) -> Option<(usize, usize)> {
+    let (ids_there, ids_here) = tokio::join!(answering_ids(there), answering_ids(&here.client));
+    Some((ids_there.filter(|ids| !here.would_leave_system(ids))?.len(), ids_here?.len()))
+}
+
+/// Returns the server id in each reply. It is empty if the reply cannot be read.
+async fn answering_ids(client: &Client) -> Option<Vec<String>> {
+    #[derive(Default, Deserialize)]
+    struct Reply {
+        server: Sender,
+    }
+    #[derive(Default, Deserialize)]
+    struct Sender {
+        id: String,
+    }
     // The same form as the inbox of an epoch, which permissions allow.
     let inbox = Some(format!("{}.detour.0", client.new_inbox()));
-    let mut replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
-    let Ok(Some(_)) = timeout(REPLIES_WITHIN, replies.next()).await else { return Some(0) };
-    Some(1 + replies.take_until(sleep(REPLIES_WITHIN)).count().await)
+    let replies = OpenRequest { inbox, ..OpenRequest::new(PING_JSZ, "") }.send(client).await.ok()?;
+    let mut ids =
+        replies.map(|reply| serde_json::from_slice::<Reply>(&reply.payload).unwrap_or_default().server.id);
+    let Ok(Some(first)) = timeout(REPLIES_WITHIN, ids.next()).await else { return Some(Vec::new()) };
+    let mut all: Vec<String> = ids.take_until(sleep(REPLIES_WITHIN)).collect().await;
+    all.push(first);
+    Some(all)
 }

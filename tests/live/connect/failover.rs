@@ -120,6 +120,25 @@ async fn another_cluster_at_a_remembered_address_gets_no_login() {
 }
 
 #[tokio::test]
+async fn working_server_is_not_left_for_another_cluster_at_a_configured_address() {
+    let (mut ours, theirs) =
+        tokio::try_join!(Cluster::start(advertised()), Cluster::start(advertised())).unwrap();
+    let retired = Proxy::start(theirs.url("s1").rsplit(':').next().unwrap().parse().unwrap()).unwrap();
+    retired.set(Mode::Reset);
+    let servers = format!("127.0.0.1:{},{}", retired.port(), ours.url("s1"));
+    let watcher = Sidecar::start(&ours, Path::new(BINARY), "watcher", &servers, &[]).unwrap();
+    let mut watch = ours.observe(Watching { servers: ours.url("s1"), ..Watching::default() }).await.unwrap();
+    watch.expect_status(Status::Ok).await;
+    // It has the same names and the same credentials.
+    retired.set(Mode::Pass);
+    ours.kill("s3").unwrap();
+    watch.expect_peer("s3", State::Firing).await;
+    ours.kill("s2").unwrap();
+    watch.expect("a lost quorum", |event| event.check == "META_006").await;
+    assert_eq!(ours.server_of("watcher").await.unwrap(), "s1", "{}", watcher.log());
+}
+
+#[tokio::test]
 async fn the_given_address_is_tried_again_while_other_attempts_hang() {
     let server = Server::with("").await;
     let balancer = Proxy::start(server.port).unwrap();

@@ -35,7 +35,6 @@ pub(super) struct Dialer {
     pub(super) servers_file: Option<Arc<ServersFile>>,
     /// All connections of the link share it.
     system: Arc<Mutex<KnownSystem>>,
-    /// Empty unless the link lasts.
     pub(super) resolved: Arc<ResolvedNames>,
     /// The time limit for one IP address.
     pub(super) limit: Duration,
@@ -113,7 +112,9 @@ impl Dialer {
         };
         let stranger =
             |why| io::Error::other(format!("a server of another system has this address now: {why}"));
-        self.system().rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))
+        let mut system = self.system().clone();
+        system.addresses.extend(self.resolved.beside(&[]));
+        system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))
     }
 
     /// Opens a connection that hears a server's `INFO` lines. Returns the first one, too.
@@ -180,8 +181,18 @@ impl Dialer {
             .ignore_discovered_servers()
     }
 
-    /// Opens a short-lived connection beside that of the link.
+    /// Opens a short-lived connection beside that of the link. An address that is neither configured nor advertised
+    /// comes from a lookup, and is used only while a configured name still has it.
     pub(super) async fn probe(self, server: ServerAddr) -> Result<Client, ConnectError> {
+        let is_listed = self.config.servers.contains(&server) || self.system().addresses.contains(&server);
+        if !is_listed && !self.resolved.is_current(&self.config.servers, &server).await {
+            return Err(io::Error::other("no configured host name resolves to this address any more").into());
+        }
+        self.probe_address(server).await
+    }
+
+    /// Like [`Self::probe`], for a caller that has just tried the lookup.
+    pub(super) async fn probe_address(self, server: ServerAddr) -> Result<Client, ConnectError> {
         self.renew().await;
         self.check_greeting(&server).await?;
         self.options().name(format!("{}-probe", self.config.name)).max_reconnects(1).connect(server).await
@@ -192,7 +203,7 @@ impl Dialer {
         let mut probes = JoinSet::new();
         for address in self.resolved.fallbacks(server).await {
             let this = self.clone();
-            probes.spawn(async move { this.probe(address.clone()).await.map(|_| address) });
+            probes.spawn(async move { this.probe_address(address.clone()).await.map(|_| address) });
         }
         loop {
             if let Ok(Ok(address)) = probes.join_next().await? {

@@ -1,5 +1,6 @@
 //! Keeps a link able to go to another server, and takes it there when its own is of no use.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::dial::Dialer;
 use super::event::ConnectionState;
 use super::greeting::KnownSystem;
-use super::lookup::{are_several_hosts, look_up, servers_behind};
+use super::lookup::{are_several_hosts, look_up};
 use super::servers::DisconnectReason;
 use super::{ConnectTimeout, Link, round};
 use crate::base::name::printable;
@@ -59,16 +60,26 @@ impl FailoverHandle {
         let mut dialer = self.dialer().for_another_link();
         let config = Arc::make_mut(&mut dialer.config);
         config.name = format!("{}-{purpose}", config.name);
-        if let Some(current) = self.state.servers().current() {
-            config.servers = vec![current.clone()];
+        if let Some(current) = self.address() {
+            config.servers = vec![current];
         }
         dialer.renew().await;
         Ok(round(&dialer, ConnectTimeout::in_turn(dialer.config.timeout)).await?.0)
     }
 
-    /// Returns the address that is connected, or was tried last.
+    /// Returns the address that is connected. Other links trust it, so there is none while the connection is lost.
     pub(crate) fn address(&self) -> Option<ServerAddr> {
-        self.state.servers().current().cloned()
+        self.generation().and_then(|_| self.state.servers().current().cloned())
+    }
+
+    /// Records the ids of the servers that answer while they are a majority.
+    pub(crate) fn majority_answered(&self, ids: BTreeSet<String>) {
+        self.state.servers().majority_answered(ids);
+    }
+
+    /// Whether a server through which these ids answer belongs to another system than the connected one.
+    pub(crate) fn would_leave_system(&self, there: &[String]) -> bool {
+        self.state.servers().would_leave_system(&self.client.server_info().server_id, there)
     }
 
     /// Returns the subjects that the server refuses from now on.
@@ -89,10 +100,13 @@ impl FailoverHandle {
         if self.dialer().system().cluster.as_ref().is_some_and(|known| Some(known) != cluster.as_ref()) {
             self.state.servers().forget_learned();
         }
+        self.state.servers().set_resolved(self.dialer().resolved.of_several_hosts());
         let mut pool = self.state.servers().learn(advertised);
-        *self.dialer().system() = KnownSystem { cluster: cluster.clone(), addresses: pool.clone() };
+        let learned = self.state.servers().learned();
+        let addresses = [&self.dialer().config.servers[..], &learned].concat();
+        *self.dialer().system() = KnownSystem { cluster: cluster.clone(), addresses };
         if let Some(file) = &self.dialer().servers_file {
-            file.save(cluster, &self.state.servers().learned());
+            file.save(cluster, &learned);
         }
         tracing::debug!(addresses = pool.len(), "servers to reconnect to");
         // The client dials only what is in its pool.
@@ -109,10 +123,6 @@ impl FailoverHandle {
             let before = resolved.beside(&[]);
             resolved.refresh(&config.servers).await;
             if resolved.beside(&[]) != before {
-                for name in &config.servers {
-                    let behind = servers_behind(name).await;
-                    self.state.servers().add(behind);
-                }
                 self.learn(&[]).await;
             }
             sleep(RESOLVE_EVERY).await;

@@ -26,9 +26,8 @@ enum FirstServer {
 }
 
 impl FailoverHandle {
-    /// Returns to the first configured address whenever its server `is_ready`, given a client of it and one of
-    /// the connected server. Never returns.
-    pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client, Client) -> F) {
+    /// Returns to the first configured address whenever its server `is_ready`, given a client of it. Never returns.
+    pub(crate) async fn return_home<F: Future<Output = bool>>(&self, is_ready: impl Fn(Client) -> F) {
         let Some(first_server) = self.state.dialer.config.servers.first() else { return };
         // The connection that is known to be at home, and the time before the next look.
         let (mut at_home, mut backoff) = (None, LOOK_EVERY);
@@ -57,7 +56,7 @@ impl FailoverHandle {
     async fn look_at<F: Future<Output = bool>>(
         &self,
         first_server: &ServerAddr,
-        is_ready: impl Fn(Client, Client) -> F,
+        is_ready: impl Fn(Client) -> F,
     ) -> FirstServer {
         let dialer = &self.state.dialer;
         let Ok(Ok(there)) = timeout(dialer.config.timeout, dialer.clone().probe(first_server.clone())).await
@@ -69,6 +68,6 @@ impl FailoverHandle {
         }
         // Its routes need a moment, and so does a crash right after the start.
         sleep(LOOK_EVERY).await;
-        if is_ready(there, self.client.clone()).await { FirstServer::Ready } else { FirstServer::Unfit }
+        if is_ready(there).await { FirstServer::Ready } else { FirstServer::Unfit }
     }
 }

@@ -37,52 +37,77 @@ pub(super) fn are_several_hosts(addresses: &[SocketAddr]) -> bool {
 }
 
 /// Returns the addresses of a name that stands for several servers, and none for any other.
-pub(super) async fn servers_behind(server: &ServerAddr) -> Vec<ServerAddr> {
-    let addresses = if is_replaceable(server) { look_up(server).await.ok() } else { None };
-    urls(server, &addresses.filter(|it| are_several_hosts(it)).unwrap_or_default())
+fn urls_if_several(server: &ServerAddr, addresses: &[SocketAddr]) -> Vec<ServerAddr> {
+    if are_several_hosts(addresses) { urls(server, addresses) } else { Vec::new() }
 }
 
-/// Each configured host name, with an IP address that it last had. A reconnect by name takes two look-ups, one for
+/// Returns `None` if the lookup fails or is slow.
+async fn look_up_quickly(server: &ServerAddr) -> Option<Vec<SocketAddr>> {
+    timeout(LOOKUP_SLOW, look_up(server)).await.ok()?.ok()
+}
+
+/// Each configured host name, with the IP addresses that it last had. A reconnect by name takes two look-ups, one for
 /// the probe and one for the client. With a silent name server, that is long enough for a forwarder to page.
+///
+/// They are never saved, and each lookup replaces them, because another system may get a name's former address.
 #[derive(Debug, Default)]
-pub(super) struct ResolvedNames(Mutex<Vec<(ServerAddr, ServerAddr)>>);
+pub(super) struct ResolvedNames(Mutex<Vec<(ServerAddr, Vec<SocketAddr>)>>);
 
 impl ResolvedNames {
-    fn entries(&self) -> MutexGuard<'_, Vec<(ServerAddr, ServerAddr)>> {
+    fn entries(&self) -> MutexGuard<'_, Vec<(ServerAddr, Vec<SocketAddr>)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks these servers up again. One whose look-up fails keeps its addresses.
-    pub(super) async fn refresh(&self, servers: &[ServerAddr]) {
-        let named: Vec<&ServerAddr> = servers.iter().filter(|it| is_replaceable(it)).collect();
-        let lookups: Vec<_> = named.iter().copied().map(look_up).collect();
-        let found = join_all(lookups).await;
+    fn last(&self, server: &ServerAddr) -> Vec<ServerAddr> {
+        self.entries()
+            .iter()
+            .filter(|(name, _)| name == server)
+            .flat_map(|(name, it)| urls(name, it))
+            .collect()
+    }
+
+    /// Looks a server up again, and returns its addresses if it stands for several servers. If the lookup fails, the
+    /// name keeps its last addresses.
+    pub(super) async fn resolve(&self, server: &ServerAddr) -> Vec<ServerAddr> {
+        let found = if is_replaceable(server) { look_up(server).await.ok() } else { None };
+        let Some(addresses) = found else { return Vec::new() };
+        let several = urls_if_several(server, &addresses);
         let mut entries = self.entries();
-        for (server, addresses) in named.into_iter().zip(found) {
-            let Ok(addresses) = addresses else { continue };
-            entries.retain(|(name, _)| name != server);
-            entries.extend(urls(server, &addresses).into_iter().map(|url| (server.clone(), url)));
-        }
+        entries.retain(|(name, _)| name != server);
+        entries.push((server.clone(), addresses));
+        several
+    }
+
+    /// Looks these servers up again.
+    pub(super) async fn refresh(&self, servers: &[ServerAddr]) {
+        let lookups: Vec<_> = servers.iter().map(|server| self.resolve(server)).collect();
+        join_all(lookups).await;
+    }
+
+    /// Returns the addresses of the names that stand for several servers.
+    pub(super) fn of_several_hosts(&self) -> Vec<ServerAddr> {
+        self.entries().iter().flat_map(|(name, addresses)| urls_if_several(name, addresses)).collect()
     }
 
     /// Returns the addresses that `pool` does not have.
     pub(super) fn beside(&self, pool: &[ServerAddr]) -> Vec<ServerAddr> {
-        self.entries().iter().map(|(_, address)| address).filter(|it| !pool.contains(it)).cloned().collect()
+        self.entries().iter().flat_map(|(name, it)| urls(name, it)).filter(|it| !pool.contains(it)).collect()
+    }
+
+    /// Whether one of these servers has this address now. If a lookup fails or is slow, the last one counts.
+    pub(super) async fn is_current(&self, servers: &[ServerAddr], address: &ServerAddr) -> bool {
+        let named: Vec<&ServerAddr> = servers.iter().filter(|it| is_replaceable(it)).collect();
+        let lookups: Vec<_> = named.iter().copied().map(look_up_quickly).collect();
+        let found = join_all(lookups).await;
+        named.into_iter().zip(found).any(|(name, found)| {
+            found.map_or_else(|| self.last(name), |addresses| urls(name, &addresses)).contains(address)
+        })
     }
 
     /// Returns the last addresses of a server if its look-up fails now, or is slow.
     pub(super) async fn fallbacks(&self, server: &ServerAddr) -> Vec<ServerAddr> {
-        let last: Vec<ServerAddr> = self
-            .entries()
-            .iter()
-            .filter(|(name, _)| name == server)
-            .map(|(_, address)| address.clone())
-            .collect();
-        if !last.is_empty() && !timeout(LOOKUP_SLOW, look_up(server)).await.is_ok_and(|found| found.is_ok()) {
-            last
-        } else {
-            Vec::new()
-        }
+        let last = self.last(server);
+        if !last.is_empty() && look_up_quickly(server).await.is_none() { last } else { Vec::new() }
     }
 }
 

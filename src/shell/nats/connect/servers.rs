@@ -1,6 +1,7 @@
 //! Chooses which server to try next while there is no connection. Reads no clock and opens no socket.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_nats::{Server, ServerAddr};
@@ -60,10 +61,14 @@ impl DisconnectReason {
 pub(super) struct ServerPool {
     /// The configured servers, in their order.
     given: Vec<ServerAddr>,
+    /// The addresses of the configured names that stand for several servers, as of the last lookup.
+    resolved: Vec<ServerAddr>,
     /// The advertised servers, the most recent last.
     learned: Vec<ServerAddr>,
     /// Those of `learned` that are known only from an earlier run.
     unconfirmed: Vec<ServerAddr>,
+    /// The ids of the servers that answered when a majority of our system last did.
+    members: BTreeSet<String>,
     /// Why we are about to leave the server, and for which one.
     leaving: Option<(DisconnectReason, Option<ServerAddr>)>,
     /// The server that is connected or was tried last; `None` before the first connection.
@@ -125,8 +130,10 @@ impl ServerPool {
     pub(super) fn new(given: &[ServerAddr], remembered: &[ServerAddr]) -> Self {
         Self {
             given: given.to_vec(),
+            resolved: Vec::new(),
             learned: remembered.to_vec(),
             unconfirmed: remembered.to_vec(),
+            members: BTreeSet::new(),
             leaving: None,
             current: None,
             login_is_over: false,
@@ -134,29 +141,29 @@ impl ServerPool {
         }
     }
 
-    /// Returns all addresses: the configured ones, then the advertised ones.
+    /// Returns all addresses: the configured ones, those of their names, then the advertised ones.
     pub(super) fn pool(&self) -> Vec<ServerAddr> {
-        [&self.given[..], &self.learned].concat()
+        let mut pool = self.given.clone();
+        for server in self.resolved.iter().filter(|it| !self.learned.contains(it)).chain(&self.learned) {
+            if !pool.contains(server) {
+                pool.push(server.clone());
+            }
+        }
+        pool
     }
 
     /// Returns all addresses with the number of connections that it takes to find another server there. Only
     /// a configured one may be a load balancer.
     pub(super) fn with_tries(&self, balancer: usize) -> Vec<(ServerAddr, usize)> {
-        let given = self.given.iter().map(|server| (server.clone(), balancer));
-        given.chain(self.learned.iter().map(|server| (server.clone(), 1))).collect()
+        let tries = |server: &ServerAddr| if self.given.contains(server) { balancer } else { 1 };
+        self.pool().iter().map(|server| (server.clone(), tries(server))).collect()
     }
 
     /// Remembers advertised addresses (`host:port`) under the scheme of the current one. Returns the pool.
     pub(super) fn learn(&mut self, advertised: &[String]) -> Vec<ServerAddr> {
         let scheme = self.current.as_ref().map_or("nats", ServerAddr::scheme);
         let parse = |address| format!("{scheme}://{address}").parse().ok();
-        self.add(advertised.iter().filter_map(parse).collect::<Vec<_>>());
-        self.pool()
-    }
-
-    /// Remembers servers that are advertised, or that a configured name stands for.
-    pub(super) fn add(&mut self, servers: impl IntoIterator<Item = ServerAddr>) {
-        for server in servers {
+        for server in advertised.iter().filter_map(parse) {
             if !self.given.contains(&server) {
                 self.unconfirmed.retain(|known| *known != server);
                 self.learned.retain(|known| *known != server);
@@ -164,6 +171,28 @@ impl ServerPool {
                 self.learned.drain(..self.learned.len().saturating_sub(LEARNED_MAX));
             }
         }
+        self.pool()
+    }
+
+    /// Replaces the addresses of the configured names.
+    pub(super) fn set_resolved(&mut self, resolved: Vec<ServerAddr>) {
+        // Release 0.7.0 saved these as if they had been advertised.
+        self.learned.retain(|server| !(self.unconfirmed.contains(server) && resolved.contains(server)));
+        self.resolved = resolved;
+    }
+
+    /// Records the ids of the servers that answer while they are a majority. If all are new, a reconnect may have led
+    /// to another system, so they count only at the first configured address. Otherwise we could never return there.
+    pub(super) fn majority_answered(&mut self, ids: BTreeSet<String>) {
+        let is_at_first = self.current.as_ref() == self.given.first();
+        if is_at_first || self.members.is_empty() || !self.members.is_disjoint(&ids) {
+            self.members = ids;
+        }
+    }
+
+    /// Whether the server with the id `here` is ours, and none of those that answer through another one is.
+    pub(super) fn would_leave_system(&self, here: &str, there: &[String]) -> bool {
+        self.members.contains(here) && !there.iter().any(|id| self.members.contains(id))
     }
 
     /// Returns the advertised addresses.
@@ -373,6 +402,32 @@ mod tests {
         assert_eq!(servers.learn(&["advertised:4222".to_owned()]).len(), 4);
         servers.forget_unconfirmed();
         assert_eq!(servers.pool(), ["a", "used", "advertised"].map(addr));
+    }
+
+    #[test]
+    fn a_lookup_replaces_the_addresses_of_a_name_even_if_an_earlier_run_saved_them() {
+        let mut servers = ServerPool::new(&[addr("name")], &["saved", "both"].map(addr));
+        servers.learn(&["both:4222".to_owned()]);
+        servers.set_resolved(["saved", "both", "old"].map(addr).into());
+        assert_eq!(servers.pool(), ["name", "saved", "old", "both"].map(addr));
+        servers.set_resolved(vec![addr("new")]);
+        assert_eq!(servers.pool(), ["name", "new", "both"].map(addr));
+        assert_eq!(servers.learned(), [addr("both")]);
+    }
+
+    #[test]
+    fn our_system_is_not_left_for_unknown_servers_but_another_system_is() {
+        let ids = |ids: &str| ids.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let mut servers = connected(&["first", "second"], "second");
+        assert!(!servers.would_leave_system("a", &ids("b c")), "we may have started in a minority");
+        servers.majority_answered(ids("a b c").into_iter().collect());
+        assert!(servers.would_leave_system("a", &ids("x y z")));
+        assert!(!servers.would_leave_system("a", &ids("b restarted")));
+        servers.majority_answered(ids("x y z").into_iter().collect());
+        assert!(!servers.would_leave_system("x", &ids("all have restarted")));
+        servers.begin(&addr("first"));
+        servers.majority_answered(ids("all have restarted").into_iter().collect());
+        assert!(servers.would_leave_system("all", &ids("x y z")));
     }
 
     #[test]
