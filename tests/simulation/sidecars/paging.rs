@@ -48,10 +48,14 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         report: r#"promise 1: no page about Server("s1") is open at PagerDuty, owed since 19100 ms"#,
         exception: "A watcher that has just started may not know which server is silent",
     },
-    KnownFailure { seeds: &[30902], report: "TODO1", exception: "pages only after a leader has missed it" },
+    KnownFailure {
+        seeds: &[30902],
+        report: r#"promise 1: no page about Server("s5") is open at PagerDuty, owed since 91200 ms"#,
+        exception: "pages only after a leader has missed it",
+    },
     KnownFailure {
         seeds: &[40234],
-        report: "TODO1",
+        report: r#"promise 1: no page about Server("s1") is open at PagerDuty, owed since 278500 ms"#,
         exception: "A host that is cut off just as its watcher resolves an alert",
     },
     KnownFailure {
@@ -70,8 +74,23 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         exception: "A host that stays cut off keeps its own page open",
     },
     KnownFailure {
-        seeds: &[40214, 40224, 40370, 40613],
-        report: "TODO3",
+        seeds: &[40214],
+        report: "promise 3: forwarder 1 starts, and pages about Quorum at PagerDuty, over since 56400 ms",
+        exception: "starts within seconds of the end of a cut",
+    },
+    KnownFailure {
+        seeds: &[40224],
+        report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 130000 ms",
+        exception: "starts within seconds of the end of a cut",
+    },
+    KnownFailure {
+        seeds: &[40370],
+        report: r#"promise 3: forwarder 3 starts, and pages about Server("s1") at Alertmanager, over since 105100 ms"#,
+        exception: "starts within seconds of the end of a cut",
+    },
+    KnownFailure {
+        seeds: &[40613],
+        report: "promise 3: forwarder 2 starts, and pages about Quorum at PagerDuty, over since 35800 ms",
         exception: "starts within seconds of the end of a cut",
     },
 ];
