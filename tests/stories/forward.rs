@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::cluster::Layout;
-use crate::fixtures::alone;
 use crate::fixtures::forward::{Forwarder, Mock, SECRET, TAKEN, event, publish};
+use crate::fixtures::{BINARY, alone};
 
 #[tokio::test]
 async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_at_first() {
@@ -64,4 +64,48 @@ async fn events_arrive_in_order_with_their_secret_whatever_the_receiver_answers_
     let seqs: Vec<u64> = refused.iter().map(|(_, body)| body["seq"].as_u64().unwrap()).collect();
     assert_eq!(seqs, [1, 1, 2, 3], "what is refused is tried once more, and then what follows it");
     assert!(!forwarder.log().contains(SECRET), "{}", forwarder.log());
+}
+
+/// Runs `forward` with a ping URL in its variable. Returns the exit code and the output.
+async fn with_ping_url(url: &str, flags: &[&str]) -> (i32, String) {
+    let mut command = tokio::process::Command::new(BINARY);
+    command.arg("forward").args(flags).env_clear().env("METAWATCH_PING_URL", url);
+    let output = command.output().await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(!text.contains(SECRET), "{text}");
+    (output.status.code().unwrap(), text)
+}
+
+#[tokio::test]
+async fn forward_test_calls_the_ping_url_and_never_prints_it() {
+    let (receiver, elsewhere) = (Mock::default(), Mock::default());
+    let hook = format!("http://{}", receiver.listen().await);
+    let flags = ["-v", "--test", "--webhook", &hook];
+    for (url, words) in [
+        (format!("127.0.0.1/{SECRET}"), "--ping-url is not a valid address"),
+        (format!("http://user:{SECRET}@127.0.0.1:1/"), "--ping-url has a login in its address"),
+        ("env://MISSING".to_owned(), "MISSING"),
+    ] {
+        let (code, text) = with_ping_url(&url, &flags).await;
+        assert!(code != 0 && text.contains(words), "{text}");
+    }
+    assert!(receiver.sent(0).await.is_empty(), "an invalid URL must fail before anyone is paged");
+    let redirect = format!("302 Found\r\nLocation: http://{}/", elsewhere.listen().await);
+    for (answer, expected, words) in [
+        ("202 Accepted", 0, "accepts pings"),
+        ("404 Not Found", 1, "does not accept pings: it answers 404"),
+        (redirect.leak(), 1, "redirects are not followed"),
+    ] {
+        let (service, file) = (Mock::answering(&[answer]), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&file, format!("http://{}/{SECRET}?apiKey={SECRET}\n", service.listen().await))
+            .unwrap();
+        let (code, text) = with_ping_url(&format!("file://{}", file.path().display()), &flags).await;
+        assert!(code == expected && text.contains(words), "{text}");
+        let requests = service.requests.lock().unwrap();
+        assert!(requests.len() == 1 && requests[0].starts_with(&format!("GET /{SECRET}?apiKey={SECRET} ")));
+    }
+    assert!(elsewhere.requests.lock().unwrap().is_empty());
+    assert_eq!(with_ping_url("", &flags).await.0, 0, "an empty variable turns the pings off");
+    let (_, help) = with_ping_url(&format!("http://127.0.0.1:1/{SECRET}"), &["--help"]).await;
+    assert!(help.contains("METAWATCH_PING_URL"), "{help}");
 }
