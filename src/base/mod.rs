@@ -4,6 +4,7 @@ pub(crate) mod code;
 pub(crate) mod log;
 pub mod name;
 pub mod rare;
+pub(crate) mod rejection;
 pub mod rules;
 pub mod stamp;
 mod unknown;

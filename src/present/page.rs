@@ -3,6 +3,7 @@
 //! The script inserts all data as text, never as markup. Without scripts, the page shows the same as a
 //! terminal and reloads itself.
 
+use crate::base::rejection::Rejection;
 use crate::present::report::words::{VERDICTS, WITHOUT_LEADER, WITNESSES};
 use crate::present::screen::{Size, Viewer};
 use crate::present::status::SystemStatus;
@@ -15,6 +16,9 @@ pub const SCRIPT: &str = include_str!("page/page.js");
 pub const STYLE: &str = include_str!("page/page.css");
 const PAGE: &str = include_str!("page/page.html");
 
+/// The advice for a browser without scripts.
+const ALL_DOWN: &str = "<p>If no server answers, read <code>metawatch explain all-down</code>.</p>";
+
 /// The size of the text that the page shows without scripts.
 const SIZE: Size = Size { columns: 100, rows: 120 };
 
@@ -26,12 +30,13 @@ pub fn document(status: Option<&SystemStatus>) -> String {
 
 /// Returns the current page.
 pub fn page(status: Option<&Arc<SystemStatus>>, version: &str, now_ns: i64) -> String {
-    around(&document(status.map(AsRef::as_ref)), &text(status, now_ns), version)
+    around(&document(status.map(AsRef::as_ref)), &text(status, None, now_ns), None, version)
 }
 
 /// Returns what the page shows without scripts.
-pub(super) fn text(status: Option<&Arc<SystemStatus>>, now_ns: i64) -> String {
+pub(super) fn text(status: Option<&Arc<SystemStatus>>, rejection: Option<Rejection>, now_ns: i64) -> String {
     let mut viewer = Viewer::default();
+    viewer.set_rejection(rejection);
     if let Some(status) = status {
         viewer.take(Arc::clone(status));
     }
@@ -43,8 +48,10 @@ pub(super) fn text(status: Option<&Arc<SystemStatus>>, now_ns: i64) -> String {
 }
 
 /// Returns the page around a document and its text.
-pub(super) fn around(document: &str, text: &str, version: &str) -> String {
+pub(super) fn around(document: &str, text: &str, rejection: Option<Rejection>, version: &str) -> String {
     let parts = [
+        ("rejection", rejection.map_or("", Rejection::as_str).to_owned()),
+        ("advice", if rejection.is_none() { ALL_DOWN } else { "" }.to_owned()),
         ("style", STYLE.to_owned()),
         ("text", escaped(text)),
         ("version", escaped(version)),
@@ -59,8 +66,12 @@ pub(super) fn around(document: &str, text: &str, version: &str) -> String {
 fn words() -> String {
     let verdicts = BTreeMap::from(VERDICTS.map(|(verdict, text)| (verdict.to_string(), text)));
     let witnesses = BTreeMap::from(WITNESSES.map(|(witness, text)| (witness.to_string(), text)));
-    serde_json::json!({ "verdicts": verdicts, "witnesses": witnesses, "withoutLeader": WITHOUT_LEADER })
-        .to_string()
+    let rejections = Rejection::ALL.map(|it| (it.as_str(), (it.headline("metawatch"), it.advice())));
+    serde_json::json!({
+        "verdicts": verdicts, "witnesses": witnesses, "withoutLeader": WITHOUT_LEADER,
+        "rejections": BTreeMap::from(rejections),
+    })
+    .to_string()
 }
 
 /// Inserts each part into its place in one pass, so that placeholders inside a part are not replaced.

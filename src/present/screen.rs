@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::name::printable;
+use crate::base::rejection::Rejection;
 use crate::base::stamp::parse_wall_ns;
 use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
@@ -48,6 +49,7 @@ pub struct Viewer {
     frozen: Option<Arc<SystemStatus>>,
     /// Why no new status arrives.
     trouble: Option<String>,
+    rejection: Option<Rejection>,
     controls: Controls,
 }
 
@@ -65,6 +67,13 @@ impl Viewer {
     /// Stores why no new status arrives, or `None` if the problem is over.
     pub fn set_trouble(&mut self, trouble: Option<String>) {
         self.trouble = trouble;
+    }
+
+    /// Stores whether the servers reject the credentials. A paused screen keeps what it shows.
+    pub(crate) fn set_rejection(&mut self, rejection: Option<Rejection>) {
+        if !self.controls.paused {
+            self.rejection = rejection;
+        }
     }
 
     /// Handles a key.
@@ -118,7 +127,8 @@ impl Viewer {
 
     fn head(&self, size: Size, now_ns: i64) -> Vec<Line> {
         let Some(status) = self.shown() else {
-            let text = self.trouble.as_deref().unwrap_or("waiting for the first epoch");
+            let reason = self.rejection.map(|it| it.headline("metawatch")).or_else(|| self.trouble.clone());
+            let text = reason.as_deref().unwrap_or("waiting for the first epoch");
             return vec![Line::toned(Tone::Unknown, text).cut(size.columns), Line::default()];
         };
         let age = age(&status.timestamp, now_ns);
@@ -147,6 +157,9 @@ impl Viewer {
     fn body_at(&self, size: Size, now_ns: i64) -> Vec<Line> {
         if self.controls.help {
             return layout::help(size.columns);
+        }
+        if let Some(rejection) = self.rejection {
+            return layout::rejected(rejection, self.shown(), &self.controls, size, now_ns);
         }
         let Some(status) = self.shown() else { return Vec::new() };
         layout::body(status, &self.controls, size, now_ns)

@@ -13,6 +13,7 @@ use super::report::exposition::{Exposition, Format};
 use super::report::prometheus;
 use super::status::numbers::Numbers;
 use super::status::{SystemStatus, WatcherStatus, metrics};
+use crate::base::rejection::Rejection;
 use crate::decide::alert::AlertTable;
 use crate::decide::check::{self, Severity};
 use crate::publish::event::Extended;
@@ -37,6 +38,9 @@ pub(crate) struct ExtraStatusFields {
     pub(crate) assets: AssetOverview,
     pub(crate) history: Option<HistoryReply>,
     pub(crate) watchers: Vec<ListedWatcher>,
+    /// It is also set without a status, when the document is `null`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) credentials_rejected: Option<Rejection>,
 }
 
 /// One of the watchers of a system, by its last message.
@@ -101,11 +105,12 @@ impl StatusDocument {
             status.note_assets(&self.extra_fields.assets);
             Arc::new(status)
         });
-        page::text(status.as_ref(), now_ns)
+        page::text(status.as_ref(), self.extra_fields.credentials_rejected, now_ns)
     }
 
     pub(crate) fn page(&self, now_ns: i64) -> String {
-        page::around(&self.document(), &self.text(now_ns), env!("CARGO_PKG_VERSION"))
+        let rejection = self.extra_fields.credentials_rejected;
+        page::around(&self.document(), &self.text(now_ns), rejection, env!("CARGO_PKG_VERSION"))
     }
 
     /// Returns the own page for reserves; `None` without a status.

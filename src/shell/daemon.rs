@@ -11,10 +11,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_nats::Client;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep_until, timeout};
 use tracing::Span;
 
+use crate::base::rejection::Rejection;
 pub use crate::compat::shell::daemon::run;
 use crate::decide::alert::{Reason, State};
 use crate::decide::check::Severity;
@@ -118,7 +119,7 @@ pub(crate) async fn watch(
     let alerts = alerts.map(|alerts| alerts.beside_state(state_path.as_deref()));
     let (saved, saves) = mpsc::channel(REPORTS_MAX);
     let writer = state.map(|state| writer_of(state, saved)).transpose()?;
-    let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, clock).await? else {
+    let Some(link) = first_link(config, shutdown.as_mut(), &mut service_manager, &page, clock).await? else {
         tracing::info!("stopped before it was connected");
         return Ok(());
     };
@@ -128,6 +129,7 @@ pub(crate) async fn watch(
     let rounds = Rounds::start(config, link.failover_handle(), clock, &settings.prefix, run.inventory);
     link.spawn(crate::shell::nats::failover::return_home);
     let follow_ups = FollowUpTask::on(link.failover_handle()).recorded_in(answers);
+    let rejection = link.failover_handle().rejection();
     let poller = Poller::new(link, config, clock, options).await;
     say_what_begins(&settings, &poller.collector.server_name());
     let (shared, persistent) = (alerts.is_none(), writer.is_some());
@@ -165,6 +167,7 @@ pub(crate) async fn watch(
         instance,
         undone: VecDeque::new(),
         service_manager,
+        rejection,
     };
     if shared {
         driver.peers.receive_heartbeats(client);
@@ -187,13 +190,18 @@ async fn first_link(
     config: &ConnectConfig,
     mut shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
     service_manager: &mut ServiceManager,
+    page: &StatusPage,
     clock: Clock,
 ) -> Result<Option<Link>, Failure> {
     let status = service_manager.status_line();
+    let show = |failure: &Failure| {
+        status.show_failure(failure);
+        page.show_connecting(failure.rejection);
+    };
     tokio::select! {
         biased;
         () = &mut shutdown => Ok(None),
-        link = connect_reporting(config, Retry::Forever, |failure| status.show_failure(failure)) => link.map(Some),
+        link = connect_reporting(config, Retry::Forever, show) => link.map(Some),
         never = service_manager.wait(clock) => match never {},
     }
 }
@@ -280,6 +288,7 @@ struct Driver {
     /// The inputs that the daemon takes next, in this order.
     undone: VecDeque<Input>,
     service_manager: ServiceManager,
+    rejection: watch::Receiver<Option<Rejection>>,
 }
 
 /// What the loop received.
@@ -318,6 +327,7 @@ impl Driver {
                 }
                 () = sleep_until(until) => LoopEvent::Wake(Wake::Time),
                 () = std::future::ready(()), if !self.undone.is_empty() => continue,
+                Ok(()) = self.rejection.changed() => LoopEvent::Input(Input::CredentialsRejected(*self.rejection.borrow())),
                 report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| ended("asks the servers"))?),
                 report = self.publications.recv() => {
                     LoopEvent::Publication(report.ok_or_else(|| ended("publishes alerts"))?)

@@ -23,14 +23,14 @@ use crate::shell::daemon::RunOptions;
 use crate::shell::failure::Failure;
 use crate::shell::nats::collect::PING_JSZ;
 use crate::shell::nats::config::ConnectConfig;
-use crate::shell::nats::connect::{Link, Retry, connect};
+use crate::shell::nats::connect::{Link, Retry, connect, jwt_expiry};
 use crate::shell::nats::publish::Mode;
 use crate::tools::doctor::forwarders::{self, PING_SUBSZ, Subscribers};
 use crate::tools::doctor::judge::{self, AccountFacts, ClockReading, Reach};
-use crate::tools::doctor::layout;
 use crate::tools::doctor::rights::{self, Right, Trial, Tried};
 use crate::tools::doctor::user_info::{USER_INFO, UserInfo};
 use crate::tools::doctor::{Connection, Grant, Item, Operation, Outcome};
+use crate::tools::doctor::{expiry, layout};
 use probe::{Answers, ExpectedReplies, Probe};
 use watcher_subscriptions::WatcherSubscriptions;
 
@@ -168,6 +168,9 @@ impl Examination<'_> {
             config.tls.required() || info.tls_required || config.servers.iter().any(ServerAddr::tls_required);
         let item = judge::connected(connection, &info.server_name, address, &info.version, tls);
         (self.tell)(item);
+        if let Some(expiry) = jwt_expiry(&config.auth).await {
+            (self.tell)(expiry::judge(connection, expiry, Clock::new().now()));
+        }
         for item in listed_servers::items(connection, config, link, tls).await {
             (self.tell)(item);
         }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::base::rejection::Rejection;
 use crate::present::report::selection::UnknownGroup;
 
 /// Why a command failed.
@@ -13,6 +14,8 @@ pub struct Failure {
     kind: FailureKind,
     message: String,
     hint: String,
+    /// Set if this is a failure to connect, and servers have rejected the credentials.
+    pub(crate) rejection: Option<Rejection>,
 }
 
 /// The kinds of failure. Tests and exit codes depend on these, never on the text.
@@ -44,7 +47,11 @@ impl Failure {
     /// Creates a failure. `message` is a lowercase fragment without a final period; `hint` says what to do
     /// next.
     pub fn new(kind: FailureKind, message: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hint: hint.into() }
+        Self { kind, message: message.into(), hint: hint.into(), rejection: None }
+    }
+
+    pub(crate) fn with_rejection(self, rejection: Option<Rejection>) -> Self {
+        Self { rejection, ..self }
     }
 
     /// Returns the kind of the failure.

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -117,7 +118,11 @@ pub(crate) async fn run(
     let receivers = receivers.into_iter().map(Arc::new).collect();
     let pinger = ping_service.map(|service| Pinger::new(service, clock.now()));
     let mut driver = Driver { forward, receivers, clock, saver, posts: JoinSet::new(), pinger };
-    let show = |failure: &Failure| status.show_failure(failure);
+    let (link_state, link_states) = watch::channel(LinkState::NotAdmitted);
+    let show = |failure: &Failure| {
+        status.show_failure(failure);
+        link_state.send_replace(failure.rejection.map_or(LinkState::NotAdmitted, LinkState::Rejected));
+    };
     // Even without a connection, receivers must learn that no heartbeat arrives.
     let link = tokio::select! {
         biased;
@@ -126,7 +131,7 @@ pub(crate) async fn run(
             return Ok(());
         }
         link = connect_subscriber(connection, Retry::Forever, &options.prefix, show) => link?,
-        never = driver.forever() => match never {},
+        never = driver.forever(link_states) => match never {},
     };
     let (alerts_on, _) = subscriptions::subjects(&options.prefix);
     let server = link.client.server_info().server_name;
@@ -239,17 +244,19 @@ impl Driver {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
             LinkState::Up => format!("forwarding to {}", join_some(names)),
-            LinkState::Lost => "the connection is lost; looking for a server".to_owned(),
-            LinkState::NotAdmitted => {
-                "the servers refuse the login: correct or renew it, and restart".to_owned()
+            LinkState::Lost | LinkState::NotAdmitted => {
+                "the connection is lost; looking for a server".to_owned()
             }
+            LinkState::Rejected(rejection) => rejection.headline("forward"),
         }
     }
 
-    /// Does what is due, again and again, without receiving anything.
-    async fn forever(&mut self) -> Never {
+    /// Does what is due, again and again, while the first connection is being made.
+    async fn forever(&mut self, mut link_states: watch::Receiver<LinkState>) -> Never {
         loop {
-            self.step(std::future::pending::<()>()).await;
+            if self.step(link_states.changed()).await.is_some() {
+                self.forward.set_link(*link_states.borrow(), self.clock.now());
+            }
         }
     }
 

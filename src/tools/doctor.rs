@@ -5,6 +5,7 @@
 //! never counts as health: what could not be checked is [`Outcome::Unknown`], and then the overall result is
 //! not good.
 
+pub(crate) mod expiry;
 pub(crate) mod forwarders;
 pub mod judge;
 pub(crate) mod layout;

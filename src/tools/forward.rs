@@ -294,7 +294,7 @@ impl Forward {
             (it.incidents.expected(), it.systems.get(&heartbeat.system).map(SystemState::had_meta_group))
         };
         let before = saved(self);
-        let lines = if self.take_if_blind(heartbeat, now) {
+        let lines = if self.take_if_blind(heartbeat, details.credentials_rejected, now) {
             Vec::new()
         } else {
             self.learn_from(heartbeat, details, now)

@@ -23,6 +23,7 @@ mod supervision;
 
 use std::time::Duration;
 
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::InventoryOptions;
@@ -143,6 +144,8 @@ pub struct Daemon {
     summaries: ListedSummaries,
     /// What the last heartbeat lists beyond the fields of its public type.
     list_details: ListDetails,
+    /// Which servers reject the credentials of the observing connection. It only changes what is reported.
+    pub(crate) rejection: Option<Rejection>,
     lines: Vec<Line>,
 }
 
@@ -191,6 +194,7 @@ impl Daemon {
             kept_runs: KeptRuns::default(),
             summaries: ListedSummaries::default(),
             list_details: ListDetails::default(),
+            rejection: None,
             lines: Vec::new(),
         };
         if let Some(state) = restored {
@@ -283,6 +287,7 @@ impl Daemon {
             Input::AssetsRefreshed(result) => self.take_refresh(result, now),
             Input::HealthChecked(answers) => self.take_health(answers, now),
             Input::GateReported(report) => self.pipeline.gate_reports.take(report, now),
+            Input::CredentialsRejected(rejection) => self.rejection = rejection,
             Input::MalformedRequests(total) => self.loss_counters.malformed_requests = total,
             Input::AuxStateSaved(aux_state, result) => self.aux_state_saved(aux_state, result, now),
         }
@@ -425,7 +430,7 @@ impl Daemon {
     }
 
     fn heartbeat(&mut self, step: &Step, now: Stamp) -> Option<Effect> {
-        let heartbeat = Heartbeat {
+        let mut heartbeat = Heartbeat {
             watchers: self.coordinator.watchers(),
             refused: self.refused(),
             lost: self.loss_counters.totals(),
@@ -434,6 +439,10 @@ impl Daemon {
             ..step.heartbeat.clone()
         };
         self.list_details = self.summaries.details(&self.pipeline, step);
+        if let Some(rejection) = self.rejection {
+            heartbeat.summary = rejection.headline("the watcher");
+            self.list_details.credentials_rejected = Some(rejection);
+        }
         self.dispatcher.heartbeat_with(heartbeat, &mut self.list_details, now)
     }
 

@@ -9,6 +9,7 @@ mod burst;
 mod checks;
 mod connect;
 mod consumers;
+mod credentials;
 mod delivery;
 mod diagnosis;
 mod disks;

@@ -18,6 +18,8 @@
   };
 
   let status = null, offset = 0, heard = 0, opened = new Set(), drawn = {}, waiting = false, link = 'connecting';
+  // The headline and the advice while the credentials are rejected. Without a status, a separate event announces that.
+  let rejected = null, announced = byId('rejection').textContent;
   const now = () => Date.now() + offset;
   const tones = { OK: 'ok', WARNING: 'warning', CRITICAL: 'critical', UNKNOWN: 'unknown' };
   const tone = word => tones[word] || 'unknown';
@@ -100,7 +102,7 @@
 
   const head = () => {
     const lost = stale();
-    const word = lost ? 'STALE' : status ? status.status : 'WAITING';
+    const word = lost ? 'STALE' : status ? status.status : rejected ? 'UNKNOWN' : 'WAITING';
     document.title = status ? clean(`${word} · ${status.incidents.length ? status.summary : 'metawatch'}`) : 'metawatch';
     document.body.classList.toggle('stale', lost && Boolean(status));
     byId('head').className = `is-${lost ? 'unknown' : tone(word)}`;
@@ -108,14 +110,14 @@
       age(status.timestamp, 'polled ', ' ago'),
       status.system ? ` · system ${status.system}` : '', 
       status.source ? ` · from the active watcher${onHost(status.source)}` : '',
-    ] : 'metawatch is still connecting, or the active watcher does not send its state.';
+    ] : rejected ? '' : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
       : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
     // No incident carries this advice, because nothing can be judged while no server answers.
     const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
-    const advice = hearsNobody && el('p', {}, prose('If this lasts, all servers may be down or out of reach. '
+    const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.` : 'If this lasts, all servers may be down or out of reach. '
       + 'Start them with their old names and stores, as `metawatch explain all-down` says.'));
-    const [headline, ...rest] = status ? status.summary.split('; ') : ['Waiting for the first poll'];
+    const [headline, ...rest] = status ? status.summary.split('; ') : [rejected ? rejected[0] : 'Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
       el('div', {}, el('h1', {}, headline), rest.length > 0 && el('p', {}, rest.join('; ')),
@@ -233,6 +235,7 @@
       one.more_peers > 0 && el('p', { class: 'soft small' }, `and ${one.more_peers} more peers`));
   };
   const groups = () => {
+    if (rejected) return [];
     const { counts } = status;
     const more = counts.groups - status.groups.length;
     const title = counts.groups === 1 ? 'Meta group' : `${counts.groups} meta groups, ${counts.groups_not_ok} not OK`;
@@ -371,7 +374,7 @@
     byId('head').replaceChildren(...[].concat(head()).filter(Boolean));
     if (status) {
       const parts = {
-        incidents: [incidents, [status.incidents, status.counts]], groups: [groups, [status.groups, status.counts]],
+        incidents: [incidents, [status.incidents, status.counts]], groups: [groups, [status.groups, status.counts, rejected]],
         assets: [assets, status.assets], watchers: [watchers, status.watchers],
         history: [history, [status.history?.incidents, chosen, Math.floor(now() / 5000)]],
         recent: [recent, [status.recent, status.incidents.length]], notes: [notes, [status.notes, status.groups, status.epoch.missing, status.epoch.expected - status.epoch.heard]], watcher: [watcher, [status.watcher, status.epoch]],
@@ -412,6 +415,8 @@
     const repeats = next !== null && next.timestamp === status?.timestamp;
     if (!repeats) heard = performance.now();
     status = next;
+    rejected = forPeople.rejections[next ? next.credentials_rejected : announced];
+    announced = '';
     if (next === null) return soon();
     const keys = new Set(status.groups.flatMap(one => one.peers.map(peer => `peer ${one.group} ${peer.id}`)).concat(status.incidents.flatMap(one => [`steps ${one.incident}`, `reasons ${one.incident}`])));
     opened = new Set([...opened].filter(key => keys.has(key) || !/^(peer|steps|reasons) /.test(key)));
@@ -422,6 +427,7 @@
   let source = null;
   const connect = () => {
     source = new EventSource('events');
+    source.addEventListener('rejection', event => { announced = JSON.parse(event.data); });
     source.addEventListener('status', event => { link = 'up'; take(event.data); });
     source.addEventListener('error', () => {
       // metawatch ends every stream after an hour, and the browser opens the next one after 2 s.

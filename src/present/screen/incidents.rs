@@ -93,7 +93,7 @@ fn margin(label: &str, columns: usize) -> Line {
 }
 
 /// Returns a text such as `  because  …`, wrapped to as many lines as it needs.
-fn labelled(label: &str, text: &str, columns: usize) -> Vec<Line> {
+pub(super) fn labelled(label: &str, text: &str, columns: usize) -> Vec<Line> {
     let pieces = filled(&printable(text), columns.saturating_sub(indent(columns)));
     let lines = pieces.iter().enumerate().map(|(index, piece)| {
         let mut line = margin(if index == 0 { label } else { "" }, columns);

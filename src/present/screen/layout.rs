@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::keys::{Controls, Sort};
 use super::{Size, incidents};
 use crate::base::name::printable;
+use crate::base::rejection::Rejection;
 use crate::present::report::Status;
 use crate::present::report::style::{Tone, ago};
 use crate::present::report::words::no_answer;
@@ -59,6 +60,23 @@ pub(super) fn body(status: &SystemStatus, controls: &Controls, size: Size, now_n
         lines.pop();
     }
     lines.into_iter().map(|line| line.cut(columns)).collect()
+}
+
+/// Returns the body while the credentials are rejected. It has no tables of peers, because none was polled.
+pub(super) fn rejected(
+    rejection: Rejection,
+    status: Option<&SystemStatus>,
+    controls: &Controls,
+    size: Size,
+    now_ns: i64,
+) -> Vec<Line> {
+    let mut lines = incidents::labelled("next", rejection.advice(), size.columns);
+    if let Some(status) = status {
+        lines.push(Line::default());
+        lines.extend(incidents::lines(status, controls.details, size, now_ns));
+        events(status, controls.details, size.columns, &mut lines);
+    }
+    lines.into_iter().map(|line| line.cut(size.columns)).collect()
 }
 
 fn chosen<'a>(status: &'a SystemStatus, controls: &Controls) -> (Vec<&'a GroupStatus>, usize) {

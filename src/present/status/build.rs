@@ -8,6 +8,7 @@ use super::{
 };
 use crate::base::code;
 use crate::base::name::Name;
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::alert::{Alert, AlertTable, Identity, State};
 use crate::decide::asset_words::counted;
@@ -21,6 +22,8 @@ use crate::present::report::selection::ChosenGroups;
 use crate::present::report::{FindingReport, words};
 use crate::publish::event::heartbeat::ActiveIncident;
 use crate::publish::event::{self, Monitor};
+
+const NOT_POLLED: &str = "not polled";
 
 /// What a status needs besides the result of the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +89,21 @@ impl SystemStatus {
             .filter(|worst| worst.verdict == Some(Verdict::Fault) && carries_impact(&worst.incident.check));
         let notes = assets.notes(named.map(|worst| worst.incident.group.as_str()));
         self.notes.extend(notes);
+    }
+
+    /// Says that the credentials are rejected, instead of blaming servers that were never polled. Open incidents stay.
+    pub(crate) fn show_rejection(&mut self, rejection: Rejection) {
+        self.summary = rejection.headline("metawatch");
+        if let Some(worst) = self.incidents.first() {
+            self.summary += &format!("; still open: {}", worst.summary);
+        }
+        self.epoch.missing.clear();
+        for group in &mut self.groups {
+            group.leaderless = group.leaderless.take().map(|_| NOT_POLLED.to_owned());
+            for peer in &mut group.peers {
+                NOT_POLLED.clone_into(&mut peer.state);
+            }
+        }
     }
 
     /// Adds the connection flags of this call to the suggested commands of metawatch.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_nats::Client;
 use tokio::task::JoinSet;
 
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::present::assessment::Assessment;
 use crate::present::assets::AssetOverview;
@@ -53,7 +54,16 @@ impl StatusPage {
         Ok(Self { server: options.map(HttpServer::start).transpose()?, ..Self::default() })
     }
 
+    /// Shows whether rejected credentials are the reason why there has been no connection yet.
+    pub(super) fn show_connecting(&self, credentials_rejected: Option<Rejection>) {
+        if let Some(server) = &self.server {
+            let extra_fields = ExtraStatusFields { credentials_rejected, ..ExtraStatusFields::default() };
+            server.serve(StatusDocument { extra_fields, ..StatusDocument::default() });
+        }
+    }
+
     pub(super) fn advise_through(&mut self, config: &ConnectConfig, failover_handle: FailoverHandle) {
+        self.show_connecting(None);
         let config = config.for_the_public();
         if self.server.is_some() && config.has_login() {
             let failover_handle = failover_handle.clone();
@@ -104,7 +114,8 @@ impl StatusPage {
                 roster.ask().await
             });
         }
-        self.relayed.take_if(|(came, _)| document.status.is_some() || now.since(*came) > RELAYED_FOR + rest);
+        let has_own_news = document.status.is_some() || daemon.rejection.is_some();
+        self.relayed.take_if(|(came, _)| has_own_news || now.since(*came) > RELAYED_FOR + rest);
         server.serve(StatusDocument {
             relayed: self.relayed.as_ref().map(|(_, relayed)| Arc::clone(relayed)),
             numbers: Some(numbers),
@@ -121,13 +132,20 @@ fn own(
     link: Option<&(ConnectConfig, FailoverHandle)>,
     now: Stamp,
 ) -> StatusDocument {
-    let Some(result) = daemon.current_result(now) else { return StatusDocument::default() };
+    let extra_fields =
+        ExtraStatusFields { credentials_rejected: daemon.rejection, ..ExtraStatusFields::default() };
+    let Some(result) = daemon.current_result(now) else {
+        return StatusDocument { extra_fields, ..StatusDocument::default() };
+    };
     let assets = AssetOverview::new(&result.assets, &result.step.view);
     let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
     let login = link.map(|(config, failover_handle)| {
         config.advice_flags(failover_handle.address().as_ref(), config.is_admin)
     });
     let mut status = daemon.status_of(&assessment, &login.unwrap_or_default(), Limits::PAGE);
+    if let Some(rejection) = daemon.rejection {
+        status.show_rejection(rejection);
+    }
     let prefix = &daemon.pipeline().settings().prefix;
     status.add_own_flags(&link.map(|(config, _)| config.own_flags(prefix)).unwrap_or_default());
     let (since, bytes) = HISTORY;
@@ -136,7 +154,7 @@ fn own(
         .ok();
     StatusDocument {
         status: Some(status),
-        extra_fields: ExtraStatusFields { assets, history, watchers: roster.watchers() },
+        extra_fields: ExtraStatusFields { assets, history, watchers: roster.watchers(), ..extra_fields },
         ..StatusDocument::default()
     }
 }

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use async_nats::{Message, Subscriber};
 use futures_util::StreamExt;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::base::name::printable;
+use crate::base::rejection::Rejection;
 use crate::publish::event::heartbeat::ListDetails;
 use crate::publish::event::{AlertEvent, Heartbeat};
 use crate::shell::clock::Clock;
@@ -25,6 +27,7 @@ const REPLY_MAX: Duration = Duration::from_secs(1);
 /// The subscriptions of one connection.
 pub(super) struct Subscriptions {
     link: Link,
+    rejection: watch::Receiver<Option<Rejection>>,
     prefix: String,
     alerts: Subscriber,
     heartbeats: Subscriber,
@@ -41,6 +44,8 @@ pub(super) struct Subscriptions {
 /// Something that was received.
 pub(super) enum FeedMessage {
     Link(LinkEvent),
+    /// Servers have begun or ceased to reject the credentials, which leaves the connection in this state.
+    Rejection(forward::LinkState),
     Alert(Message),
     Heartbeat(Message),
     Reply(Message),
@@ -50,7 +55,11 @@ pub(super) enum FeedMessage {
 impl FeedMessage {
     /// Returns the state of the connection, if this input changes it.
     pub(super) fn link(&self) -> Option<forward::LinkState> {
-        if let Self::Link(event) = self { link_after(event) } else { None }
+        match self {
+            Self::Link(event) => link_after(event),
+            Self::Rejection(link) => Some(*link),
+            Self::Alert(_) | Self::Heartbeat(_) | Self::Reply(_) | Self::NoReply => None,
+        }
     }
 }
 
@@ -63,8 +72,9 @@ fn link_after(event: &LinkEvent) -> Option<forward::LinkState> {
     match event {
         LinkEvent::Connected => Some(forward::LinkState::Up),
         LinkEvent::Disconnected => Some(forward::LinkState::Lost),
-        LinkEvent::AuthorizationViolation => Some(forward::LinkState::NotAdmitted),
-        LinkEvent::PermissionDenied { .. }
+        // One server's rejection says nothing about the others.
+        LinkEvent::AuthorizationViolation
+        | LinkEvent::PermissionDenied { .. }
         | LinkEvent::SlowConsumer
         | LinkEvent::LameDuck
         | LinkEvent::Closed
@@ -81,6 +91,7 @@ impl Subscriptions {
             marker: subscribe(&link.client, &forwarders::marker(prefix)).await?,
             replies: subscribe(&link.client, &inbox).await?,
             inbox,
+            rejection: link.failover_handle().rejection(),
             link,
             prefix: prefix.to_owned(),
             awaited: None,
@@ -96,12 +107,20 @@ impl Subscriptions {
         tokio::select! {
             biased;
             Some(event) = self.link.events.recv() => FeedMessage::Link(event),
+            Ok(()) = self.rejection.changed() => FeedMessage::Rejection(self.link_state()),
             Some(message) = self.alerts.next() => FeedMessage::Alert(message),
             Some(message) = self.marker.next() => FeedMessage::Alert(message),
             Some(message) = self.replies.next() => FeedMessage::Reply(message),
             Some(message) = self.heartbeats.next(), if self.awaited.is_none() => FeedMessage::Heartbeat(message),
             () = overdue(self.awaited) => FeedMessage::NoReply,
         }
+    }
+
+    fn link_state(&self) -> forward::LinkState {
+        if self.link.client.connection_state() == async_nats::connection::State::Connected {
+            return forward::LinkState::Up;
+        }
+        self.rejection.borrow().map_or(forward::LinkState::Lost, forward::LinkState::Rejected)
     }
 
     /// Passes an input on, and asks the watchers if events may have been missed.
@@ -123,6 +142,7 @@ impl Subscriptions {
                 link_after(&event).into_iter().for_each(|link| forward.set_link(link, now));
                 is_behind = self.take_news(&event).await?;
             }
+            FeedMessage::Rejection(link) => forward.set_link(link, now),
             FeedMessage::Alert(message) => {
                 match (read::<AlertEvent>(&message.payload), str::from_utf8(&message.payload)) {
                     (Ok(event), Ok(raw)) => forward.handle_event(&event, raw, now).iter().for_each(log),

@@ -154,7 +154,9 @@ impl Site {
     }
 
     fn readiness(&self, _: &HeaderMap) -> Response<ResponseBody> {
-        probe_response(self.vital(vitals::readiness))
+        let rejection = self.snapshots.borrow().rejection();
+        let reason = |why| rejection.map_or(why, |rejection| rejection.headline("metawatch"));
+        probe_response(self.vital(vitals::readiness).map_err(reason))
     }
 
     /// Returns the state of the watcher now, judged by its last report and the age of that.

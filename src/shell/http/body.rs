@@ -11,6 +11,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::base::rejection::Rejection;
 use crate::present::report::exposition::Format;
 use crate::present::status::metrics;
 use crate::present::status_document::StatusDocument;
@@ -47,6 +48,10 @@ impl StatusSnapshot {
         metrics::whole(text, ready, format)
     }
 
+    pub(super) fn rejection(&self) -> Option<Rejection> {
+        self.document.extra_fields.credentials_rejected
+    }
+
     pub(super) fn page(&self, now_ns: i64) -> String {
         self.document.page(now_ns)
     }
@@ -60,7 +65,12 @@ impl StatusSnapshot {
     /// line.
     fn event(&self) -> Bytes {
         let event = || {
-            let mut text = b"event: status\ndata: ".to_vec();
+            let mut text = Vec::new();
+            // The status is `null` then, so it has no room for the reason.
+            if let Some(rejection) = self.rejection().filter(|_| self.document.status.is_none()) {
+                text.extend(format!("event: rejection\ndata: \"{}\"\n\n", rejection.as_str()).bytes());
+            }
+            text.extend_from_slice(b"event: status\ndata: ");
             text.extend_from_slice(&self.document());
             text.extend_from_slice(b"\n\n");
             text.into()

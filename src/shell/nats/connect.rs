@@ -23,6 +23,7 @@ mod inbox;
 mod login_source;
 mod lookup;
 mod port;
+mod rejection;
 mod servers;
 mod servers_file;
 mod tls;
@@ -30,6 +31,7 @@ mod tls_policy;
 
 pub use event::{LinkEvent, Operation};
 
+use crate::base::rejection::{Attempt, Rejection};
 use crate::observe::epoch::REPLIES_MAX;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::ConnectConfig;
@@ -37,6 +39,7 @@ use dial::Dialer;
 use event::{ConnectionMonitor, ConnectionState};
 pub(crate) use failover_handle::FailoverHandle;
 use login_source::LoginSource;
+pub(crate) use login_source::jwt_expiry;
 pub use login_source::jwt_user;
 use lookup::{LOOKUP_MAX, look_up};
 use servers::DisconnectReason;
@@ -129,6 +132,7 @@ impl Link {
     pub(crate) fn tend(&self) {
         self.spawn(|failover_handle| async move { failover_handle.tend().await });
         self.spawn(|failover_handle| async move { failover_handle.resolve_names().await });
+        self.spawn(|failover_handle| async move { failover_handle.track_rejection().await });
     }
 }
 
@@ -274,7 +278,12 @@ async fn round(dialer: &Dialer, connect_timeout: ConnectTimeout) -> Result<(Link
     let admitted =
         first_to_admit(&configured, dialer.remembered(), connect_timeout.head_start, log_in, &mut failures);
     let Some(link) = admitted.await else {
-        return Err(diagnose::most_telling(failures));
+        let attempt = |(server, failure): &(ServerAddr, Failure)| match failure.rejection {
+            Some(_) => Attempt::Rejected,
+            None => Attempt::Failed { is_expected: configured.contains(server) },
+        };
+        let rejection = Rejection::of(&failures.iter().map(attempt).collect::<Vec<_>>());
+        return Err(diagnose::most_telling(failures).with_rejection(rejection));
     };
     // A client that has lost the server again takes no commands.
     let advertised = link.client.server_info().connect_urls;
@@ -289,7 +298,7 @@ async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
     side_by_side: &[ServerAddr],
     head_start: Duration,
     log_in: impl Fn(ServerAddr) -> F,
-    failures: &mut Vec<Failure>,
+    failures: &mut Vec<(ServerAddr, Failure)>,
 ) -> Option<Link> {
     let all: Vec<&ServerAddr> = in_order.iter().chain(side_by_side).collect();
     let (mut attempts, mut unanswered, mut next) = (FuturesUnordered::new(), BTreeSet::new(), 0);
@@ -316,10 +325,12 @@ async fn first_to_admit<F: Future<Output = Result<Link, Failure>>>(
         match outcome {
             Ok(link) => {
                 let overtaken = unanswered.range(..place.min(in_order.len()));
-                failures.extend(overtaken.map(|place| diagnose::too_late(all[*place], head_start)));
+                failures.extend(
+                    overtaken.map(|place| (all[*place].clone(), diagnose::too_late(all[*place], head_start))),
+                );
                 return Some(link);
             }
-            Err(failure) => failures.push(failure),
+            Err(failure) => failures.push((all[place].clone(), failure)),
         }
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Pipeline, Settings, Step};
@@ -62,6 +63,7 @@ pub struct Observer {
     since: Stamp,
     assets: AssetWatch,
     watcher: WatcherAlerts,
+    rejection: watch::Receiver<Option<Rejection>>,
 }
 
 impl Observer {
@@ -93,6 +95,7 @@ impl Observer {
         );
         let options = CollectorOptions { events: true, ..CollectorOptions::default() };
         let follow_ups = FollowUpTask::on(link.failover_handle());
+        let rejection = link.failover_handle().rejection();
         let poller = Poller::new(link, &config, clock, options).await;
         let mut observer = Self {
             follow_ups,
@@ -106,6 +109,7 @@ impl Observer {
             since: clock.now(),
             assets: AssetWatch::new(prefix),
             watcher,
+            rejection,
         };
         let (result, trouble) = observer.epoch().await;
         if let Some(trouble) = trouble {
@@ -170,6 +174,11 @@ impl Observer {
         status.add_alerts(&alerts, &assessment, &self.pipeline.settings().rules, context.login);
         status.note_assets(assets);
         status.add_own_flags(&self.config.own_flags(&self.pipeline.settings().prefix));
+        let rejection = *self.rejection.borrow();
+        if let Some(rejection) = rejection {
+            status.show_rejection(rejection);
+        }
+        let trouble = trouble.filter(|_| rejection.is_none());
         Seen { status: Arc::new(status), trouble: trouble.map(ToString::to_string) }
     }
 
@@ -242,7 +251,7 @@ pub async fn on_terminal(
     stopped: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     tokio::pin!(stopped);
-    let clock = observer.clock;
+    let (clock, rejection) = (observer.clock, observer.rejection.clone());
     let mut viewer = Viewer::new(only_problems);
     viewer.take(Arc::clone(&first.status));
     let (results, mut seen) = watch::channel(first);
@@ -269,6 +278,7 @@ pub async fn on_terminal(
                 let Seen { status, trouble } = seen.borrow_and_update().clone();
                 viewer.take(status);
                 viewer.set_trouble(trouble);
+                viewer.set_rejection(*rejection.borrow());
             }
             _ = ticks.tick() => {}
         }

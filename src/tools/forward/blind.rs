@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Forward;
 use super::silence_cause::SilenceCause;
 use super::systems::{Blindness, SystemId};
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::publish::event::Heartbeat;
 use crate::publish::event::heartbeat::BLIND_MAX;
@@ -12,11 +13,17 @@ use crate::publish::event::heartbeat::BLIND_MAX;
 impl Forward {
     /// Handles a heartbeat if its watcher is blind, and returns whether it is. If servers answer, and their system
     /// never had a meta group, there is nothing to see.
-    pub(super) fn take_if_blind(&mut self, heartbeat: &Heartbeat, now: Stamp) -> bool {
+    pub(super) fn take_if_blind(
+        &mut self,
+        heartbeat: &Heartbeat,
+        rejection: Option<Rejection>,
+        now: Stamp,
+    ) -> bool {
         if !heartbeat.is_blind() {
             return false;
         }
-        let (cause, mut unseen) = (SilenceCause::of_blind(heartbeat), self.systems_behind(heartbeat));
+        let (cause, mut unseen) =
+            (SilenceCause::of_blind(heartbeat, rejection), self.systems_behind(heartbeat));
         if unseen.is_empty() && (cause != SilenceCause::NoMembers || !heartbeat.groups.is_empty()) {
             self.learn_name(heartbeat);
             unseen.push(heartbeat.system.clone());
@@ -28,6 +35,10 @@ impl Forward {
             let blindness = system.blindness.get_or_insert(first);
             blindness.until = now.plus(BLIND_MAX.saturating_add(interval));
             // An open page keeps its words, because each change of them is a post.
+            // Rejected credentials are the exception, because they must not hide an outage that follows.
+            if cause.rejection() != blindness.cause.rejection() {
+                (blindness.cause, blindness.since) = (cause, now);
+            }
             if system.silence.is_none() {
                 blindness.cause = cause;
                 self.incidents.blind_heartbeat(id, interval, now.since(self.started));

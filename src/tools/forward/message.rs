@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::base::name::{printable, shortened};
+use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::impact::AssetImpact;
@@ -15,8 +16,7 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str =
-    "check whether the NATS servers and metawatch run, and whether forward reaches them";
+pub(super) const QUIET_ADVICE: &str = "check whether the NATS servers and metawatch run, whether forward reaches them, and whether the watchers' log reports rejected credentials";
 /// The types of the documents that a webhook gets besides alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";
@@ -138,7 +138,9 @@ impl Message {
         };
         if message.event["type"] == QUIET_TYPE {
             (message.check, message.incident) = (QUIET.to_owned(), format!("quiet.{}", message.system));
-            message.advice.extend((message.state != "resolved").then(|| QUIET_ADVICE.to_owned()));
+            let rejection = serde_json::from_value(message.event["credentials_rejected"].clone());
+            let advice = rejection.map_or(QUIET_ADVICE, Rejection::advice);
+            message.advice.extend((message.state != "resolved").then(|| advice.to_owned()));
         }
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
             message.explain = explain_command(&message.check, Some(&message.cause));

@@ -201,7 +201,7 @@ impl Notice {
             ..SummaryParts::default()
         }
         .line();
-        let listed = details.0.get(&incident.incident).filter(|_| incident.state != State::Resolved);
+        let listed = details.entries.get(&incident.incident).filter(|_| incident.state != State::Resolved);
         let summary = listed.and_then(|listed| listed.summary.clone()).unwrap_or(summary);
         let quorum_incident = lost_quorum(incident, heartbeat, details);
         let document = IncidentDocument {
@@ -258,7 +258,12 @@ impl Notice {
         last: Stamp,
         now: Stamp,
     ) -> Self {
-        Self::about_quiet(gap, State::Firing, &cause.headline(host), last, now)
+        let mut notice = Self::about_quiet(gap, State::Firing, &cause.headline(host), last, now);
+        if let Some(rejection) = cause.rejection() {
+            notice.body = with_field(&notice.body, "credentials_rejected", rejection.as_str());
+            notice.annotations.insert("description".into(), rejection.advice().to_owned());
+        }
+        notice
     }
 
     /// Gives it an id of its own, because it replaces a notice that receivers already have.
@@ -375,7 +380,8 @@ pub(super) fn lost_quorum<'a>(
     heartbeat: &'a Heartbeat,
     details: &'a ListDetails,
 ) -> Option<&'a str> {
-    if let Some(entry) = details.0.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
+    if let Some(entry) =
+        details.entries.get(&incident.incident).filter(|entry| **entry != EntryDetails::default())
     {
         return entry.quorum_incident.as_deref();
     }

@@ -8,6 +8,7 @@ use super::silence_cause::{LinkState, SilenceCause};
 use super::systems::{Blindness, Silence, SystemState};
 use super::{Forward, TRIGGER_AGAIN};
 use crate::base::name::printable;
+use crate::base::rejection::Rejection;
 use crate::base::stamp::{Stamp, parse_wall_ns};
 use crate::decide::alert::State;
 use crate::publish::event::Heartbeat;
@@ -108,7 +109,9 @@ impl Forward {
 
     /// Returns why nothing is learned about a system, and since when that is the cause.
     fn silence_cause(&self, blindness: Option<Blindness>, now: Stamp) -> (SilenceCause, Stamp) {
-        match blindness.filter(|it| self.link == LinkState::Up && !now.has_reached(it.until)) {
+        // A watcher that can't connect soon steps down, so its last heartbeat remains the best explanation.
+        let holds = |it: &Blindness| it.cause.rejection().is_some() || !now.has_reached(it.until);
+        match blindness.filter(|it| self.link == LinkState::Up && holds(it)) {
             Some(blindness) => (blindness.cause, blindness.since.max(self.link_changed_at)),
             None => (SilenceCause::NoHeartbeats(self.link), self.link_changed_at),
         }
@@ -172,8 +175,9 @@ impl Forward {
                 );
                 Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
             } else {
+                let usual = "check the servers, the network and the credentials with metawatch doctor";
                 Line::error(cause.headline(&self.host))
-                    .hint("check the servers, the network and the logins with metawatch doctor")
+                    .hint(cause.rejection().map_or(usual, Rejection::advice))
             });
             self.systems.entry(&system).silence =
                 Some(Silence { since: last, is_restored: false, cause, posted_at: now });

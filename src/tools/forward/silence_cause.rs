@@ -1,5 +1,6 @@
 //! Why the forwarder learns nothing about a system: it has no connection, no watcher runs, or the watcher is blind.
 
+use crate::base::rejection::Rejection;
 use crate::publish::event::Heartbeat;
 
 /// The state of the connection to NATS.
@@ -9,8 +10,10 @@ pub(crate) enum LinkState {
     Up,
     /// It was lost, and no server answers.
     Lost,
-    /// There was none yet, or a server refuses the login.
+    /// There was none yet, and no server has rejected the credentials.
     NotAdmitted,
+    /// Servers answer, but reject the credentials.
+    Rejected(Rejection),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +22,8 @@ pub(crate) enum SilenceCause {
     NoHeartbeats(LinkState),
     /// The watcher's login may not ask the servers.
     WatcherDenied,
+    /// The servers reject the credentials with which the watcher polls them.
+    WatcherRejected(Rejection),
     /// No server answers the watcher.
     NoAnswers,
     /// Servers answer the watcher, but none as a member of a meta group.
@@ -26,11 +31,26 @@ pub(crate) enum SilenceCause {
 }
 
 impl SilenceCause {
-    pub(super) fn of_blind(heartbeat: &Heartbeat) -> Self {
+    pub(super) fn of_blind(heartbeat: &Heartbeat, rejection: Option<Rejection>) -> Self {
+        if let Some(rejection) = rejection {
+            return Self::WatcherRejected(rejection);
+        }
         match (heartbeat.epoch.ended.as_str(), heartbeat.epoch.heard) {
             ("denied" | "no_responders", _) => Self::WatcherDenied,
             (_, 0) => Self::NoAnswers,
             (_, 1..) => Self::NoMembers,
+        }
+    }
+
+    pub(super) fn rejection(self) -> Option<Rejection> {
+        match self {
+            Self::NoHeartbeats(LinkState::Rejected(rejection)) | Self::WatcherRejected(rejection) => {
+                Some(rejection)
+            }
+            Self::NoHeartbeats(LinkState::Up | LinkState::Lost | LinkState::NotAdmitted)
+            | Self::WatcherDenied
+            | Self::NoAnswers
+            | Self::NoMembers => None,
         }
     }
 
@@ -45,8 +65,14 @@ impl SilenceCause {
                 format!("no server can be reached: all are down, or {forward} is cut off")
             }
             Self::NoHeartbeats(LinkState::NotAdmitted) => {
-                format!("no server can be reached, or none accepts the login of {forward}")
+                format!("no server can be reached: all are down, or {forward} cannot connect")
             }
+            Self::NoHeartbeats(LinkState::Rejected(rejection)) => rejection.headline(&forward),
+            // In the past tense, because no further heartbeat may tell whether the servers still answer.
+            Self::WatcherRejected(Rejection::ByAll) => {
+                "nobody is watching: the servers rejected the credentials of the watcher".to_owned()
+            }
+            Self::WatcherRejected(rejection @ Rejection::BySome) => rejection.headline("the watcher"),
             Self::WatcherDenied => {
                 "the watcher sees nothing: its login has no permission to ask the servers".to_owned()
             }

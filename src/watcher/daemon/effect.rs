@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 
 use super::loss_counters::LossKind;
 pub use crate::base::log::{Level, Line};
+use crate::base::rejection::Rejection;
 use crate::base::stamp::Stamp;
 use crate::decide::diagnosis::Replies;
 use crate::decide::impact::{HealthAnswers, HealthRound};
@@ -27,6 +28,8 @@ pub(crate) enum Input {
     GateReported(GateReport),
     /// How many requests to the service were wrong themselves, since the start.
     MalformedRequests(u64),
+    /// Which servers now reject the credentials of the observing connection.
+    CredentialsRejected(Option<Rejection>),
     /// The file of an auxiliary state was written, or the reason why not.
     AuxStateSaved(AuxState, Result<(), String>),
 }

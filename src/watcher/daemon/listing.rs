@@ -27,7 +27,7 @@ impl ListedSummaries {
             self.0.extend(summary.clone().map(|summary| (alert.incident.clone(), (alert.sequence, summary))));
             let quorum_incident = alert.quorum_incident().map(str::to_owned);
             let flaps = (alert.flaps > 0).then_some(alert.flaps);
-            details.0.insert(alert.incident.clone(), EntryDetails { summary, quorum_incident, flaps });
+            details.entries.insert(alert.incident.clone(), EntryDetails { summary, quorum_incident, flaps });
         }
         details
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{ActiveIncident, Heartbeat};
+use crate::base::rejection::Rejection;
 use crate::publish::event::Extended;
 
 /// The further fields of one entry. Together they let a pager work from heartbeats alone.
@@ -26,9 +27,20 @@ pub struct EntryDetails {
     pub flaps: Option<u32>,
 }
 
-/// The further fields of all entries, by incident.
+/// The further fields of a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ListDetails(pub(crate) BTreeMap<String, EntryDetails>);
+pub(crate) struct ListDetails {
+    /// Those of the entries, by incident.
+    pub(crate) entries: BTreeMap<String, EntryDetails>,
+    /// Set while the servers reject the watcher, which can only say so if it has a separate connection for alerts.
+    pub(crate) credentials_rejected: Option<Rejection>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct HeartbeatFields {
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
+    credentials_rejected: Option<Rejection>,
+}
 
 impl ListDetails {
     /// Reads the details from the JSON of a heartbeat. If they cannot be read, there are none.
@@ -38,24 +50,29 @@ impl ListDetails {
             active: Vec<Extended<ActiveIncident, EntryDetails>>,
         }
         let entries = serde_json::from_slice(payload).map(|list: List| list.active).unwrap_or_default();
-        Self(entries.into_iter().map(|entry| (entry.base.incident, entry.extra_fields)).collect())
+        let HeartbeatFields { credentials_rejected } = serde_json::from_slice(payload).unwrap_or_default();
+        let entries = entries.into_iter().map(|entry| (entry.base.incident, entry.extra_fields)).collect();
+        Self { entries, credentials_rejected }
     }
 
     /// Returns the JSON of a heartbeat with these details.
     pub(crate) fn document(&self, heartbeat: &Heartbeat) -> serde_json::Result<Box<RawValue>> {
         let with_details = |entry: &ActiveIncident| Extended {
             base: entry.clone(),
-            extra_fields: self.0.get(&entry.incident).cloned().unwrap_or_default(),
+            extra_fields: self.entries.get(&entry.incident).cloned().unwrap_or_default(),
         };
         let list = serde_json::to_string(&heartbeat.active.iter().map(with_details).collect::<Vec<_>>())?;
-        let rest = serde_json::to_string(&Heartbeat { active: Vec::new(), ..heartbeat.clone() })?;
+        let rest = serde_json::to_string(&Extended {
+            base: Heartbeat { active: Vec::new(), ..heartbeat.clone() },
+            extra_fields: HeartbeatFields { credentials_rejected: self.credentials_rejected },
+        })?;
         // A JSON value would sort the fields. No name or note can contain this text, because their quotes are escaped.
         RawValue::from_string(rest.replacen(r#""active":[]"#, &format!(r#""active":{list}"#), 1))
     }
 
     /// Removes the summary of the last of these entries that has one. Returns whether there was one.
     pub(super) fn drop_last_summary(&mut self, entries: &[ActiveIncident]) -> bool {
-        let summary = |entry: &ActiveIncident| self.0.get_mut(&entry.incident)?.summary.take();
+        let summary = |entry: &ActiveIncident| self.entries.get_mut(&entry.incident)?.summary.take();
         entries.iter().rev().find_map(summary).is_some()
     }
 }

@@ -70,14 +70,15 @@ mod tests {
             quorum_incident: quorum_incident.map(str::to_owned),
             flaps: None,
         };
-        let whole = ListDetails(
-            [
+        let whole = ListDetails {
+            entries: [
                 ("META_006", entry("quorum lost", None)),
                 ("META_001", entry(r#""active":[]"#, Some("META_006"))),
             ]
             .map(|(incident, entry)| (incident.to_owned(), entry))
             .into(),
-        );
+            credentials_rejected: Some(crate::base::rejection::Rejection::BySome),
+        };
         let heartbeat = Heartbeat { summary: r#""active":[]"#.to_owned(), ..heartbeat() };
         let document = whole.document(&heartbeat).expect("JSON");
         assert_eq!(ListDetails::of_payload(document.get().as_bytes()), whole);
@@ -87,7 +88,7 @@ mod tests {
             let fit = details.fit(&mut fitted, 0, limit);
             let document = details.document(&fitted).expect("JSON");
             assert!(document.get().len() <= limit || matches!(fit, Fit::TooLarge(_)), "{limit}");
-            let sent = ListDetails::of_payload(document.get().as_bytes()).0;
+            let sent = ListDetails::of_payload(document.get().as_bytes()).entries;
             assert!(sent.get("META_001").is_none_or(|entry| entry.quorum_incident.is_some()), "{limit}");
             let summaries = sent.values().filter(|entry| entry.summary.is_some()).count() as u64;
             assert_eq!(fitted.left_out.get("summaries").copied().unwrap_or(0), 2 - summaries, "{limit}");

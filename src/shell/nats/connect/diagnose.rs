@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_nats::rustls::{AlertDescription, CertificateError, Error as TlsError};
 use async_nats::{ConnectError, ConnectErrorKind, ServerAddr, ServerError};
 
+use crate::base::rejection::Rejection;
 use crate::base::stamp::millis;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Auth, ConnectConfig, ConnectionRole};
@@ -18,6 +19,31 @@ pub(super) fn failure(
     limit: Duration,
     error: &ConnectError,
 ) -> Failure {
+    describe(server, config, limit, error).with_rejection(is_rejection(error).then_some(Rejection::ByAll))
+}
+
+/// Whether a server has answered, and the attempt failed because of our credentials or our client certificate.
+pub(super) fn is_rejection(error: &ConnectError) -> bool {
+    use AlertDescription::{
+        AccessDenied, BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked, UnknownCA,
+    };
+    const ABOUT_OUR_CERTIFICATE: [AlertDescription; 6] = [
+        AccessDenied,
+        BadCertificate,
+        CertificateExpired,
+        CertificateRequired,
+        CertificateRevoked,
+        UnknownCA,
+    ];
+    let chain = ErrorChain::of(error);
+    // `Authentication` means that the server sent its nonce, but the credentials file could not be read.
+    matches!(error.kind(), ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication)
+        // "Authentication Timeout" says that the connection is slow, not that the credentials are wrong.
+        || chain.server.is_some_and(|text| is_login_error(text) && !text.to_ascii_lowercase().contains("timeout"))
+        || matches!(chain.tls, Some(TlsError::AlertReceived(alert)) if ABOUT_OUR_CERTIFICATE.contains(alert))
+}
+
+fn describe(server: &ServerAddr, config: &ConnectConfig, limit: Duration, error: &ConnectError) -> Failure {
     let chain = ErrorChain::of(error);
     let url = server.as_url_str();
     match error.kind() {
@@ -119,7 +145,8 @@ pub(super) fn is_login_error(text: &str) -> bool {
 }
 
 /// Combines the failures of several servers. The kind and the hint are those of the most helpful one.
-pub(super) fn most_telling(failures: Vec<Failure>) -> Failure {
+pub(super) fn most_telling(failures: Vec<(ServerAddr, Failure)>) -> Failure {
+    let failures: Vec<Failure> = failures.into_iter().map(|(_, failure)| failure).collect();
     let rank = |failure: &Failure| match failure.kind() {
         FailureKind::Credentials => 0,
         FailureKind::Tls => 1,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_nats::{
     ClientError, ConnectErrorKind, Event, ReconnectToServer, Server, ServerAddr, ServerError, ServerInfo,
 };
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,6 +16,7 @@ pub use crate::tools::doctor::Operation;
 use super::dial::Dialer;
 use super::servers::{Candidate, DisconnectReason, LostConnection, ServerPool};
 use super::{ANSWER_MAX, diagnose};
+use crate::base::rejection::Rejection;
 use crate::shell::nats::config::ConnectionRole;
 
 /// Something that happened to the connection.
@@ -71,6 +72,12 @@ pub(super) struct ConnectionMonitor {
 pub(super) struct ConnectionState {
     /// Whether the last attempt was refused because of the login.
     refused: AtomicBool,
+    /// Which servers reject the credentials. A connection clears it.
+    pub(super) rejection: watch::Sender<Option<Rejection>>,
+    /// Wakes the task that sets `rejection`: a server has rejected us, or attempts keep failing.
+    pub(super) reconnect_failed: Notify,
+    /// Ends that task's pause.
+    pub(super) reconnected: Notify,
     /// Whether it was logged why reconnecting fails.
     said_why: AtomicBool,
     /// When the first request was sent since something was received.
@@ -89,6 +96,9 @@ impl ConnectionState {
     fn new(dialer: Dialer) -> Self {
         Self {
             refused: AtomicBool::new(false),
+            rejection: watch::Sender::new(None),
+            reconnect_failed: Notify::new(),
+            reconnected: Notify::new(),
             said_why: AtomicBool::new(false),
             unanswered: Mutex::new(None),
             lame_duck: watch::Sender::new(false),
@@ -156,6 +166,8 @@ impl ConnectionMonitor {
             Event::Connected => {
                 state.refused.store(false, Ordering::Relaxed);
                 state.said_why.store(false, Ordering::Relaxed);
+                state.rejection.send_if_modified(|rejection| rejection.take().is_some());
+                state.reconnected.notify_waiters();
                 let mut servers = state.servers();
                 if let Some(found) = servers.found() {
                     let to = servers.current().map(url);
@@ -178,6 +190,9 @@ impl ConnectionMonitor {
             // This is the outcome of an attempt to reconnect.
             Event::ClientError(ClientError::Other(text)) => {
                 state.refused.store(is_refusal(text), Ordering::Relaxed);
+                if is_refusal(text) {
+                    state.reconnect_failed.notify_one();
+                }
             }
             // Not an error yet: the login file may have been renewed, and the next attempt uses it.
             Event::ServerError(ServerError::AuthorizationViolation) => state.servers().login_is_over(),
@@ -282,7 +297,12 @@ impl ConnectionMonitor {
     }
 
     fn log_failure(&self, server: &ServerAddr, failures: usize, reason: &str) {
-        if failures >= FAILURES_BEFORE_SAID && !self.state.said_why.swap(true, Ordering::Relaxed) {
+        if failures < FAILURES_BEFORE_SAID {
+            return;
+        }
+        // The client doesn't report a rejected certificate as a rejection.
+        self.state.reconnect_failed.notify_one();
+        if !self.state.said_why.swap(true, Ordering::Relaxed) {
             tracing::warn!(server = url(server), reason, "{}still not connected", self.role.prefix());
         }
     }

@@ -7,9 +7,11 @@ use nkeys::KeyPair;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use crate::shell::clock::Clock;
 use crate::shell::failure::{Failure, FailureKind};
 use crate::shell::nats::config::{Auth, Secret, SecretSource, unreadable};
 use crate::shell::text_file::{in_background, read_to_string};
+use crate::tools::doctor::expiry::JwtExpiry;
 use crate::tools::doctor::text::JwtUser;
 
 /// A login. Its files are read at every connect.
@@ -41,9 +43,14 @@ impl LoginSource {
         self.login_data().await.map(drop)
     }
 
-    /// Adds to a refusal what is odd about the file of a secret. It is no error before: a server may want
-    /// exactly that.
+    /// Adds to a refusal that the JWT has expired, or what is odd about the file of a secret. Neither is an error
+    /// before: the server's clock decides, and a server may want exactly that secret.
     pub(super) async fn explain(&self, refusal: Failure) -> Failure {
+        if let Some(expired) = jwt_expiry(&self.auth).await.and_then(|it| it.expired(Clock::new().now())) {
+            let hint = "replace the expired credentials: nsc edit user --expiry, then nsc generate creds";
+            return Failure::new(refusal.kind(), format!("{refusal}: {expired}"), hint)
+                .with_rejection(refusal.rejection);
+        }
         let mut secrets: Vec<_> = self.token.iter().map(|token| ("token", token)).collect();
         match &self.auth {
             Auth::Token(token) => secrets.push(("token", token)),
@@ -61,7 +68,7 @@ impl LoginSource {
             if let Some((_, flaw)) = flaws.into_iter().find(|(found, _)| *found) {
                 let message = format!("{refusal}: the {what} file {} {flaw}", path.display());
                 let hint = format!("write only the {what} into the file: all but the last line end is sent");
-                return Failure::new(refusal.kind(), message, hint);
+                return Failure::new(refusal.kind(), message, hint).with_rejection(refusal.rejection);
             }
         }
         refusal
@@ -150,6 +157,22 @@ pub async fn jwt_user(auth: &Auth) -> Option<JwtUser> {
     claims(&login_data.jwt?)
 }
 
+/// Returns when the user JWT expires; `None` for any other credentials.
+pub(crate) async fn jwt_expiry(auth: &Auth) -> Option<JwtExpiry> {
+    #[derive(Deserialize)]
+    struct Claims {
+        #[serde(default)]
+        exp: u64,
+    }
+    let jwt = LoginSource::of(auth.clone()).login_data().await.ok()?.jwt?;
+    let Claims { exp } = payload(&jwt)?;
+    Some(if exp == 0 { JwtExpiry::Never } else { JwtExpiry::At(exp) })
+}
+
+fn payload<T: serde::de::DeserializeOwned>(jwt: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?).ok()
+}
+
 fn claims(jwt: &str) -> Option<JwtUser> {
     #[derive(Deserialize)]
     struct Claims {
@@ -162,8 +185,7 @@ fn claims(jwt: &str) -> Option<JwtUser> {
     struct Nats {
         issuer_account: Option<String>,
     }
-    let payload = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
-    let Claims { name, issuer, nats } = serde_json::from_slice(&payload).ok()?;
+    let Claims { name, issuer, nats } = payload(jwt)?;
     // The issuer may be a signing key of the account.
     let account = nats.issuer_account.filter(|account| !account.is_empty()).unwrap_or(issuer);
     // Both become part of a command that is shown.

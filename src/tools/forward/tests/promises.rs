@@ -52,7 +52,7 @@ impl Stage {
         };
         self.forward.heartbeat_with_details(
             &beat,
-            &ListDetails(active.iter().map(entry).collect()),
+            &ListDetails { entries: active.iter().map(entry).collect(), credentials_rejected: None },
             at(self.now),
         );
         self.post(|_| OK);

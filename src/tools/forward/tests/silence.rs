@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::base::rejection::Rejection;
+use crate::publish::event::heartbeat::ListDetails;
 use crate::tools::forward::LinkState;
 
 #[test]
@@ -274,6 +276,44 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     assert!(said.len() == 4 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
     // Another forwarder may have posted the end before the second beginning.
     assert!(keys[0] != keys[1] && keys[2] != keys[3], "{keys:?}");
+}
+
+#[test]
+fn rejected_credentials_page_on_time_and_hide_no_outage() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.run(10, &[], |_| OK);
+    stage.hear_nothing(LinkState::Lost, 11);
+    stage.hear_nothing(LinkState::Rejected(Rejection::ByAll), 30);
+    stage.hear_nothing(LinkState::Rejected(Rejection::BySome), 40);
+    stage.hear_nothing(LinkState::Lost, 50);
+    let expected = [
+        (20, "the servers answer, but reject the credentials of forward", "renew"),
+        (35, "some servers do not answer, and the others reject", "check the servers that do not answer"),
+        (45, "no server can be reached", "check whether the NATS servers"),
+    ];
+    assert_eq!(stage.posts.len(), expected.len(), "{:?}", stage.summaries());
+    for ((at, post), (due, summary, advice)) in stage.posts.iter().zip(expected) {
+        let message = serde_json::to_value(Message::of(&post.body)).unwrap();
+        assert_eq!((*at, message["check"].as_str()), (due, Some("MetawatchQuiet")));
+        assert!(
+            message["summary"].to_string().contains(summary)
+                && message["advice"].to_string().contains(advice),
+            "{}",
+            post.body
+        );
+    }
+}
+
+#[test]
+fn a_rejected_watcher_is_still_named_after_its_last_heartbeat() {
+    let mut stage = Stage::new(&[ReceiverKind::Webhook]);
+    stage.run(10, &[], |_| OK);
+    let blind = heartbeat(stage.now, "unknown", &[]);
+    let details = ListDetails { credentials_rejected: Some(Rejection::ByAll), ..ListDetails::default() };
+    stage.forward.heartbeat_with_details(&blind, &details, at(stage.now));
+    stage.hear_nothing(LinkState::Up, 200);
+    let said = stage.summaries();
+    assert!(said.len() == 1 && said[0].contains("rejected the credentials of the watcher"), "{said:?}");
 }
 
 #[test]

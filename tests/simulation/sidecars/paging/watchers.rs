@@ -223,7 +223,8 @@ impl Site {
         let mut listing =
             format!("{:?}", Vec::from_iter(heartbeat.groups.iter().map(|group| group.answering)));
         for it in &heartbeat.active {
-            let is_part = details.0.get(&it.incident).is_some_and(|entry| entry.quorum_incident.is_some());
+            let is_part =
+                details.entries.get(&it.incident).is_some_and(|entry| entry.quorum_incident.is_some());
             let (state, part) = (it.state.as_str(), if is_part { " (part)" } else { "" });
             listing += &format!(", {} {} {:.4}.{} {state}{part}", it.check, it.name, it.incident, it.seq);
         }

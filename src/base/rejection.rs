@@ -1,0 +1,93 @@
+//! Servers that answer but reject our credentials. Without this distinction, an expired JWT looks like an outage.
+
+use serde::{Deserialize, Serialize};
+
+/// Which servers reject the credentials, while none accepts them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Rejection {
+    /// Every server that is expected to answer.
+    #[serde(rename = "by_all")]
+    ByAll,
+    /// Only some, and the others don't answer, so there may be an outage as well.
+    #[serde(rename = "by_some")]
+    BySome,
+}
+
+/// The outcome of one attempt to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    Accepted,
+    Rejected,
+    /// Any other failure. `is_expected` is false at an address that may belong to a retired server.
+    Failed {
+        is_expected: bool,
+    },
+}
+
+impl Rejection {
+    pub(crate) const ALL: [Self; 2] = [Self::ByAll, Self::BySome];
+
+    /// Judges one attempt at each known address.
+    pub(crate) fn of(attempts: &[Attempt]) -> Option<Self> {
+        if attempts.contains(&Attempt::Accepted) || !attempts.contains(&Attempt::Rejected) {
+            return None;
+        }
+        Some(if attempts.contains(&Attempt::Failed { is_expected: true }) {
+            Self::BySome
+        } else {
+            Self::ByAll
+        })
+    }
+
+    /// Returns its value in JSON.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::ByAll => "by_all",
+            Self::BySome => "by_some",
+        }
+    }
+
+    /// `client` comes last, because a long host name may be truncated in a notification.
+    pub(crate) fn headline(self, client: &str) -> String {
+        match self {
+            Self::ByAll => format!("the servers answer, but reject the credentials of {client}"),
+            Self::BySome => {
+                format!("some servers do not answer, and the others reject the credentials of {client}")
+            }
+        }
+    }
+
+    pub(crate) fn advice(self) -> &'static str {
+        match self {
+            Self::ByAll => {
+                "renew or correct the credentials, because metawatch cannot report an outage until then; \
+                 run `metawatch doctor` with the same flags for details"
+            }
+            Self::BySome => {
+                "check the servers that do not answer, which may be down, and renew or correct the credentials; \
+                 run `metawatch doctor` with the same flags for details"
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Attempt::{Accepted, Failed, Rejected};
+    use super::*;
+
+    #[test]
+    fn rejection_never_hides_a_silent_server() {
+        let (down, retired) = (Failed { is_expected: true }, Failed { is_expected: false });
+        for (attempts, expected) in [
+            (&[Rejected, Rejected][..], Some(Rejection::ByAll)),
+            (&[Rejected, retired], Some(Rejection::ByAll)),
+            (&[Rejected, down, down], Some(Rejection::BySome)),
+            (&[Rejected, Accepted], None),
+            (&[down, retired], None),
+            (&[], None),
+        ] {
+            assert_eq!(Rejection::of(attempts), expected, "{attempts:?}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Finds out whether a lost connection is due to rejected credentials, to an outage, or to both.
+//!
+//! The attempts to reconnect can't tell, because they stop at the first server that answers.
+
+use std::time::Duration;
+
+use async_nats::ServerAddr;
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::{FailoverHandle, diagnose};
+use crate::base::rejection::{Attempt, Rejection};
+
+/// The pause between two surveys. Servers log every rejection, so it is longer than that between reconnects.
+const SURVEY_PAUSE: Duration = Duration::from_secs(10);
+
+impl FailoverHandle {
+    /// Follows whether the servers reject the credentials. The value is `None` while there is a connection.
+    pub(crate) fn rejection(&self) -> watch::Receiver<Option<Rejection>> {
+        self.state.rejection.subscribe()
+    }
+
+    /// Keeps [`Self::rejection`] up to date while reconnecting fails. Never returns.
+    pub(super) async fn track_rejection(&self) {
+        loop {
+            if self.state.rejection.borrow().is_none() {
+                self.state.reconnect_failed.notified().await;
+            }
+            let is_connected = || self.generation().is_some();
+            let found = if is_connected() { None } else { self.survey().await };
+            let found = found.filter(|_| !is_connected());
+            self.state.rejection.send_if_modified(|known| std::mem::replace(known, found) != found);
+            // After a reconnect, the next loss must be explained without the rest of this pause.
+            tokio::select! {
+                () = sleep(SURVEY_PAUSE), if !is_connected() => {}
+                () = self.state.reconnected.notified(), if !is_connected() => {}
+                else => {}
+            }
+        }
+    }
+
+    /// Tries every known address once.
+    async fn survey(&self) -> Option<Rejection> {
+        let (dialer, pool) = (&self.state.dialer, self.state.servers().pool());
+        let advertised = self.client.server_info().connect_urls;
+        // The pool also remembers servers that have left the cluster.
+        let is_expected = |server: &ServerAddr| {
+            let is_same = |other: ServerAddr| other.host() == server.host() && other.port() == server.port();
+            dialer.config.servers.contains(server)
+                || advertised.iter().any(|address| address.parse().is_ok_and(is_same))
+        };
+        let attempts = pool.into_iter().map(|server| {
+            let is_expected = is_expected(&server);
+            async move {
+                // One limit each for the look-up, which has none of its own, the greeting and the connection.
+                match timeout(dialer.limit * 3, dialer.clone().probe(server)).await {
+                    Ok(Ok(_)) => Attempt::Accepted,
+                    Ok(Err(error)) if diagnose::is_rejection(&error) => Attempt::Rejected,
+                    Ok(Err(_)) | Err(_) => Attempt::Failed { is_expected },
+                }
+            }
+        });
+        Rejection::of(&join_all(attempts.collect::<Vec<_>>()).await)
+    }
+}
