@@ -1,23 +1,23 @@
 #!/bin/sh
-# Restarts NATS servers one after the other, each as soon as that costs no quorum and no messages.
+# Restarts NATS servers one at a time, waiting for an OK from `metawatch ok-to-stop` before each.
 #
 #   rolling-restart.sh COMMAND SERVER...
 #   rolling-restart.sh 'ssh "$1" sudo systemctl restart nats-server' s1 s2 s3
 #   rolling-restart.sh 'kubectl delete pod "$1"' nats-2 nats-1 nats-0
 #
-# COMMAND restarts the server whose name is "$1". It may return before that is done.
-# Needs metawatch and jq. The login comes from the nats context, or from NATS_URL, NATS_CREDS and the like;
-# give the addresses of several servers.
+# COMMAND restarts the server named "$1", and may return before the restart has finished.
+# Requires metawatch and jq. Connection settings come from the nats context, or from variables such as NATS_URL and
+# NATS_CREDS. List the addresses of several servers.
 #
-#   WAIT=600              how many seconds each step may take
-#   STRICT=1              refuse servers that hold streams or consumers of one or two replicas,
+#   WAIT=600              timeout for each step, in seconds
+#   STRICT=1              refuse to restart a server that holds R1 or R2 streams or consumers,
 #                         or more messages of a stream than every other replica
-#   KEEP_MESSAGES=0       also restart a server that holds the only copy of a stream or consumer in memory, which is lost
+#   KEEP_MESSAGES=0       allow the loss of R1 streams and consumers with memory storage
 #   IGNORE='LAB APP/TMP'  accounts and streams that may lose their quorum or their messages
 #
-# A restart can leave holes in interest streams that are kept in memory: read `metawatch explain interest` first.
+# Interest streams with memory storage can lose messages in a restart, so read `metawatch explain interest` first.
 #
-# It ends at the first step that fails. It takes no lock: run one at a time.
+# The script exits at the first step that fails. It takes no lock, so don't run it twice at the same time.
 set -euf
 
 if [ $# -lt 2 ]; then
@@ -57,7 +57,7 @@ strict='' keep=''
 if is_on "${STRICT:-0}"; then strict=1; fi
 if is_on "${KEEP_MESSAGES:-1}"; then keep=1; fi
 
-# Prints the id of a server, which changes at every start; nothing unless exactly one has that name.
+# Prints the server's ID, which changes on every start. Prints nothing unless exactly one server has that name.
 id_of() {
   metawatch view --quiet --format json |
     jq -r --arg name "$1" '[.servers[] | select(.name == $name) | .id] | select(length == 1) | .[0]'
@@ -68,7 +68,7 @@ for server; do
 done
 
 for server; do
-  # Asking for the id takes time in which another server may fail, so the last word before the stop is a fresh OK.
+  # Another server could fail while we fetch the ID, so check again immediately before the restart.
   deadline=$(($(date +%s) + limit))
   while :; do
     ok_to_stop "$server" --wait "${limit}s" ${strict:+--strict} ${keep:+--keep-messages}
@@ -79,7 +79,7 @@ for server; do
   done
   echo "restarting $server"
   sh -c "$restart" restart "$server" || fail "the command failed for $server"
-  # Until the old process has gone, the next stop would look safe.
+  # Wait for a new server ID, because the next stop would look safe while the old process is still running.
   deadline=$(($(date +%s) + limit))
   until after=$(id_of "$server" 2>/dev/null) && [ -n "$after" ] && [ "$after" != "$before" ]; do
     [ "$(date +%s)" -lt "$deadline" ] || fail "$server has not restarted within $limit s"

@@ -1,5 +1,5 @@
-# Two watchers that do not run next to a server: one is active and one stands by. For NATS servers that do not come from a
-# chart, or that run outside this cluster. Fill in METAWATCH_SYSTEM below, and then:
+# Runs two watchers, one active and one standby, for NATS servers that don't use the Helm chart or that run outside
+# this cluster. Set METAWATCH_SYSTEM below, and then run:
 #   kubectl create secret generic metawatch --from-file=password
 #   kubectl apply --filename deployment.yaml
 apiVersion: apps/v1
@@ -14,7 +14,7 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: metawatch }
-      # Otherwise the emptyDir keeps cluster-autoscaler from removing the node.
+      # Without this, the emptyDir would prevent cluster-autoscaler from removing the node.
       annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
       automountServiceAccountToken: false
@@ -37,32 +37,32 @@ spec:
           image: metawatch:0.7.0
           args: [run]
           env:
-            # Required: the name of this NATS system in pages, such as prod-east. No other system that pages you may
-            # have it. The watchers do not start until you have replaced this value.
+            # Required: the name of this NATS system in notifications, such as prod-east. It must be unique among your
+            # systems. The watchers don't start until you replace this value.
             - { name: METAWATCH_SYSTEM, value: "<a unique name>" }
             - name: METAWATCH_CONNECTION_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
-            # The login is read again at every connect, so a new secret needs no new pod.
-            # For a credentials file or an NKey in the secret, replace these two by METAWATCH_CREDS or METAWATCH_NKEY.
+            # Credentials are read on every connection attempt, so you don't need to restart after updating the Secret.
+            # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.
             - { name: METAWATCH_USER, value: metawatch }
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
-            # Keeps open incidents when the container restarts. When the whole pod is replaced, the other watcher has them.
+            # Keeps open incidents when the container restarts. A new pod gets them from the other watcher.
             - { name: METAWATCH_STATE, value: /state/metawatch.json }
-            # A server that announces its stop is only a warning for this long.
+            # After a server announces its shutdown, its alert remains a warning for this long.
             - { name: METAWATCH_PLANNED_GRACE, value: 5m }
-            # The status page and the metrics have no login, and other pods can read them.
+            # The status page and metrics have no authentication, so other pods can read them.
             - { name: METAWATCH_LISTEN, value: "0.0.0.0:7778" }
           ports:
             - { name: metawatch, containerPort: 7778 }
-          # Alive as long as the process works, even if no server can be reached.
+          # Succeeds as long as the process is working, even if no server is reachable.
           livenessProbe:
             httpGet: { path: /healthz, port: metawatch }
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 3
-          # Ready while it sees the servers.
+          # Succeeds while the watcher can see the servers.
           readinessProbe:
             httpGet: { path: /readyz, port: metawatch }
             periodSeconds: 5
@@ -83,7 +83,7 @@ spec:
         - name: state
           emptyDir: { sizeLimit: 64Mi }
 ---
-# A watcher that sees nothing is not ready, but that is when its numbers matter most: Prometheus gets them all the same.
+# Includes unready pods, because a watcher's metrics matter most when it can't see the servers.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
-# Posts alerts to an Alertmanager: `metawatch forward`, next to deployment.yaml or to the chart. It uses the
-# same secret; any user that may subscribe to metawatch.alert.> and metawatch.heartbeat will do.
+# Runs `metawatch forward`, which sends alerts to Alertmanager. Use it with deployment.yaml or the sidecars, whose
+# Secret it shares. Any other user must be allowed to subscribe to metawatch.alert.> and metawatch.heartbeat.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -20,7 +20,7 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: metawatch-forward }
-      # Otherwise the emptyDir keeps cluster-autoscaler from removing the node.
+      # Without this, the emptyDir would prevent cluster-autoscaler from removing the node.
       annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state }
     spec:
       # Replicas share a node only if there is no other. matchLabelKeys keeps them apart after a rollout too, because
@@ -53,15 +53,15 @@ spec:
           image: metawatch:0.7.0
           args:
             - forward
-            # One line for each pod of your Alertmanager: they do not pass alerts to each other, and a service reaches
-            # only one. These are the addresses that the Prometheus operator gives `main` in the namespace `monitoring`.
+            # List every Alertmanager pod, because they don't share alerts and a Service would reach only one of them.
+            # These are the Prometheus Operator's addresses for an Alertmanager named `main` in the namespace `monitoring`.
             - --alertmanager=http://alertmanager-main-0.alertmanager-operated.monitoring:9093
             - --alertmanager=http://alertmanager-main-1.alertmanager-operated.monitoring:9093
             - --alertmanager=http://alertmanager-main-2.alertmanager-operated.monitoring:9093
           env:
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
-            # For a credentials file or an NKey in the secret, replace these two by METAWATCH_CREDS or METAWATCH_NKEY.
+            # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.
             - { name: METAWATCH_USER, value: metawatch }
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
             - { name: METAWATCH_FORWARD_STATE, value: /state/forward.json }

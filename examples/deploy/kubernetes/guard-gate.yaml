@@ -1,5 +1,6 @@
-# One pod that is ready while any one NATS server may stop. While it is not, guard-policy.yaml holds rollouts, and
-# guard-values.yaml holds drains. It is for a release named `nats`, and takes the secret `metawatch`. To switch it off:
+# The gate pod, which is ready only while it would be safe to stop any one NATS server. While it isn't ready,
+# guard-policy.yaml blocks rollouts and guard-values.yaml blocks drains. It assumes a release named `nats`, and uses the
+# Secret `metawatch`. To disable it:
 #   kubectl scale deployment metawatch-gate --replicas 0
 apiVersion: apps/v1
 kind: Deployment
@@ -8,14 +9,15 @@ metadata:
   labels: { app.kubernetes.io/name: metawatch-gate }
 spec:
   replicas: 1
-  # A second ready pod would let two servers go, and a moment without any pod would open the gate.
+  # A second ready pod would allow two servers to stop, and a moment without any pod would allow an unchecked stop.
   strategy:
     rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
   selector:
     matchLabels: { app.kubernetes.io/instance: nats, app.kubernetes.io/component: metawatch-gate }
   template:
     metadata:
-      # The budget selects by the first two. The services also need `component: nats`, so no client comes here.
+      # The PodDisruptionBudget selects the first two labels. The Services also require `component: nats`, so they
+      # don't send clients here.
       labels:
         app.kubernetes.io/name: nats
         app.kubernetes.io/instance: nats
@@ -33,18 +35,18 @@ spec:
       containers:
         - name: gate
           image: metawatch:0.7.0
-          # The probe does the work. This keeps the container running, and logs the alerts.
+          # The readiness probe does the checking. This command only keeps the container running and logs alerts.
           args: [listen]
           env:
             - { name: METAWATCH_SERVER, value: "nats://nats:4222" }
             - { name: METAWATCH_INBOX_PREFIX, value: _METAWATCH }
-            # For a credentials file or an NKey in the secret, replace these two by METAWATCH_CREDS or METAWATCH_NKEY.
+            # To use a credentials file or an NKey from the Secret, replace these two with METAWATCH_CREDS or METAWATCH_NKEY.
             - { name: METAWATCH_USER, value: metawatch }
             - { name: METAWATCH_PASSWORD, value: "file:///etc/metawatch/password" }
-          # The gate must close before a restarted server is ready, which the chart allows after 10 s.
+          # The probe must fail before a restarted server becomes ready, which the chart allows after 10 s.
           readinessProbe:
             exec:
-              # With leaf nodes of other JetStream domains, add --group DOMAIN.
+              # If you have leaf nodes in other JetStream domains, add --group DOMAIN.
               command: [/metawatch, ok-to-stop, --any]
             periodSeconds: 5
             timeoutSeconds: 10

@@ -1,23 +1,22 @@
-# Holds a rollout of the NATS chart while another server, or the pod of guard-gate.yaml, is not ready. It needs
-# Kubernetes 1.30, and a cluster administrator to apply it. It holds for a release named `nats`, in the namespaces that
-# have the label:
+# Blocks a rollout of the NATS chart while another server or the gate pod (guard-gate.yaml) is not ready. Requires
+# Kubernetes 1.30 or later and cluster administrator rights. It applies to releases named `nats` in labeled namespaces:
 #   kubectl label namespace NAMESPACE metawatch-guard=on
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: metawatch-guard
 spec:
-  # An error holds the rollout: what could not be checked allows no stop.
+  # Block the rollout if the policy can't be evaluated.
   failurePolicy: Fail
-  # Do not read the PodDisruptionBudget here. Once such a policy is deleted, the API server stops watching budgets until
-  # it restarts, and the next policy sees stale ones (kubernetes/kubernetes#130887). It always watches pods.
+  # Don't use the PodDisruptionBudget as the parameter. When such a policy is deleted, the API server stops watching
+  # budgets until it restarts, so the next policy sees stale ones (kubernetes/kubernetes#130887). Pods are always watched.
   paramKind: { apiVersion: v1, kind: Pod }
   matchConstraints:
     resourceRules:
       - { apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods] }
   matchConditions:
-    # People may still delete a pod: that is the way out when the rollout is the cure. All controllers have the second
-    # name where the controller manager runs without --use-service-account-credentials.
+    # Only the controller is blocked, so you can still delete a pod when the rollout would repair it. The second name
+    # applies if the controller manager runs without --use-service-account-credentials.
     - name: by-a-rollout
       expression: >-
         request.userInfo.username
@@ -31,13 +30,13 @@ spec:
       expression: >-
         !has(params.metadata.deletionTimestamp) && has(params.status.conditions)
         && params.status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
-    # A gate pod that has ended stays listed beside its replacement, for example after its node was shut down.
+    # A terminated gate pod remains listed next to its replacement, for example after a node shutdown.
     - name: replaced
       expression: >-
         params.metadata.labels['app.kubernetes.io/component'] == 'metawatch-gate'
         && params.status.phase in ['Failed', 'Succeeded']
   validations:
-    # This must hold for each pod that the binding selects.
+    # Evaluated for each pod that the binding selects.
     - expression: variables.ready || variables.replaced
       messageExpression: "params.metadata.name + ' is not ready; see `metawatch ok-to-stop --any`'"
 ---

@@ -1,24 +1,24 @@
-# Values for the official NATS chart (nats/nats) that put a metawatch next to each server. Tried with version 2.14.2.
+# Values for the official NATS chart (nats/nats) that add a watcher sidecar to each pod and a user to the system
+# account. Tested with chart version 2.14.2.
 #
-# They only add to your release: a container, and a user in the system account. Always give your own values with them
-# (--values yours.yaml, or --reuse-values), or Helm resets the release to the chart's defaults. The secret `metawatch`
-# must exist, with a `password` that begins with a letter. Fill in METAWATCH_SYSTEM below.
+# Always pass your own values too (--values yours.yaml or --reuse-values), or Helm resets the release to the chart's
+# defaults. Set METAWATCH_SYSTEM below, and create the Secret `metawatch` with a `password` that begins with a letter.
 #
-# A pod is ready only when all its containers run: a sidecar that cannot start takes its server out of the service. On a
-# running release, upgrade with --set metawatch.addUser=false first, and with =true once all pods are ready.
+# A sidecar that cannot start makes its pod unready, which takes the server out of the Service. On a running release,
+# first upgrade with --set metawatch.addUser=false, and then with =true once all pods are ready.
 metawatch:
   image: metawatch:0.7.0
-  # false leaves the servers' configuration as it is.
+  # Set to false to leave the server configuration unchanged.
   addUser: true
-  # The variables of the sidecar. All files of the secret are in /etc/metawatch.
+  # Environment variables for the sidecar. The Secret is mounted at /etc/metawatch.
   env:
-    # Required: the name of this NATS system in pages, such as prod-east. No other system that pages you may have it.
+    # Required: the name of this NATS system in notifications, such as prod-east. It must be unique among your systems.
     METAWATCH_SYSTEM: ""
     METAWATCH_INBOX_PREFIX: _METAWATCH
     METAWATCH_STATE: /state/metawatch.json
-    # A server that announces its stop is only a warning for this long.
+    # After a server announces its shutdown, its alert remains a warning for this long.
     METAWATCH_PLANNED_GRACE: 5m
-    # The status page and the metrics have no login, and other pods can read them.
+    # The status page and metrics have no authentication, so other pods can read them.
     METAWATCH_LISTEN: 0.0.0.0:7778
   permissions:
     publish:
@@ -51,7 +51,7 @@ metawatch:
     args: [run]
     ports:
       - { name: metawatch, containerPort: 7778 }
-    # No readiness probe: a server must not be taken out of service because its watcher sees nothing.
+    # There is no readiness probe, because a problem with the watcher must not take its server out of the Service.
     livenessProbe:
       httpGet: { path: /healthz, port: metawatch }
       periodSeconds: 10
@@ -74,11 +74,11 @@ metawatch:
   volumes:
     - { name: metawatch-login, secret: { secretName: metawatch, defaultMode: 0444 } }
     - { name: metawatch-state, emptyDir: { sizeLimit: 64Mi } }
-  # For the PodMonitor, which is made where the Prometheus operator is installed.
+  # Labels for the PodMonitor, which is created if the Prometheus Operator is installed.
   monitorLabels: {}
 
-# Nothing below needs changing. Of two lists under one key Helm keeps only the last, so these templates append to yours.
-# The chart runs templates in the order of their keys, and `addMetawatch` comes before those in your lists.
+# You don't need to change anything below. Helm replaces lists instead of merging them, so these templates append to
+# yours. The chart evaluates templates in key order, which puts `addMetawatch` before any templates in your lists.
 
 container:
   env:
@@ -94,7 +94,7 @@ config:
       {{- if and .Release.IsUpgrade (not $config.jetstream) }}
         {{- fail "metawatch: these values have no JetStream. Give your own values too: --reuse-values, or --values FILE" }}
       {{- end }}
-      {{- /* A lookup finds nothing without a cluster, as in `helm template`. */}}
+      {{- /* `lookup` returns nothing without a cluster, as in `helm template`. */}}
       {{- $namespace := include "nats.namespace" $ }}
       {{- if lookup "apps/v1" "StatefulSet" $namespace .Values.statefulSet.name }}
         {{- $secret := (lookup "v1" "Secret" $namespace "metawatch").data | default dict }}
@@ -145,11 +145,11 @@ podTemplate:
       {{- if contains "metawatch-login" (toJson $patch) }}
         {{- fail "metawatch: your podTemplate.patch has a metawatch already. Take it out, and its PodMonitor out of extraResources" }}
       {{- end }}
-      {{- /* A generated id is lost when all pods are replaced, and an invalid name keeps the sidecar from starting. */}}
+      {{- /* A generated ID would change when all pods are replaced, and an invalid name would stop the sidecar. */}}
       {{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" ($own.env.METAWATCH_SYSTEM | default "" | toString)) }}
         {{- fail "metawatch: set metawatch.env.METAWATCH_SYSTEM to a name that no other system of yours has, such as prod-east: 1 to 64 letters, digits, dots, hyphens and underscores" }}
       {{- end }}
-      {{- /* The chart's servers do not tell clients about each other. A certificate usually names only the service. */}}
+      {{- /* The chart's servers don't advertise each other, and a certificate usually covers only the Service name. */}}
       {{- $port := int .Values.config.nats.port }}
       {{- $env := dict "METAWATCH_SERVER" (printf "nats://127.0.0.1:%d,nats://%s:%d" $port .Values.headlessService.name $port) }}
       {{- if .Values.config.nats.tls.enabled }}

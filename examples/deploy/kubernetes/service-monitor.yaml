@@ -1,4 +1,4 @@
-# Has the Prometheus operator scrape the watchers of deployment.yaml.
+# Tells the Prometheus Operator to scrape the watchers in deployment.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
