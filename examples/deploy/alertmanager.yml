@@ -1,8 +1,8 @@
-# Routes for the alerts of `metawatch forward` and of metawatch.rules.yml: critical ones page within seconds, warnings
-# page nobody. Put your own receiver under `pager`. Under `notice`, put one that reaches the same people without waking
-# them, such as their chat.
+# Routes for the alerts from `metawatch forward` and metawatch.rules.yml. Critical alerts page within seconds, and
+# warnings page nobody. Configure your own receiver under `pager`. Under `notice`, configure one that reaches the same
+# people without waking them, such as their chat.
 #
-# If your Alertmanager has a configuration already, keep it: copy the two entries of `routes` to the top of your own
+# If you already have an Alertmanager configuration, keep it. Copy the two entries under `routes` to the top of your own
 # `routes`, name your receivers in them, and run `amtool check-config` before you reload. They match no other alerts.
 #
 # If both `forward` and the rules report a fault, each of them pages. `metawatch example compose/prometheus.yml` shows
@@ -11,24 +11,24 @@
 route:
   receiver: nobody
   routes:
-    # An alert with the label `quorum_incident` is part of the one about a lost quorum, which pages for all of them.
+    # Alerts with the label `quorum_incident` don't page, because the alert about the lost quorum already does.
     - matchers: ['alertname=~"(META|SERVER|METAWATCH)_[0-9]+|Metawatch.+"', 'severity="critical"', 'quorum_incident=""']
       receiver: pager
-      # One group for each fault. Prometheus and `forward` repeat the end of an alert for minutes, and in a group with
-      # an open alert these repetitions notify again. A fault that returns has the label `flaps`, which gives it a new
-      # group, so that its page does not wait for the `group_interval` of the old one.
+      # Each fault gets its own group, because Prometheus and `forward` repeat a resolution for minutes, and in a group
+      # with a firing alert those repetitions notify again. A recurring fault has the label `flaps`, which puts it in a
+      # new group, so that its notification doesn't wait for the `group_interval` of the old one.
       group_by: [alertname, system, job, instance, check, group, peer, flaps]
       group_wait: 1s
-      # An end waits up to this long, and so does a page whose group has just had an end. A test alert is over
-      # before that, so leave 3 minutes between two tests.
-      # It must exceed the wait of a cluster's last member, or that member pages again for what has ended. Each member
-      # waits 15 s longer than the one before (--cluster.peer-timeout), so 35s fits three members, and 65s fits five.
-      # With a single Alertmanager, write 2s.
+      # A resolution is delayed by up to this long, and so is a new alert in a group that has just resolved. A test
+      # alert is over before then, so wait 3 minutes between tests.
+      # The value must exceed the wait of an Alertmanager cluster's last member, or that member pages again for a
+      # resolved alert. Each member waits 15 s longer than the previous one (--cluster.peer-timeout), so use 35s for
+      # three members, 65s for five, and 2s for a single Alertmanager.
       group_interval: 35s
-      # Alertmanager overlooks an end during a silence, and takes the next crash of that server for the old one. That
-      # crash pages only when the old page is repeated.
+      # Don't raise this. Alertmanager misses a resolution during a silence and mistakes that server's next crash for
+      # the old one, so the new crash pages only when the notification is repeated.
       repeat_interval: 15m
-    # A loss of messages shows only after the page about its server has ended.
+    # Lost messages are detected only after the server's critical alert has resolved.
     - matchers: ['alertname="META_109"']
       receiver: notice
       group_by: [system, group]
@@ -43,5 +43,5 @@ receivers:
   - name: notice
     webhook_configs:
       - url: http://127.0.0.1:5001/
-        # The end of this alert does not mean that the messages are back.
+        # This alert also resolves if the messages haven't been restored.
         send_resolved: false

@@ -1,12 +1,13 @@
-# Alert rules for the numbers of `metawatch run --listen` (/metrics).
+# Alerting rules for the metrics that `metawatch run --listen` serves at /metrics.
 #
-# Use one scrape job for each NATS system, whatever its name: the rules combine the watchers of a job.
+# Use one scrape job per NATS system, because the rules aggregate the watchers by job. The job can have any name.
 groups:
   - name: metawatch-system
     rules:
-      # While no watcher can be scraped, what they said last holds for an hour: a dead watcher resolves nothing. Each rule
-      # repeats its own last result for that. Older samples would bring up peers that were removed or came back since.
-      # A planned stop (--planned-grace) is offline but not critical. Watchers before 0.2.0 only report the former.
+      # While no watcher can be scraped, these rules hold their last result for an hour, so that a dead watcher resolves
+      # nothing. They repeat their own result because older samples would include peers that have since returned or
+      # been removed. A peer in a planned stop (--planned-grace) is offline but not critical. Watchers before 0.2.0
+      # report only whether it is offline.
       - record: job:metawatch_meta_peer_offline:held
         expr: |
           max by (job, domain, group, peer) (metawatch_meta_peer_critical or metawatch_meta_peer_offline)
@@ -29,7 +30,7 @@ groups:
           group by (job) (job:metawatch_meta_peer_offline:held or job:metawatch_meta_quorum_lost:held)
 
       - alert: MetawatchPeerOffline
-        # No `for`: metawatch has already made sure. A peer without a known name is called by its id.
+        # There is no `for`, because metawatch has already confirmed the fault. A peer with no known name shows its ID.
         expr: |
           (job:metawatch_meta_peer_offline:held == 1)
             * on (job) group_left (system) job:metawatch_system:held
@@ -53,7 +54,7 @@ groups:
           description: "Until enough peers are back, streams and consumers cannot be created, changed, deleted or moved."
 
       - alert: MetawatchNoFailureLeft
-        # Only while a peer is offline: a group of one or two can never lose any.
+        # Requires an offline peer, because a healthy group of one or two can't tolerate a failure either.
         expr: |
           (min by (job, domain, group) (metawatch_meta_failures_left) <= 0)
             and on (job, domain, group) (max by (job, domain, group) (metawatch_meta_offline) > 0)
@@ -65,7 +66,7 @@ groups:
           description: "Bring back the peers that are offline before you restart or upgrade any other server."
 
       - alert: MetawatchIncident
-        # Every check without a rule of its own, including future ones.
+        # Covers every check that has no rule of its own, including future ones.
         expr: |
           max by (job, check, severity) (metawatch_incidents{state="firing", check!~"META_001|META_006"}) > 0
         for: 1m
@@ -84,7 +85,7 @@ groups:
   - name: metawatch-watchers
     rules:
       - alert: MetawatchSilent
-        # A job that had watchers within the last day and has none now, or no job at all.
+        # Fires for a job that had watchers within the last day and has none now, or if there is no job at all.
         expr: |
           group by (job) (last_over_time(metawatch_ready[1d])) unless on (job) metawatch_ready
           or
@@ -117,7 +118,7 @@ groups:
           description: "Ask its /readyz for the reason, and read its log."
 
       - alert: MetawatchTwoSpeakers
-        # In a network partition each side has an active watcher on purpose. Afterwards one of them steps back.
+        # During a network partition, each side has its own active watcher by design. One steps down afterwards.
         expr: sum by (job) (metawatch_role{role="active"}) > 1
         for: 2m
         labels:
@@ -145,7 +146,7 @@ groups:
           description: "Its heartbeats, its status page and metawatch_incidents still show every open incident."
 
       - alert: MetawatchLosing
-        # Only losses that go on: a watcher loses a few messages whenever the server that it is connected to restarts.
+        # Fires only for continuing losses, because a watcher loses a few messages whenever its server restarts.
         expr: sum by (job, instance, kind) (increase(metawatch_lost_total[2m])) > 0
         for: 5m
         labels:

@@ -1,16 +1,16 @@
-# Three servers, metawatch, Prometheus and Alertmanager, to try everything at once. Load the image of a release first:
+# A demo with three NATS servers, metawatch, Prometheus and Alertmanager. First load the image of a release:
 #   docker load --input metawatch-*-"$(uname -m)"-*.image.tar.gz
-# `metawatch example NAME` prints every file that is mounted below. Then, in this folder:
+# `metawatch example NAME` prints every file that is mounted below. Then, in this directory, run:
 #   METAWATCH_PASSWORD=secret docker compose up        (or podman compose; the password must begin with a letter)
-# Open http://127.0.0.1:7778/ for the status page, port 9090 for Prometheus and port 9093 for Alertmanager. Then kill a
-# server in another terminal, and watch what happens: `metawatch forward` posts the alert to Alertmanager within seconds,
-# and the service `pager` prints the page. Prometheus pages when metawatch itself is gone. Every command needs the password.
+# The status page is at http://127.0.0.1:7778/, Prometheus on port 9090 and Alertmanager on port 9093. If you kill a
+# server in another terminal, `metawatch forward` sends the alert to Alertmanager within seconds, and the `pager` service
+# prints the notification. Prometheus alerts if the watcher stops. Every Compose command needs the password:
 #   METAWATCH_PASSWORD=secret docker compose kill n3
 name: metawatch
 
 x-metawatch: &metawatch
   image: metawatch:0.7.0
-  # A public registry may have a stranger's image under this name.
+  # Use only the local image, because a public registry may have someone else's under this name.
   pull_policy: never
   restart: unless-stopped
   read_only: true
@@ -41,11 +41,11 @@ services:
       METAWATCH_SERVER: nats://n1:4222,nats://n2:4222,nats://n3:4222
       METAWATCH_USER: metawatch
       METAWATCH_PASSWORD: ${METAWATCH_PASSWORD:?set a password for metawatch}
-      # A server that announces its stop is only a warning for this long.
+      # After a server announces its shutdown, its alert remains a warning for this long.
       METAWATCH_PLANNED_GRACE: 5m
       METAWATCH_LISTEN: 0.0.0.0:7778
-      # Without a state file or other watchers, a name that metawatch makes up changes with the servers, and whoever
-      # receives its heartbeats misses the old one.
+      # Without a state file or other watchers, a generated ID would change when the servers restart, and the
+      # forwarders would report missing heartbeats for the old one.
       METAWATCH_SYSTEM: demo
     ports: ["127.0.0.1:7778:7778"]
 
@@ -58,7 +58,7 @@ services:
       METAWATCH_PASSWORD: ${METAWATCH_PASSWORD:?set a password for metawatch}
       METAWATCH_FORWARD_STATE: none
 
-  # Either forwarder may fail. Together they page once.
+  # Two forwarders for redundancy. Together they page once.
   forward2: *forward
 
   prometheus:
@@ -72,13 +72,13 @@ services:
 
   alertmanager:
     image: docker.io/prom/alertmanager:v0.28.1
-    # A single Alertmanager needs no port for its cluster.
+    # A single Alertmanager doesn't need a cluster port.
     command: [--config.file=/etc/alertmanager/alertmanager.yml, --cluster.listen-address=]
     restart: unless-stopped
     volumes: [../alertmanager.yml:/etc/alertmanager/alertmanager.yml:ro]
     ports: ["127.0.0.1:9093:9093"]
 
-  # Prints each page. It shares the network of Alertmanager, whose example route posts to 127.0.0.1:5001.
+  # Prints each notification. It shares the network of Alertmanager, whose example route posts to 127.0.0.1:5001.
   pager:
     image: docker.io/library/busybox:1.37
     network_mode: service:alertmanager
