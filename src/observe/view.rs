@@ -45,6 +45,7 @@ pub use history::{AlertedGroup, History, SavedHistory, read_leniently};
 pub(crate) use history::{SavedRuns, is_possible_size};
 pub use load::{Growth, Load, Restart, Run};
 pub(crate) use mesh::MESH_MAX;
+pub(crate) use mesh::RouteMesh;
 pub(crate) use meta_health::{HealthReport, HealthRequest, MetaHealth};
 pub(crate) use remarks::{RemarkKind, RemarkScope, Remarks};
 pub(crate) use restarts::{CrashLoop, LOOP_WINDOW, Restarts};

@@ -41,6 +41,8 @@ pub(crate) struct Server {
     pub(crate) received: BTreeMap<String, u64>,
     /// The servers to which it has no route.
     pub(crate) without_route_to: BTreeSet<String>,
+    /// The clusters to which it has no gateway connection.
+    pub(crate) without_gateway_to: BTreeSet<String>,
     /// The leader that it names, if that is not the leader of the group.
     pub(crate) follows: Option<Option<String>>,
     pub(crate) size: Option<i64>,
@@ -210,7 +212,11 @@ impl Group {
             statsz["routes"] = json!(routes);
         }
         if gateways {
-            let others = self.servers.iter().filter(|other| other.cluster != server.cluster && !other.cut);
+            let others = self.servers.iter().filter(|other| {
+                other.cluster != server.cluster
+                    && !other.cut
+                    && !server.without_gateway_to.contains(&other.cluster)
+            });
             let others: BTreeSet<&str> = others.map(|other| other.cluster.as_str()).collect();
             let gateway = |name: &str| json!({"name": name, "inbound_connections": 1});
             statsz["gateways"] = others.into_iter().map(gateway).collect();
@@ -315,6 +321,7 @@ pub(crate) fn server(name: &str, cluster: &str, domain: &str, minor: u32) -> Ser
         heard_by: None,
         received: BTreeMap::new(),
         without_route_to: BTreeSet::new(),
+        without_gateway_to: BTreeSet::new(),
         follows: None,
         size: None,
         no_list: false,

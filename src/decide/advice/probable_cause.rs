@@ -9,7 +9,7 @@ use super::store::{
 };
 use super::{Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say};
 use crate::base::code;
-use crate::base::name::Name;
+use crate::base::name::{Name, join_some};
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
@@ -75,6 +75,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::CrashLoop => for_crash_loop(),
         ProbableCause::LameDuck => for_lame_duck(&name),
         ProbableCause::RouteMissing => for_missing_route(),
+        ProbableCause::GatewayMissing => for_missing_gateway(&check_result.missing_gateways),
         ProbableCause::OutOfSight | ProbableCause::Plain(CauseKind::HiddenFromUs)
             if peer.is_some() && context.group.authority.is_none() =>
         {
@@ -160,6 +161,17 @@ fn for_missing_route() -> Vec<Advice> {
         say("check the network between the two ends in both directions: a firewall, name resolution, the \
                  advertised address, the certificates of the cluster port; their logs say why the route fails"),
         run("see the routes of each server", "nats server request routes"),
+    ]
+}
+
+fn for_missing_gateway(pairs: &[[Name; 2]]) -> Vec<Advice> {
+    let links = join_some(pairs.iter().map(|[one, other]| format!("between {one} and {other}")));
+    vec![
+        say(format!(
+            "check the link {links} in both directions: the firewall, name resolution, and the advertised \
+             addresses and certificates of the gateway port; the servers log why they cannot connect"
+        )),
+        run("list the gateway connections of each server", "nats server request gateways"),
     ]
 }
 

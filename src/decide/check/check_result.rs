@@ -22,6 +22,8 @@ pub(crate) struct CheckResult {
     pub(crate) occurrence: Option<u64>,
     /// The peers to which a fault of the whole group is due, if it is due to some.
     pub(crate) due_to: Vec<PeerId>,
+    /// The pairs of clusters between which a gateway is missing.
+    pub(crate) missing_gateways: Vec<[Name; 2]>,
     /// Set if the peer announced its stop, and there is a grace for that.
     pub(crate) stop: Option<PlannedStop>,
     /// Whether there is evidence that nothing critical is left, although a lesser fault may be.
@@ -80,6 +82,7 @@ impl From<Finding> for CheckResult {
             probable_cause,
             occurrence: None,
             due_to: Vec::new(),
+            missing_gateways: Vec::new(),
             stop: None,
             rules_out_critical: false,
             is_flapping: false,

@@ -1,14 +1,14 @@
-//! META_104: two running members of one cluster have no working route to each other. Their leader may hear both, while
-//! requests from the clients of one to the streams of the other time out. This check is in no published
-//! catalogue; the code is our own.
+//! META_104: two running members of one cluster have no working route to each other, or two running clusters have no
+//! gateway between them. The leader may hear both, while requests from the clients of one to the streams of the other
+//! time out. This check is in no published catalogue; the code is our own.
 
 use std::collections::BTreeSet;
 
 use super::level::{fault, without_data};
-use super::{Check, CheckResult, Context, ProbableCause, Severity, Subject, Verdict};
+use super::{Check, CheckResult, Context, ProbableCause, Problem, Severity, Subject, Verdict};
 use crate::base::code;
 use crate::base::name::{PeerId, join_some};
-use crate::observe::view::{Answer, GroupView, PeerView};
+use crate::observe::view::{Answer, GroupView, PeerView, RouteMesh};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_104,
@@ -27,21 +27,55 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     let result = || CheckResult::new(check, group, None, Verdict::Unknown);
     let lives = |peer: &PeerView| peer.answer != Answer::None || peer.has_other_sign_of_life();
     let both_live = |ends: &[PeerId; 2]| ends.iter().all(|end| group.peer(*end).is_some_and(lives));
-    if let Some(since) = mesh.missing().map(|(_, since)| since).min() {
-        let between = |(ends, _): ([PeerId; 2], _)| {
-            let mut names = ends.map(|end| group.label_of(end));
-            names.sort();
-            format!("between {}", names.join(" and "))
+    let gateways = || mesh.gateways.missing();
+    let since = mesh.missing().map(|(_, since)| since).chain(gateways().map(|(_, missing)| missing.since));
+    if let Some(since) = since.min() {
+        let missing_gateways: Vec<_> = gateways().map(|(ends, _)| ends.clone()).collect();
+        let probable_cause = if missing_gateways.is_empty() {
+            ProbableCause::RouteMissing
+        } else {
+            ProbableCause::GatewayMissing
         };
-        let ends = join_some(mesh.missing().map(between).collect::<BTreeSet<_>>());
-        let words = format!("a route is missing {ends}: requests from one to the other are lost");
-        let because =
-            vec!["both ends were running with routes to other servers, but none to each other, or one that delivers nothing".to_owned()];
-        let found = fault(result(), ProbableCause::RouteMissing, words, because).since(Some(since));
-        results.push(CheckResult { rule: Some(CHECK.event), ..found });
-    } else if mesh.doubtful(context.now).any(both_live) {
+        let (words, because): (Vec<_>, Vec<_>) =
+            describe_gateways(mesh).into_iter().chain(describe_routes(mesh, group)).unzip();
+        let words = format!("{}: requests from one to the other are lost", words.join(", and "));
+        let found = fault(result(), probable_cause, words, because).since(Some(since));
+        results.push(CheckResult { rule: Some(CHECK.event), missing_gateways, ..found });
+    } else if mesh.doubtful(context.now).any(both_live) || mesh.gateways.is_in_doubt(context.now) {
         results.push(result());
-    } else if let Some(open) = without_data(check, group, None, context) {
-        results.push(if mesh.is_whole(context.now) { open.with(Verdict::Clear) } else { open });
+    } else if let Some(mut open) = without_data(check, group, None, context) {
+        let is_whole = mesh.is_whole(context.now);
+        if is_whole && mesh.gateways.exist() {
+            let words = Some(format!("meta group {} has its routes and gateways", group.key));
+            open.problem = Problem { words, ..Problem::default() }.into();
+        }
+        results.push(if is_whole { open.with(Verdict::Clear) } else { open });
     }
+}
+
+/// Returns the headline and the evidence for the missing routes, if there are any.
+fn describe_routes(mesh: &RouteMesh, group: &GroupView) -> Option<(String, String)> {
+    let between = |(ends, _): ([PeerId; 2], _)| {
+        let mut names = ends.map(|end| group.label_of(end));
+        names.sort();
+        format!("between {}", names.join(" and "))
+    };
+    let ends: BTreeSet<_> = mesh.missing().map(between).collect();
+    let because = "both ends were running with routes to other servers, but none to each other, or one that delivers nothing";
+    (!ends.is_empty()).then(|| (format!("a route is missing {}", join_some(ends)), because.to_owned()))
+}
+
+/// Returns the headline and the evidence for the missing gateways, if there are any.
+fn describe_gateways(mesh: &RouteMesh) -> Option<(String, String)> {
+    let missing = || mesh.gateways.missing();
+    missing().next()?;
+    let ends = join_some(missing().map(|([one, other], _)| format!("between clusters {one} and {other}")));
+    let directions = missing().flat_map(|(_, missing)| &missing.directions);
+    let directions = join_some(directions.map(|[from, to]| format!("from {from} to {to}")));
+    Some((
+        format!("a gateway is missing {ends}"),
+        format!(
+            "both clusters were running, but no answering member lists a gateway connection {directions}"
+        ),
+    ))
 }

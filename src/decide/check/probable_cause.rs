@@ -39,6 +39,8 @@ pub(crate) enum ProbableCause {
     LeaderOverloaded,
     /// Group: two running members have no route to each other.
     RouteMissing,
+    /// Group: two running clusters have no gateway between them.
+    GatewayMissing,
     /// Group: its servers came back without their streams.
     StreamsLost,
     /// Group: streams or consumers lack a leader or a replica although all peers are online.
@@ -80,9 +82,11 @@ impl ProbableCause {
             Self::OutOfSight => CauseKind::HiddenFromUs,
             Self::Overloaded | Self::LeaderOverloaded => CauseKind::PendingHigh,
             Self::Busy => CauseKind::MonitoringStuck,
-            Self::CutOffFromLeader | Self::WithoutRoutes | Self::GroupOutOfSight | Self::RouteMissing => {
-                CauseKind::PartlyCutOff
-            }
+            Self::CutOffFromLeader
+            | Self::WithoutRoutes
+            | Self::GroupOutOfSight
+            | Self::RouteMissing
+            | Self::GatewayMissing => CauseKind::PartlyCutOff,
             Self::Renamed => CauseKind::Renamed,
             Self::MajorityUnreachable => CauseKind::TooFewMembers,
             Self::CrashLoop | Self::StreamsLost => CauseKind::Restarted,

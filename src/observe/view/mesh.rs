@@ -1,6 +1,7 @@
 //! The routes that are missing between running members. A server passes no message on from one route to
 //! another, so each pair in a cluster needs its own. A route that delivers nothing counts as missing.
 
+mod gateways;
 mod stalls;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use crate::base::name::PeerId;
 use crate::base::stamp::Stamp;
 use crate::observe::epoch::EpochData;
 use crate::observe::wire::Statsz;
+use gateways::Gateways;
 use stalls::RouteStalls;
 
 /// Routes are compared in groups of up to this many peers, and checked in systems of up to this many servers.
@@ -23,9 +25,10 @@ pub(crate) struct RouteMesh {
     /// By their ends, the smaller id first.
     missing: BTreeMap<[PeerId; 2], MissingRoute>,
     stalls: RouteStalls,
+    pub(crate) gateways: Gateways,
     /// Whether we saw a missing route come back.
     mended: bool,
-    /// The last epoch that showed that no route is missing.
+    /// The last epoch that showed that no route or gateway is missing.
     whole_at: Option<Stamp>,
     /// The only member that answers, if it has no connection to any server; and whether it knows of none.
     alone: Option<(PeerId, bool)>,
@@ -63,7 +66,7 @@ impl RouteMesh {
     }
 
     pub(super) fn has_gaps(&self) -> bool {
-        !self.missing.is_empty() || self.stalls.is_in_doubt()
+        !self.missing.is_empty() || self.stalls.is_in_doubt() || self.gateways.has_gaps()
     }
 
     pub(super) fn alone(&self) -> Option<(PeerId, bool)> {
@@ -72,6 +75,7 @@ impl RouteMesh {
 
     pub(super) fn after_gap(&mut self) {
         self.missing.retain(|_, route| matches!(route, MissingRoute::Lasting(_)));
+        self.gateways.after_gap();
     }
 
     /// `reports`: the routes of each member that gave a readable list of them in this epoch.
@@ -135,7 +139,10 @@ impl RouteMesh {
                 );
             }
         }
-        if self.missing.is_empty() && (reports.len() == members.len() || (self.mended && reports.len() > 1)) {
+        self.gateways.update(&members, reports, gathered);
+        let all_report = reports.len() == members.len() && self.gateways.is_complete();
+        let is_mended = (self.mended || self.gateways.was_mended()) && reports.len() > 1;
+        if self.missing.is_empty() && !self.gateways.has_gaps() && (all_report || is_mended) {
             self.whole_at = Some(gathered.closed);
         }
     }

@@ -221,6 +221,9 @@ fn change(server: &mut Server, words: &[&str]) -> Result<(), String> {
         ["unreadable"] => server.answers = Answers::Unreadable,
         ["sends", "an", "error"] => server.answers = Answers::Error,
         ["loses", "its", "route", "to", other] => server.without_route_to.extend([(*other).to_owned()]),
+        ["has", "no", "gateway", "to", clusters @ ..] => {
+            server.without_gateway_to.extend(clusters.iter().map(|name| (*name).to_owned()));
+        }
         ["cut"] => server.cut = true,
         ["names", "nobody"] => server.follows = Some(None),
         ["names", leader] => server.follows = Some(Some((*leader).to_owned())),

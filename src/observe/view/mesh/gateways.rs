@@ -1,0 +1,216 @@
+//! The gateways that are missing between running clusters. A cluster never forwards a message from one gateway to
+//! another, so each pair of clusters needs its own connections in both directions.
+//!
+//! `STATSZ` lists a cluster under `gateways` only while the server has an outbound connection to it (nats-server 2.10
+//! to 2.15, `server/events.go`, `sendStatsUpdate`). Single servers lose that connection whenever the server at its
+//! other end restarts, so only whole clusters are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::runs;
+use crate::base::name::{Name, PeerId};
+use crate::base::stamp::Stamp;
+use crate::observe::epoch::EpochData;
+use crate::observe::view::{Answer, PeerView, Streak};
+use crate::observe::wire::Statsz;
+
+/// A gateway is missing after this long. A server reconnects after 1.1 s, plus 1 s for each address that doesn't
+/// respond (`server/gateway.go`, `reconnectGateway`).
+const MISSING_MIN: Duration = Duration::from_secs(5);
+/// How long the servers may take to reconnect to a cluster that was away. With `connect_backoff`, they wait up to 30 s
+/// between attempts.
+const RECONNECT_MAX: Duration = Duration::from_secs(35);
+
+/// The pairs of clusters that lack a gateway, with their names in order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gateways {
+    gaps: BTreeMap<[Name; 2], Gap>,
+    /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at once, and
+    /// then no list places it in the supercluster any more.
+    pairs: Vec<[Name; 2]>,
+    /// Whether we saw a missing gateway come back.
+    mended: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Gap {
+    /// One of the clusters was last seen to be away at this time, which explains the gap.
+    Away(Stamp),
+    /// Both clusters run, and their servers may still reconnect.
+    New(Streak),
+    /// Stays until each cluster lists the other, or one of them leaves the group.
+    Lasting(MissingGateway),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct MissingGateway {
+    pub(crate) since: Stamp,
+    /// The directions in which it was last seen to be missing, as source and destination.
+    pub(crate) directions: Vec<[Name; 2]>,
+}
+
+impl Gateways {
+    pub(crate) fn missing(&self) -> impl Iterator<Item = (&[Name; 2], &MissingGateway)> {
+        self.gaps.iter().filter_map(|(ends, gap)| match gap {
+            Gap::Away(_) | Gap::New(_) => None,
+            Gap::Lasting(missing) => Some((ends, missing)),
+        })
+    }
+
+    /// Whether a gateway was not there lately, and may turn out to be missing.
+    pub(crate) fn is_in_doubt(&self, now: Stamp) -> bool {
+        self.gaps.values().any(|gap| match gap {
+            Gap::New(streak) => now.since(streak.until) < MISSING_MIN,
+            Gap::Away(_) | Gap::Lasting(_) => false,
+        })
+    }
+
+    /// Whether any gateway is absent that the absence of a cluster doesn't explain.
+    pub(super) fn has_gaps(&self) -> bool {
+        self.gaps.values().any(|gap| match gap {
+            Gap::New(_) | Gap::Lasting(_) => true,
+            Gap::Away(_) => false,
+        })
+    }
+
+    /// Whether gateways join any clusters of the group.
+    pub(crate) fn exist(&self) -> bool {
+        !self.pairs.is_empty()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.gaps.is_empty()
+    }
+
+    pub(super) fn was_mended(&self) -> bool {
+        self.mended && self.is_complete()
+    }
+
+    pub(super) fn after_gap(&mut self) {
+        self.mended = false;
+        self.gaps.retain(|_, gap| match gap {
+            Gap::Away(_) | Gap::Lasting(_) => true,
+            Gap::New(_) => false,
+        });
+    }
+
+    pub(super) fn update(
+        &mut self,
+        members: &[&PeerView],
+        reports: &BTreeMap<PeerId, &Statsz>,
+        gathered: &EpochData,
+    ) {
+        let clusters = Clusters::new(members, reports);
+        let before = std::mem::replace(&mut self.pairs, clusters.pairs());
+        let pairs: BTreeSet<[Name; 2]> = self.gaps.keys().chain(&self.pairs).cloned().chain(before).collect();
+        for ends in pairs {
+            let [one, other] = &ends;
+            let listed =
+                [[one, other], [other, one]].map(|[from, to]| ([from, to], clusters.lists(from, to)));
+            let is_whole = listed.iter().all(|(_, is_listed)| *is_listed == Some(true));
+            let lacking = listed.iter().filter(|(_, is_listed)| *is_listed == Some(false));
+            let directions: Vec<[Name; 2]> = lacking.map(|(ends, _)| ends.map(Name::clone)).collect();
+            let both_run = ends.iter().all(|end| clusters.running.contains(end));
+            let observe = |before: Option<Streak>, directions| {
+                let streak = Streak::again(before, gathered);
+                if gathered.opened.since(streak.since) >= MISSING_MIN {
+                    Gap::Lasting(MissingGateway { since: streak.since, directions })
+                } else {
+                    Gap::New(streak)
+                }
+            };
+            let gap = match self.gaps.remove(&ends) {
+                _ if !ends.iter().all(|end| clusters.may_have_members(end)) => None,
+                Some(Gap::Lasting(_)) if is_whole => {
+                    self.mended = true;
+                    None
+                }
+                _ if is_whole => None,
+                Some(Gap::New(_)) if directions.is_empty() => None,
+                before if directions.is_empty() => before,
+                Some(Gap::Lasting(missing)) => Some(Gap::Lasting(MissingGateway { directions, ..missing })),
+                _ if !both_run => Some(Gap::Away(gathered.closed)),
+                Some(Gap::Away(at)) if gathered.opened.since(at) < RECONNECT_MAX => Some(Gap::Away(at)),
+                Some(Gap::New(streak)) => Some(observe(Some(streak), directions)),
+                Some(Gap::Away(_)) | None => Some(observe(None, directions)),
+            };
+            self.gaps.extend(gap.map(|gap| (ends, gap)));
+        }
+    }
+}
+
+/// What one epoch shows of the clusters of a group.
+#[derive(Default)]
+struct Clusters<'a> {
+    /// The clusters of the members, as far as they are known.
+    known: BTreeSet<&'a Name>,
+    /// Whether the cluster of some member is unknown, because it has never answered.
+    has_unplaced: bool,
+    running: BTreeSet<&'a Name>,
+    /// The clusters to which the members of each cluster list a gateway.
+    listed: BTreeMap<&'a Name, BTreeSet<&'a Name>>,
+    /// The clusters with a member that answers, but whose list of gateways is absent or incomplete.
+    partial: BTreeSet<&'a Name>,
+}
+
+impl<'a> Clusters<'a> {
+    fn new(members: &[&'a PeerView], reports: &BTreeMap<PeerId, &'a Statsz>) -> Self {
+        let mut clusters = Self::default();
+        let (unplaced, placed): (Vec<&PeerView>, Vec<_>) =
+            members.iter().partition(|peer| peer.cluster.is_empty());
+        for peer in placed {
+            let report = reports.get(&peer.id);
+            clusters.known.insert(&peer.cluster);
+            clusters.running.extend(runs(peer).then_some(&peer.cluster));
+            if let Some(report) = report {
+                clusters.listed.entry(&peer.cluster).or_default().extend(&report.gateways);
+            }
+            if report.map_or(peer.answer != Answer::None, |report| report.unreadable_gateways > 0) {
+                clusters.partial.insert(&peer.cluster);
+            }
+        }
+        clusters.has_unplaced = !unplaced.is_empty();
+        // Seen from one end of a broken link, the members at the other end never answer. Their leader still hears
+        // them, and the gateways of a third cluster name theirs.
+        if unplaced.into_iter().any(runs) {
+            let others = clusters.listed.values().flatten().filter(|name| !clusters.known.contains(*name));
+            clusters.running.extend(others);
+        }
+        clusters
+    }
+
+    fn may_have_members(&self, cluster: &Name) -> bool {
+        self.has_unplaced || self.known.contains(cluster)
+    }
+
+    /// Whether any member of `from` lists a gateway to `to`; `None` if this epoch doesn't show it.
+    fn lists(&self, from: &Name, to: &Name) -> Option<bool> {
+        let is_listed = self.listed.get(from)?.contains(to);
+        (is_listed || !self.partial.contains(from)).then_some(is_listed)
+    }
+
+    /// Returns the pairs that need a gateway: those that other gateways join into one supercluster. Leaf nodes can
+    /// extend a meta group, too, and have no gateway to their hub.
+    fn pairs(&self) -> Vec<[Name; 2]> {
+        let mut superclusters: Vec<BTreeSet<&Name>> = Vec::new();
+        for (from, listed) in &self.listed {
+            let mut joined: BTreeSet<&Name> = listed.iter().copied().chain([*from]).collect();
+            let (touching, apart): (Vec<_>, Vec<_>) =
+                superclusters.into_iter().partition(|other| !other.is_disjoint(&joined));
+            joined.extend(touching.into_iter().flatten());
+            superclusters = apart;
+            superclusters.push(joined);
+        }
+        let mut pairs = Vec::new();
+        for mut names in superclusters {
+            names.retain(|name| self.known.contains(name) || self.running.contains(name));
+            // A gap shows only in the list of one of its ends.
+            for from in names.iter().filter(|name| self.listed.contains_key(*name)) {
+                let others = names.iter().filter(|to| *to != from);
+                pairs.extend(others.map(|to| [from.min(to), from.max(to)].map(|name| (*name).clone())));
+            }
+        }
+        pairs
+    }
+}
