@@ -251,6 +251,7 @@ impl Pipeline {
         state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
         let restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
+        restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
         self.alert_table.replace(restored.alerts);
         (restored.waiting, self.count_rejected(restored.refused + invalid))
     }
@@ -283,6 +284,7 @@ impl Pipeline {
         state.alerts.iter().for_each(|alert| alert.restore_loss(&mut self.history.stores, now));
         let mut restored = state.read(&self.settings.prefix, now);
         self.history.remember(alerted_groups(&restored.alerts), now);
+        restored.alerts.iter().for_each(|alert| alert.restore_cluster(&mut self.history));
         let reported = self.alert_table.sequences();
         self.alert_table.merge(restored.alerts);
         let part_of_others = self.alert_table.merged_incidents();

@@ -9,6 +9,7 @@ mod group;
 mod peer;
 mod probable_cause;
 mod store;
+mod supercluster;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -5,6 +5,7 @@
 //! **Invariant:** only positive evidence (clear, gone) counts as recovery, and the identity of an alert
 //! contains no value that changes.
 
+mod attribution;
 mod caught_up;
 mod flapping;
 mod life;
@@ -172,6 +173,7 @@ pub struct Alert {
     announced_causes: Vec<(Option<Grounds>, Option<CauseKind>)>,
     /// The last restart or removal ([`check::CheckResult::occurrence`]).
     last_change: Option<u64>,
+    attribution: attribution::AnnouncedAttribution,
     quorum_relation: QuorumRelation,
     /// Whether it is resolved, and its last event said that the replicas of the peer had not caught up.
     awaits_replicas: bool,

@@ -35,6 +35,7 @@ mod server_002;
 mod server_008;
 mod server_017;
 mod server_019;
+pub(crate) mod supercluster;
 pub(crate) mod unreachable;
 
 use std::cmp::Reverse;
@@ -323,6 +324,7 @@ impl<'a> Context<'a> {
         // Followers that were not asked are no sign that our side lacks a quorum.
         if !self.asks_only_leaders {
             unreachable::reword(&mut found, group);
+            supercluster::attribute(&mut found, group, self);
         }
         found
     }

@@ -52,6 +52,9 @@ pub(crate) struct AlertExplanation {
     /// The ids of the peers to which an alert about a whole group is due.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) peers: Vec<String>,
+    /// Whether offline peers may still serve the clients of another cluster. Watchers up to 0.7.0 do not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_impact_local: bool,
 }
 
 impl OpenAlert {

@@ -108,6 +108,7 @@ fn explained_by(
     let since = parse_wall_ns(&alert.since).map(|wall_ns| Stamp::at_wall(wall_ns.min(now.wall_ns()), now));
     own.explain(probable_cause, cause.because);
     (own.finding.verdict, own.occurrence) = (Verdict::Fault, None);
+    own.is_impact_local |= alert.explanation.is_impact_local;
     own.problem.change(|problem| {
         problem.grounds = problem.grounds.or(Some(Grounds::Observed));
         problem.since = since.or(problem.since);

@@ -1,12 +1,14 @@
 //! What is affected and what still catches up, as the outputs show it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
 
 use crate::base::name::Name;
 use crate::decide::impact::{AssetImpact, AssetReport, AssetReports, Availability, CatchUp};
 use crate::observe::view::ClusterView;
+use crate::pipeline::EpochResult;
 
 /// How many lines a report gets.
 const LINES_MAX: usize = 20;
@@ -25,6 +27,9 @@ struct GroupAssets {
     /// The impact in words; `null` if nothing is known to be affected.
     summary: Option<String>,
     impact: AssetImpact,
+    /// Whether what is down may still work for the clients of another cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    local: bool,
     catch_up: Vec<Progress>,
     #[serde(skip)]
     report: AssetReport,
@@ -41,13 +46,22 @@ impl AssetOverview {
     /// Nothing is known about any group.
     pub(crate) const NONE: &Self = &Self { assets: Vec::new(), of_several_groups: false };
 
-    /// Takes the reports about the groups of this view.
-    pub(crate) fn new(reports: &AssetReports, view: &ClusterView) -> Self {
+    /// Takes the reports of a watcher's poll.
+    pub(crate) fn of(result: &EpochResult) -> Self {
+        Self::new(&result.assets, &result.step.view, &result.check_results.groups_with_local_impact())
+    }
+
+    /// Takes the reports about the groups of this view. `local` has the groups whose impact may be only local.
+    pub(crate) fn new(reports: &AssetReports, view: &ClusterView, local: &BTreeSet<Name>) -> Self {
         let progress = |numbers: &CatchUp| Progress { numbers: numbers.clone(), summary: numbers.words() };
         let shown = reports.iter().filter(|(key, _)| view.group(key).is_some());
         let assets = shown.map(|(key, report)| GroupAssets {
             group: key.clone(),
-            summary: report.impact.words(),
+            summary: report
+                .impact
+                .words()
+                .map(|words| if local.contains(key) { format!("from here, {words}") } else { words }),
+            local: local.contains(key),
             impact: report.impact.clone(),
             catch_up: report.catch_up.values().map(progress).collect(),
             report: report.clone(),
@@ -73,7 +87,9 @@ impl AssetOverview {
             };
             // What is only degraded is named if nothing is down.
             let degraded = || named(Availability::Degraded).map(|names| ("at risk", Some(names)));
-            let worst = named(Availability::Unavailable).map(|names| ("down", Some(names))).or_else(degraded);
+            let side = if one.local { "from here: " } else { "" };
+            let down = named(Availability::Unavailable).map(|names| ("down", Some(format!("{side}{names}"))));
+            let worst = down.or_else(degraded);
             let worst =
                 worst.filter(|_| one.impact.streams.unavailable == 0 || except != Some(one.group.as_str()));
             let affected = [("impact", one.summary.clone())].into_iter().chain(worst);

@@ -1,5 +1,6 @@
 //! What only the program's own outputs have: the assets, and remarks that know their group.
 
+mod supercluster;
 mod watcher_explanations;
 
 use std::time::Duration;
@@ -51,7 +52,7 @@ fn status(pipeline: &Pipeline, assessment: &Assessment<'_>, chosen: &ChosenGroup
 #[test]
 fn every_output_has_the_impact_right_after_its_verdict() {
     let (pipeline, result) = outage(Duration::from_secs(10));
-    let (assets, plain) = (&AssetOverview::new(&result.assets, &result.step.view), Style::new(false));
+    let (assets, plain) = (&AssetOverview::of(&result), Style::new(false));
     let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
     let report = Report { check: &CheckReport::whole(&assessment, 1), assets };
     for page in [

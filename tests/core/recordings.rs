@@ -2,6 +2,7 @@
 //! must follow.
 
 mod play;
+mod supercluster;
 mod variants;
 
 use std::fmt::Write as _;

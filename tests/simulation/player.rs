@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use metawatch::alert::AlertRules;
+use metawatch::alert::{AlertRules, State};
 use metawatch::check::{CHECKS, Severity};
 use metawatch::diagnosis::{Question, Replies};
 use metawatch::epoch::{Epoch, EpochData, EpochInput};
@@ -44,10 +44,15 @@ pub(crate) fn in_words(event: &AlertEvent) -> String {
     words
 }
 
-/// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses.
+/// Returns an event as a script shows it. Those named `rule_…` also show the rule and the witnesses, and those named
+/// `supercluster_…` the summary of a firing alert.
 fn written(file: &Path, outgoing: &Outgoing) -> String {
     let words = in_words(&outgoing.event);
-    if !file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("rule_")) {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    if name.starts_with("supercluster_") && outgoing.event.state == State::Firing {
+        return format!("{words} \"{}\"", outgoing.event.summary);
+    }
+    if !name.starts_with("rule_") {
         return words;
     }
     let document = serde_json::to_value(outgoing.document()).expect("JSON");
@@ -233,6 +238,7 @@ pub(crate) fn played(file: &Path, text: &str) -> Played {
         let mut reported = last.as_ref().map(answer).unwrap_or_default();
         for _ in 0..epochs {
             at += step;
+            script.pass_time(step);
             number += 1;
             script.world.epoch = number;
             let (mut step, recorded) = play(&script, pipeline, number, start.plus(at));

@@ -7,9 +7,12 @@ use super::store::{
     for_broken_assets, for_full_memory, for_lost_messages, for_lost_streams, for_stuck_election,
     for_unassigned_replicas,
 };
-use super::{Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say};
+use super::{
+    Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say, supercluster,
+};
 use crate::base::code;
 use crate::base::name::{Name, join_some};
+use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, CauseKind, CheckResult, Finding, Impact, ProbableCause, Verdict};
 use crate::decide::diagnosis::Diagnosis;
 use crate::observe::view::{Answer, ClusterView, GroupView, Part, PeerView, ServerView};
@@ -48,6 +51,14 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         Some(peer) => of_peer(probable_cause.kind(), peer, context),
         None => of_group(probable_cause.kind(), context),
     };
+    match (&check_result.attribution, peer) {
+        (Some(attribution), Some(_)) => return supercluster::for_peer(attribution, &name),
+        // If the silent members may have a quorum, the first suspect is our own side.
+        (Some(attribution), None) if !may_work_elsewhere(context.group) => {
+            return [supercluster::for_clusters(attribution.names()), by_cause()].concat();
+        }
+        (Some(_), None) | (None, _) => {}
+    }
     match probable_cause {
         ProbableCause::MemoryFilling => for_full_memory(&name),
         ProbableCause::LeaderDisputed => for_disagreement(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
+use super::attribution::AnnouncedAttribution;
 use super::quorum::QuorumRelation;
 use super::{Alert, AlertRules, Identity, Reason, State, SubjectInfo, Transition, UPDATES_MAX};
 use crate::base::name::{PeerId, base62};
@@ -21,6 +22,7 @@ enum EventTrigger {
     HappenedAgain,
     Unexplained,
     OtherCause,
+    OtherAttribution,
     NowReported,
 }
 
@@ -61,6 +63,7 @@ impl Alert {
             last_event_at: now,
             announced_causes: Vec::new(),
             last_change: None,
+            attribution: AnnouncedAttribution::default(),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: false,
         }
@@ -171,13 +174,15 @@ impl Alert {
 
     fn fire(&mut self, result: &CheckResult, now: Stamp) -> Option<Reason> {
         let again = self.has_happened_again(result);
-        let trigger = self.trigger(result, again);
+        let is_outdated = self.attribution.is_outdated_by(result, now);
+        let trigger = self.trigger(result, again, is_outdated);
         if !self.is_open() {
             self.reopen(result, now);
         }
         (self.state, self.fired) = (State::Firing, true);
         (self.worst, self.grounds) = (self.worst.max(result.severity), result.problem.grounds);
         let trigger = trigger?;
+        self.attribution = AnnouncedAttribution::of(result);
         if self.runs_again() {
             self.announced_causes.clear();
         }
@@ -192,7 +197,7 @@ impl Alert {
     }
 
     /// Returns why a fault is worth an event. The first question that applies decides.
-    fn trigger(&self, finding: &Finding, again: bool) -> Option<EventTrigger> {
+    fn trigger(&self, finding: &Finding, again: bool, is_outdated: bool) -> Option<EventTrigger> {
         let (grounds, cause, told) = (finding.problem.grounds, finding.cause(), &self.announced_causes);
         match cause {
             _ if self.state != State::Firing => Some(EventTrigger::Confirmed),
@@ -200,6 +205,7 @@ impl Alert {
             _ if finding.severity > self.worst => Some(EventTrigger::Worse),
             _ if told.len() >= UPDATES_MAX => None,
             _ if again => Some(EventTrigger::HappenedAgain),
+            _ if is_outdated => Some(EventTrigger::OtherAttribution),
             _ if told.contains(&(grounds, cause)) => None,
             // The outcome of the election is the news.
             Some(CauseKind::ElectionUnderWay) => None,

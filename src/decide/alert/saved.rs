@@ -3,11 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::attribution::AnnouncedAttribution;
 use super::quorum::QuorumRelation;
 use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
 use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
+use crate::decide::check::supercluster::Attribution;
 use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
 use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
 use crate::observe::view::Stores;
@@ -68,6 +70,9 @@ pub struct SavedAlert {
     awaits_replicas: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_paged_before: bool,
+    /// What its last event attributed the outage to.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::base::if_known")]
+    attribution: Option<Attribution>,
 }
 
 /// Why a saved alert is rejected.
@@ -122,6 +127,7 @@ impl SavedAlert {
             quorum_incident: alert.quorum_incident().map(str::to_owned),
             awaits_replicas: alert.awaits_replicas,
             has_paged_before: alert.has_paged_before,
+            attribution: alert.attribution.announced.clone(),
         }
     }
 
@@ -203,6 +209,7 @@ impl SavedAlert {
             last_event_at: at(self.told_ns),
             announced_causes: self.told_of,
             last_change: None,
+            attribution: AnnouncedAttribution::new(self.attribution.filter(Attribution::is_within_bounds)),
             quorum_relation: QuorumRelation::Unpaged,
             awaits_replicas: self.awaits_replicas && self.state == State::Resolved,
         };

@@ -1,10 +1,11 @@
 //! All that a check concludes about a peer or a group. The public [`Finding`] cannot grow, so it is one field.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use super::supercluster::Attribution;
 use super::{Cause, Check, Finding, ProbableCause, Verdict};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
@@ -18,6 +19,10 @@ pub(crate) struct CheckResult {
     pub(crate) rule: Option<&'static str>,
     /// What has happened; set together with the cause of the finding.
     pub(crate) probable_cause: Option<ProbableCause>,
+    /// What has really failed, if the problem is a symptom of something else in a supercluster.
+    pub(crate) attribution: Option<Attribution>,
+    /// Whether offline peers of its group may still serve the clients of another cluster.
+    pub(crate) is_impact_local: bool,
     /// Tells a restart, a removal or a phase of a stop from the one before it, which has the same cause.
     pub(crate) occurrence: Option<u64>,
     /// The peers to which a fault of the whole group is due, if it is due to some.
@@ -66,6 +71,12 @@ impl CheckResult {
         self
     }
 
+    /// Returns the name of the runbook's section about its cause.
+    pub(crate) fn topic(&self) -> Option<String> {
+        let attribution = self.attribution.as_ref().filter(|_| self.peer.is_some());
+        attribution.map(|it| it.topic().to_owned()).or_else(|| self.probable_cause.map(ProbableCause::topic))
+    }
+
     /// Sets the probable cause, and from it the public cause.
     pub(crate) fn explain(&mut self, probable_cause: ProbableCause, because: Vec<String>) {
         self.probable_cause = Some(probable_cause);
@@ -80,6 +91,8 @@ impl From<Finding> for CheckResult {
             finding,
             rule: None,
             probable_cause,
+            attribution: None,
+            is_impact_local: false,
             occurrence: None,
             due_to: Vec::new(),
             missing_gateways: Vec::new(),
@@ -113,6 +126,11 @@ pub(crate) struct CheckResults(BTreeMap<(Name, &'static str, Option<PeerId>), Ch
 impl CheckResults {
     pub(crate) fn insert(&mut self, check_result: CheckResult) {
         self.0.insert((check_result.group.clone(), check_result.check, check_result.peer), check_result);
+    }
+
+    /// Returns the groups whose offline peers may still serve the clients of another cluster.
+    pub(crate) fn groups_with_local_impact(&self) -> BTreeSet<Name> {
+        self.0.values().filter(|result| result.is_impact_local).map(|result| result.group.clone()).collect()
     }
 
     /// Returns the check result behind a finding of the same epoch.

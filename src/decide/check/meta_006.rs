@@ -216,6 +216,8 @@ pub(crate) fn conclude_early(
     check_result.problem = Problem { grounds, witnesses, ..Problem::default() }.into();
     let (probable_cause, because) = as_seen_from_our_server(without_a_leader(group, streak), group, context);
     check_result.explain(probable_cause, because);
+    super::supercluster::attribute_lost_quorum(&mut check_result, group, context);
+    check_result.is_impact_local = check_result.attribution.is_some();
     Some(check_result.since(Some(streak.since)))
 }
 

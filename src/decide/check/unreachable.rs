@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::supercluster::clusters;
 use super::{CauseKind, CheckResult, Context, ProbableCause};
 use crate::base::code;
-use crate::base::name::join_some;
+use crate::base::name::{Name, join_some};
 use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// The causes that only say that nothing is heard of a peer.
@@ -28,18 +29,35 @@ pub(crate) fn names<'a>(peers: impl Iterator<Item = &'a PeerView>) -> Option<Str
     Some(join_some(peers.map(PeerView::label).collect::<BTreeSet<_>>())).filter(|names| !names.is_empty())
 }
 
-/// Returns the names of the servers that answer.
+/// Returns the names of the servers that answer. In a supercluster, a whole cluster goes by its own name.
 pub(crate) fn our_side(group: &GroupView) -> Option<String> {
-    names(group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None))
+    let mut whole = clusters::all(group);
+    whole.retain(|cluster| clusters::answers_as_a_whole(group, cluster));
+    let answering = group.peers.iter().filter(|peer| peer.member && peer.answer != Answer::None);
+    let others: BTreeSet<String> =
+        answering.filter(|peer| !whole.contains(&peer.cluster)).map(PeerView::label).collect();
+    Some(join_some(whole.into_iter().map(Name::to_string).chain(others))).filter(|names| !names.is_empty())
 }
 
-/// Returns who is missing from a quorum, as in `s3 down, s2 unreachable from s1`.
-pub(crate) fn absentees(group: &GroupView) -> Option<String> {
-    let down = names(silent(group).filter(|peer| peer.is_known_to_be_down()));
-    let unheard = names(silent(group).filter(|peer| !peer.is_known_to_be_down())).zip(our_side(group));
-    let unheard = unheard.map(|(names, side)| format!("{names} unreachable from {side}"));
-    let parts: Vec<String> = down.map(|names| format!("{names} down")).into_iter().chain(unheard).collect();
-    (!parts.is_empty()).then(|| parts.join(", "))
+/// Returns who is missing from a quorum, as in `s3 down, s2 unreachable from s1` or `cluster west unreachable from
+/// east`. `lost` has the clusters to which the lost quorum is attributed.
+pub(crate) fn absentees(group: &GroupView, lost: &[Name]) -> Option<String> {
+    let known = clusters::all(group);
+    let whole: BTreeSet<&Name> = clusters::silent(group).into_iter().chain(lost).collect();
+    // A cluster that has never answered stands for the peers whose cluster is unknown.
+    let covers_unplaced = whole.iter().any(|cluster| !known.contains(cluster));
+    let is_covered =
+        |peer: &PeerView| whole.contains(&peer.cluster) || (covers_unplaced && peer.cluster.is_empty());
+    let missing = |is_down: bool| {
+        let peers = names(silent(group).filter(|it| !is_covered(it) && it.is_known_to_be_down() == is_down));
+        // Closed gateway connections don't show whether the servers behind them are down.
+        let clusters = clusters::in_words(whole.iter().copied().filter(|it| lost.contains(it) != is_down));
+        peers.into_iter().chain(clusters).reduce(|peers, clusters| format!("{peers} and {clusters}"))
+    };
+    let down = missing(true).map(|names| format!("{names} down"));
+    let unheard =
+        missing(false).zip(our_side(group)).map(|(names, side)| format!("{names} unreachable from {side}"));
+    down.into_iter().chain(unheard).reduce(|down, unheard| format!("{down}, {unheard}"))
 }
 
 /// Returns our own server if it alone receives nothing from a peer that does not answer. A busy peer would be slow for

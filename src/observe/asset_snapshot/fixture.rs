@@ -17,6 +17,8 @@ use crate::observe::epoch::{Ended, Epoch, EpochData, EpochInput, Plan};
 pub(crate) struct FakeCluster {
     pub(crate) now: Stamp,
     pub(crate) size: u8,
+    /// The servers that are in a second cluster, `west`.
+    pub(crate) in_west: BTreeSet<u8>,
     pub(crate) dead: BTreeSet<u8>,
     /// Servers that live, but do not answer us.
     pub(crate) mute: BTreeSet<u8>,
@@ -53,6 +55,7 @@ impl FakeCluster {
         Self {
             now,
             size,
+            in_west: BTreeSet::new(),
             dead,
             mute,
             unheard: None,
@@ -158,8 +161,9 @@ impl FakeCluster {
         let streams: Vec<Value> =
             own().filter(|(name, _)| !name.contains('/')).map(stream).filter(Value::is_object).collect();
         let all: Vec<u8> = (1..=self.size).collect();
+        let cluster = if self.in_west.contains(&server) { "west" } else { "c" };
         json!({
-            "server": {"name": format!("s{server}"), "id": self.id(server), "cluster": "c", "ver": self.version,
+            "server": {"name": format!("s{server}"), "id": self.id(server), "cluster": cluster, "ver": self.version,
                 "jetstream": true, "seq": self.now.steady_ns()},
             "data": {"streams": streams.len(), "consumers": own().count() - streams.len(), "total": 1,
                 "now": self.ago(0), "meta_cluster": self.cluster(server, &all, true),

@@ -281,8 +281,20 @@ impl History {
     }
 
     /// Whether servers have reported gateway connections to this cluster.
-    pub(super) fn has_gateways_to(&self, cluster: &Name) -> bool {
+    pub(crate) fn has_gateways_to(&self, cluster: &Name) -> bool {
         self.gateways.contains(cluster)
+    }
+
+    /// Returns the clusters to which servers have reported gateway connections, but of which no server is known.
+    pub(crate) fn clusters_without_servers(&self) -> impl Iterator<Item = &Name> {
+        self.gateways.iter().filter(|cluster| self.servers().all(|(_, server)| server.cluster != **cluster))
+    }
+
+    /// Takes in the cluster of a peer from a saved alert. The peer's own replies take precedence.
+    pub(crate) fn place_peer(&mut self, key: &Name, id: PeerId, cluster: &Name) {
+        if let Some(peer) = self.groups.get_mut(key).and_then(|group| group.peers.get_mut(&id)) {
+            peer.trackers.change(|trackers| trackers.routes.on_route_from(cluster));
+        }
     }
 
     /// Whether we have watched without a gap since then, so that we would have received every event of a

@@ -170,16 +170,16 @@
       more > 0 && el('p', { class: 'soft' }, `and ${plural(more, 'more incident')}`)];
   };
 
-  const harms = ({ streams, consumers }) => [
-    ['Streams unavailable', streams.unavailable, 'bad'], ['Consumers unavailable', consumers.unavailable, 'bad'],
+  const harms = ({ streams, consumers }, side) => [
+    [`Streams unavailable${side}`, streams.unavailable, 'bad'], [`Consumers unavailable${side}`, consumers.unavailable, 'bad'],
     ['Streams degraded', streams.no_margin, 'warn'], ['Consumers degraded', consumers.no_margin, 'warn'],
   ];
   const assets = () => {
     const asset = one => el('li', {},
       el('b', { class: 'name' }, [one.account_name || one.account, one.stream, one.consumer].filter(Boolean).join('/')),
       one.state && ` is ${one.state}`, `: ${one.online} of ${plural(one.replicas, 'replica')} online`, one.reason && `; ${one.reason}`);
-    const hurt = ({ group, impact }) => [
-      el('dl', { class: 'numbers' }, harms(impact).filter(([, count]) => count > 0).map(([term, count, kind]) =>
+    const hurt = ({ group, impact, local }) => [
+      el('dl', { class: 'numbers' }, harms(impact, local ? ' from here' : '').filter(([, count]) => count > 0).map(([term, count, kind]) =>
         number(term, count, !impact.complete && ' or more', kind))),
       details(`assets ${group}`, 'The most affected', el('ul', { class: 'notes said' }, (impact.worst || []).map(asset)),
         el('p', { class: 'soft small' }, prose(`The list of streams is ${ago(impact.age_ms)} old. \`metawatch impact\` names all that are affected.`)))];

@@ -25,6 +25,7 @@ pub(crate) fn explain(assessment: &Assessment<'_>, alert: &Alert) -> AlertExplan
         cause,
         advice,
         peers,
+        is_impact_local: assessment.check_results.of(assessed.finding).is_impact_local,
     }
 }
 

@@ -15,8 +15,9 @@ use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
+use crate::decide::check::supercluster::clusters;
 use crate::decide::check::unreachable::may_work_elsewhere;
-use crate::decide::check::{self, Check, CheckResult, Finding, Impact, ProbableCause};
+use crate::decide::check::{self, Check, CheckResult, Finding, Impact};
 use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};
 use crate::observe::view::{self, Answer, ClusterView, EpochFacts, GroupView, Opinion, PeerView, Route};
 
@@ -75,14 +76,14 @@ pub(crate) fn build(
         )
     };
     let mut details = Details::of_assets(transition, peer, assets);
-    details.local_impact = details.impact.clone().filter(|_| may_work_elsewhere(group));
+    details.local_impact = details.impact.clone().filter(|_| is_impact_local(group, result));
     details.quorum_incident = alert.quorum_incident().map(str::to_owned);
     details.well_since = alert.settled_since().map(|since| since.to_string());
     details.rule = result.and_then(|result| result.rule).map(str::to_owned);
-    let cause = reported.and_then(|result| result.probable_cause).map(ProbableCause::topic);
+    let cause = reported.and_then(CheckResult::topic);
     details.explain = (!over).then(|| explain_command(check.code, cause.as_deref()));
     let words = words_of(transition, result, check, group, impact, now);
-    let summary = summarize(transition, words, &system_label(system_name, group, peer), peer, &mut details);
+    let summary = summarize(transition, words, &Labels::new(system_name, group, peer, result), &mut details);
     let mut event = AlertEvent {
         event_type: format!("{EVENT_TYPE}.{}", check.event),
         id: format!("{}.{}", alert.incident, alert.sequence),
@@ -133,9 +134,9 @@ pub(crate) fn page_summary(
     let transition = Transition { alert: alert.clone(), reason: Reason::Observed, finding: None };
     let words = words_of(&transition, Some(result), check, group, impact, now);
     let assets = assets.filter(|_| carries_impact(check.code)).cloned();
-    let local_impact = assets.clone().filter(|_| may_work_elsewhere(group));
+    let local_impact = assets.clone().filter(|_| is_impact_local(group, Some(result)));
     let mut details = Details { impact: assets, local_impact, ..Details::default() };
-    Some(summarize(&transition, words, &system_label(system_name, group, peer), peer, &mut details))
+    Some(summarize(&transition, words, &Labels::new(system_name, group, peer, Some(result)), &mut details))
 }
 
 fn words_of(
@@ -166,8 +167,7 @@ fn words_of(
 fn summarize(
     Transition { alert, reason, .. }: &Transition,
     EventText { mut headline, peers, mut description }: EventText,
-    system: &str,
-    peer: Option<&PeerView>,
+    labels: &Labels,
     details: &mut Details,
 ) -> String {
     description += &summary::diagnosis(&alert.diagnosis);
@@ -189,9 +189,46 @@ fn summarize(
         }
     }
     details.description = Some(description);
-    let (headline, server) = (&printable(&headline), peer.map(PeerView::label));
-    SummaryParts { system, headline, server: server.as_deref(), impact, is_local, peers: peers.as_deref() }
-        .line()
+    SummaryParts {
+        system: &labels.system,
+        headline: &printable(&headline),
+        server: labels.server.as_deref(),
+        places: &labels.places,
+        impact,
+        is_local,
+        peers: peers.as_deref(),
+    }
+    .line()
+}
+
+/// The names in a summary, which it shortens if it has no room for them.
+struct Labels {
+    system: String,
+    server: Option<String>,
+    /// The clusters and other servers that an attribution may name.
+    places: Vec<String>,
+}
+
+impl Labels {
+    fn new(
+        system: Option<&str>,
+        group: &GroupView,
+        peer: Option<&PeerView>,
+        result: Option<&CheckResult>,
+    ) -> Self {
+        let attribution = result.and_then(|result| result.attribution.as_ref());
+        let places = attribution.into_iter().flat_map(|it| it.names().iter().chain(clusters::all(group)));
+        Self {
+            system: system_label(system, group, peer),
+            server: peer.map(PeerView::label),
+            places: places.map(Name::to_string).collect(),
+        }
+    }
+}
+
+/// Whether what is down may still work for clients on the other side of a partition.
+fn is_impact_local(group: &GroupView, result: Option<&CheckResult>) -> bool {
+    may_work_elsewhere(group) || result.is_some_and(|result| result.is_impact_local)
 }
 
 /// Returns what people call the system: its given name or else its cluster, and the group if that has a name.

@@ -29,8 +29,8 @@ pub struct Details {
     /// What the offline peers of the group mean for its streams and consumers; absent without an inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impact: Option<AssetImpact>,
-    /// Repeats `impact` while the silent servers may have a quorum of their own. The impact is then true only for the
-    /// clients of the answering servers.
+    /// Repeats `impact` while offline servers may still serve their own clients, behind a partition or in another
+    /// cluster of a supercluster. The impact may then be true only on the watcher's side.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_impact: Option<AssetImpact>,
     /// The incident of the lost quorum (META_006) that this alert is part of. Page for that one alone. If the peer stays

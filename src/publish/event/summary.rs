@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::base::code;
-use crate::base::name::{join_some, thousands};
+use crate::base::name::{Name, join_some, thousands};
 use crate::base::stamp::{Stamp, human_duration};
 use crate::decide::alert::{Alert, Reason, State};
+use crate::decide::check::supercluster::{Attribution, clusters};
 use crate::decide::check::unreachable::{absentees, may_work_elsewhere};
 use crate::decide::check::{CauseKind, Check, CheckResult, Grounds, Impact, ProbableCause, Witness, offline};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
@@ -125,7 +126,7 @@ pub(super) fn of_group(
         let (check, diagnosis) = (alert.identity.check, &alert.diagnosis);
         let headline = group_words(check, group, result, diagnosis).0;
         let is_short = result.and_then(|result| result.cause()) == Some(CauseKind::TooFewMembers);
-        let absentees = absentees(group).filter(|_| is_short);
+        let absentees = absentees(group, lost_clusters(result)).filter(|_| is_short);
         return EventText {
             peers: peers_answering(group).filter(|_| absentees.is_none()),
             headline: absentees.map_or(headline.to_owned(), |absentees| format!("{headline}. {absentees}")),
@@ -258,8 +259,19 @@ pub(crate) fn group_headline(
     result: Option<&CheckResult>,
     diagnosis: &[Diagnosis],
 ) -> String {
+    if let Some(lost) = clusters::unreachable_in_words(lost_clusters(result)) {
+        return format!(
+            "meta group {} has lost its quorum ({lost}), the JetStream API is down here",
+            group.key
+        );
+    }
     let separator = if check == code::META_002 { ":" } else { "" };
     format!("meta group {}{separator} {}", group.key, group_words(check, group, result, diagnosis).1)
+}
+
+/// Returns the clusters to which a lost quorum is attributed.
+fn lost_clusters(result: Option<&CheckResult>) -> &[Name] {
+    result.and_then(|result| result.attribution.as_ref()).map_or(&[], Attribution::names)
 }
 
 /// Returns what is wrong with a group: briefly, and as it follows the name of the group.
@@ -471,7 +483,6 @@ fn why_suspected(result: &CheckResult) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::name::Name;
     use crate::decide::check::{Cause, Finding, Problem, Severity, Verdict};
 
     #[test]

@@ -1,5 +1,7 @@
 //! The summary of an event, which fits a lock screen: `prod: s3 crashed. Down: LOGS. 2 of 3 peers online.`
 
+use std::cmp::Reverse;
+
 use crate::base::name::{printable, thousands};
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::impact::AssetImpact;
@@ -10,6 +12,8 @@ pub(crate) const HEADLINE_MAX: usize = 120;
 const SUMMARY_MAX: usize = HEADLINE_MAX - "SUSPECTED: ".len();
 /// The length of a name, in characters, if there is no room for all of it.
 const NAME_SHORT: usize = 24;
+/// The lengths to which names shrink further if a headline also names clusters or other servers.
+const NAME_SHORTER: [usize; 2] = [16, 12];
 /// The most streams that a summary names.
 const STREAMS_NAMED_MAX: usize = 3;
 
@@ -22,6 +26,8 @@ pub(crate) struct SummaryParts<'a> {
     pub(crate) headline: &'a str,
     /// The name of the server that the headline is about.
     pub(crate) server: Option<&'a str>,
+    /// The clusters and other servers that the headline may name in a supercluster.
+    pub(crate) places: &'a [String],
     pub(crate) impact: Option<&'a AssetImpact>,
     /// Whether what is down may work on the other side of a partition.
     pub(crate) is_local: bool,
@@ -31,17 +37,23 @@ pub(crate) struct SummaryParts<'a> {
 
 impl SummaryParts<'_> {
     /// Returns the fullest summary that fits. It gives up further streams, then the middle of long names, then
-    /// the number of peers, then the name of the first stream, and at last the end of the headline.
+    /// the number of peers, then the name of the first stream, and at last the end of the headline. Before that
+    /// last step, a headline with [`Self::places`] shortens its names further.
     pub(crate) fn line(&self) -> String {
         let whole = (1..=STREAMS_NAMED_MAX).rev().map(|streams| (streams, usize::MAX, true));
         let forms = whole.chain([(1, NAME_SHORT, true), (1, NAME_SHORT, false), (0, NAME_SHORT, false)]);
+        let shorter = NAME_SHORTER.into_iter().filter(|_| !self.places.is_empty());
+        let forms = forms.chain(shorter.map(|name_max| (0, name_max, false)));
         let mut parts = (String::new(), String::new());
         let label = if self.is_local { "Down from here" } else { "Down" };
         for (streams, name_max, peers) in forms {
             let down =
                 self.impact.and_then(|it| Some(format!("{label}: {}", unavailable(it, streams, name_max)?)));
             let rest = down.as_deref().into_iter().chain(self.peers.filter(|_| peers));
-            parts = (self.head(name_max), rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")));
+            parts = (
+                self.head(name_max, peers),
+                rest.fold(".".to_owned(), |text, part| format!("{text} {part}.")),
+            );
             if length(&parts.0) + length(&parts.1) <= SUMMARY_MAX {
                 return parts.0 + &parts.1;
             }
@@ -51,12 +63,15 @@ impl SummaryParts<'_> {
         clipped(&(head + "."), SUMMARY_MAX.saturating_sub(length(rest))) + rest
     }
 
-    fn head(&self, name_max: usize) -> String {
-        let headline = match self.server {
-            Some(server) => self.headline.replace(server, &elided(server, name_max)),
-            None => self.headline.to_owned(),
-        };
-        if self.system.is_empty() {
+    fn head(&self, name_max: usize, has_room: bool) -> String {
+        // The name of a server often contains that of its cluster, so the longest goes first.
+        let mut names: Vec<&str> = self.places.iter().map(String::as_str).chain(self.server).collect();
+        names.sort_by_key(|name| Reverse(name.len()));
+        let shorten = |headline: String, name: &&str| headline.replace(name, &elided(name, name_max));
+        let headline = names.iter().fold(self.headline.to_owned(), shorten);
+        // A system without a name is called by its clusters, and the headline already names those that matter.
+        let is_redundant = self.system.split('+').all(|part| self.places.iter().any(|place| place == part));
+        if self.system.is_empty() || (is_redundant && !has_room) {
             headline
         } else {
             format!("{}: {headline}", elided(self.system, name_max))
@@ -131,8 +146,15 @@ mod tests {
 
     fn line(system: &str, server: &str, what: &str, impact: &AssetImpact) -> String {
         let (headline, peers) = (&format!("{server} {what}"), Some("2 of 3 peers online"));
-        SummaryParts { system, headline, server: Some(server), impact: Some(impact), is_local: false, peers }
-            .line()
+        SummaryParts {
+            system,
+            headline,
+            server: Some(server),
+            impact: Some(impact),
+            peers,
+            ..SummaryParts::default()
+        }
+        .line()
     }
 
     #[test]
@@ -149,6 +171,29 @@ mod tests {
         ] {
             let wanted = format!("prod: s3 crashed.{down} 2 of 3 peers online.");
             assert_eq!(line("prod", "s3", "crashed", &impact), wanted);
+        }
+    }
+
+    #[test]
+    fn long_cluster_names_leave_room_for_the_peer_and_the_silent_host() {
+        let [east, west] = ["east", "west"].map(|site| format!("production-messaging-{site}"));
+        let [server, host] = [format!("{east}-nats-2"), format!("{west}-nats-1")];
+        let (places, impact) =
+            ([host.clone(), east.clone(), west.clone()], impact([3, 0], true, &["CLICKS"]));
+        let line = |system: &str, headline: &str| {
+            let (server, impact) = (Some(server.as_str()), Some(&impact));
+            SummaryParts { system, headline, server, places: &places, impact, is_local: true, peers: None }
+                .line()
+        };
+        assert_eq!(
+            line(&east, &format!("cluster {east} is unreachable ({server})")),
+            "cluster production-m…saging-east is unreachable (production-m…east-nats-2). Down from here: 3 streams."
+        );
+        let bystander = format!("{server} is probably cut off: its gateway led to {host}, which is silent");
+        for system in [&east, "the-production-system-of-the-company"] {
+            let line = line(system, &bystander);
+            assert!(length(&line) <= SUMMARY_MAX && line.ends_with(" Down from here: 3 streams."), "{line}");
+            assert!(line.contains("ats-2 is probably cut off") && line.contains("ats-1"), "{line}");
         }
     }
 

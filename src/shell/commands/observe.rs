@@ -91,7 +91,7 @@ pub(super) fn assets(
         Arc::make_mut(check_results).insert(fault);
     }
     let reports = impact::reports(&inventories, view, findings, &observation.alerts, true);
-    Ok((AssetOverview::new(&reports, view), inventories))
+    Ok((AssetOverview::new(&reports, view, &check_results.groups_with_local_impact()), inventories))
 }
 
 /// How long to look.

@@ -137,7 +137,7 @@ fn own(
     let Some(result) = daemon.current_result(now) else {
         return StatusDocument { extra_fields, ..StatusDocument::default() };
     };
-    let assets = AssetOverview::new(&result.assets, &result.step.view);
+    let assets = AssetOverview::of(result);
     let assessment = Assessment::new(result, daemon.pipeline().alert_table()).with_assets(&assets);
     let login = link.map(|(config, failover_handle)| {
         config.advice_flags(failover_handle.address().as_ref(), config.is_admin)

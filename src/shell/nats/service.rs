@@ -248,7 +248,7 @@ impl Requests {
         epochs: u64,
         alerts: &AlertTable,
     ) -> Result<Bytes, ServiceError> {
-        let assets = || AssetOverview::new(&result.assets, &result.step.view);
+        let assets = || AssetOverview::of(result);
         let written = || match kind {
             EndpointKind::View => {
                 let assessment = Assessment::new(result, alerts);
@@ -498,7 +498,7 @@ fn written(answer: &impl Serialize) -> Result<Bytes, ServiceError> {
 }
 
 fn overview<'a>(result: &'a EpochResult, alerts: &AlertTable) -> AlertsReply<'a> {
-    let (heartbeat, assets) = (&result.step.heartbeat, AssetOverview::new(&result.assets, &result.step.view));
+    let (heartbeat, assets) = (&result.step.heartbeat, AssetOverview::of(result));
     let assessment = Assessment::new(result, alerts).with_assets(&assets);
     let alerts = worst_first(alerts);
     let listed = |(index, alert)| Extended {

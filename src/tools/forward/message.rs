@@ -10,6 +10,7 @@ use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::assets_in_words;
+use crate::decide::check::supercluster::Attribution;
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
@@ -143,7 +144,10 @@ impl Message {
             message.advice.extend((message.state != "resolved").then(|| advice.to_owned()));
         }
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
-            message.explain = explain_command(&message.check, Some(&message.cause));
+            // Some sections of the runbook have no public cause, so only the event's own command names them.
+            let own = message.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
+            let topic = own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&message.cause);
+            message.explain = explain_command(&message.check, Some(topic));
         }
         message.details = message.lines(is_over);
         message

@@ -38,6 +38,8 @@ pub(crate) struct Script {
     /// Whether metawatch restarts before the epoch and keeps only its saved state.
     pub(crate) restarts: bool,
     pub(crate) keeps_history: bool,
+    /// Each reporter with a peer that it no longer hears, and the age of their last contact.
+    unheard: Vec<(String, String, Duration)>,
     step: Option<Duration>,
 }
 
@@ -79,6 +81,16 @@ impl Script {
         Ok((step, epochs))
     }
 
+    /// Ages the contacts that have ended. A leader calls a peer current for 10 s.
+    pub(crate) fn pass_time(&mut self, step: Duration) {
+        for (reporter, peer, age) in &mut self.unheard {
+            *age += step;
+            let contact = (age.as_secs() < 10, i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            self.world.groups[0]
+                .say(reporter, peer, &|said: &mut Said| (said.current, said.active_ms) = contact);
+        }
+    }
+
     pub(crate) fn this_epoch_only(&mut self) {
         self.around = Around::Usual;
         self.announced.clear();
@@ -89,7 +101,12 @@ impl Script {
     pub(crate) fn apply(&mut self, clause: &str) -> Result<(), String> {
         let words: Vec<&str> = clause.split_whitespace().collect();
         match words[..] {
+            [reporter, "stops", "hearing", ref peers @ ..] => {
+                let ended = |peer: &&str| (reporter.to_owned(), (*peer).to_owned(), Duration::ZERO);
+                self.unheard.extend(peers.iter().map(ended));
+            }
             ["all", "well"] => {
+                self.unheard.clear();
                 self.world = World { gateways: self.world.gateways, ..self.healthy.clone() };
             }
             ["clusters", "have", "gateways"] => self.world.gateways = true,
@@ -128,6 +145,7 @@ impl Script {
     }
 
     fn of_server(&mut self, who: &str, words: &[&str]) -> Result<(), String> {
+        self.unheard.retain(|(_, peer, _)| words != ["well"] || peer != who);
         let group = self.group_of(who)?;
         let name = who.rsplit(['/', ':']).next().unwrap_or(who);
         if let ["leads"] = words {

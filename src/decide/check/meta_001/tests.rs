@@ -2,6 +2,7 @@ use super::causes::CauseRule;
 use super::facts::{Fact, Fact::*, Facts};
 use super::{causes, table};
 use crate::base::rules::Basis;
+use crate::decide::check::supercluster::Attribution;
 use crate::decide::check::{CauseKind, Grounds, Verdict};
 
 /// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The witnesses come first.
@@ -146,6 +147,7 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
 #[test]
 fn the_runbook_has_one_part_for_each_cause() {
     let mut possible: Vec<_> = causes::CAUSES.iter().map(|rule| rule.probable_cause.topic()).collect();
+    possible.extend(Attribution::TOPICS.map(str::to_owned));
     possible.sort();
     possible.dedup();
     let runbook = read("docs/runbook.md");

@@ -89,9 +89,9 @@ impl AssetWatch {
                 self.known.overview = AssetOverview::default();
             }
             self.last = Some((state, now));
-            let (step, alerts, config) =
-                (chosen.selected(result).into_owned().step, alerts.clone(), config.clone());
-            self.looking.spawn(async move { list(&config, &prefix, &step, &alerts).await });
+            let (result, alerts, config) =
+                (chosen.selected(result).into_owned(), alerts.clone(), config.clone());
+            self.looking.spawn(async move { list(&config, &prefix, &result, &alerts).await });
         }
     }
 
@@ -102,8 +102,13 @@ impl AssetWatch {
 }
 
 /// Lists the assets, and looks again at what is broken but may pass by itself.
-async fn list(config: &ConnectConfig, prefix: &str, step: &Step, alerts: &AlertTable) -> ListedAssets {
-    let Step { view, findings, .. } = step;
+async fn list(
+    config: &ConnectConfig,
+    prefix: &str,
+    result: &EpochResult,
+    alerts: &AlertTable,
+) -> ListedAssets {
+    let Step { view, findings, .. } = &result.step;
     let mut inventories = inventory::take(config, prefix, view).await;
     let mut broken: Vec<&GroupView> = view.groups.iter().collect();
     broken.retain(|group| {
@@ -111,7 +116,8 @@ async fn list(config: &ConnectConfig, prefix: &str, step: &Step, alerts: &AlertT
         inventory.and_then(|it| broken_assets(group, of_group(findings, &group.key), it)).is_some()
     });
     inventory::confirm(config, &broken, &mut inventories).await;
-    let overview = AssetOverview::new(&impact::reports(&inventories, view, findings, alerts, true), view);
+    let reports = impact::reports(&inventories, view, findings, alerts, true);
+    let overview = AssetOverview::new(&reports, view, &result.check_results.groups_with_local_impact());
     // What an offline peer has explained was not looked at again, and must not become an alert when that peer is back.
     inventories.retain(|key, it| !it.needs_confirming() || broken.iter().any(|group| group.key == *key));
     ListedAssets { inventories, overview, has_broken: !broken.is_empty() }

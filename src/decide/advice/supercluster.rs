@@ -1,0 +1,51 @@
+//! Advice on an outage that is attributed to a cluster, a link or another host.
+
+use super::{Advice, ask, run, say};
+use crate::base::code;
+use crate::base::name::Name;
+use crate::decide::check::supercluster::{Attribution, clusters};
+
+/// Returns the advice for the peer called `name`. The first step is about what has really failed.
+pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
+    let mut steps = match attribution {
+        Attribution::OwnCluster(_) | Attribution::Clusters(_) => {
+            let mut steps = for_clusters(attribution.names());
+            steps.push(say("do not remove its peers: they rejoin by themselves when the cluster is back"));
+            steps
+        }
+        Attribution::Link { cluster, from } => vec![
+            say(format!(
+                "check the gateways (or leaf node connections) between clusters {from} and {cluster}, in both \
+                 directions; {name} itself is running"
+            )),
+            run("see the gateway connections of each server", "nats server request gateways"),
+        ],
+        Attribution::SilentHosts(hosts) => {
+            let hosts = hosts.iter().map(Name::to_string).collect::<Vec<_>>().join(" and ");
+            vec![
+                say(format!("check {hosts} first: the host is probably down, frozen or off the network")),
+                say(format!(
+                    "do not restart {name}: it is running, and should recover within a minute, when the gateway \
+                     connection times out"
+                )),
+            ]
+        }
+    };
+    // No public cause leads to these sections of the runbook.
+    steps.push(ask("read the runbook", &format!("explain {} {}", code::META_001, attribution.topic())));
+    steps
+}
+
+pub(super) fn for_clusters(lost: &[Name]) -> Vec<Advice> {
+    let Some(lost) = clusters::in_words(lost) else { return Vec::new() };
+    vec![
+        say(format!(
+            "check the site of {lost} (power, network) and its gateways or leaf node connections: none of its \
+             servers answers"
+        )),
+        say(format!(
+            "run `metawatch check` in {lost}: if the servers answer there, this is a network partition, and they may \
+             still serve their own clients"
+        )),
+    ]
+}

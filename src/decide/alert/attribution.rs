@@ -1,0 +1,48 @@
+//! Keeps the text of a firing alert in step with its attribution, which can change while the public cause stays.
+
+use std::time::Duration;
+
+use super::Alert;
+use crate::base::stamp::Stamp;
+use crate::decide::check::CheckResult;
+use crate::decide::check::supercluster::Attribution;
+use crate::observe::view::History;
+
+/// A new attribution is announced once it has lasted this long. The servers of a cluster return a few polls apart,
+/// and a bystander just after the silent host, so an immediate update would blame a peer that is about to recover.
+const SETTLED_MIN: Duration = Duration::from_secs(5);
+
+/// What the last event of an alert about a peer attributed the outage to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AnnouncedAttribution {
+    pub(super) announced: Option<Attribution>,
+    outdated_since: Option<Stamp>,
+}
+
+impl AnnouncedAttribution {
+    pub(super) fn new(announced: Option<Attribution>) -> Self {
+        Self { announced, outdated_since: None }
+    }
+
+    pub(super) fn of(result: &CheckResult) -> Self {
+        Self::new(result.attribution.clone().filter(|_| result.peer.is_some()))
+    }
+
+    /// Takes in the result of an epoch. Returns whether the announced attribution needs an update.
+    pub(super) fn is_outdated_by(&mut self, result: &CheckResult, now: Stamp) -> bool {
+        let differs = result.peer.is_some() && result.attribution != self.announced;
+        self.outdated_since = differs.then(|| self.outdated_since.unwrap_or(now));
+        self.outdated_since.is_some_and(|since| now.since(since) >= SETTLED_MIN)
+    }
+}
+
+impl Alert {
+    /// Tells a watcher that starts during an outage in which cluster the peer is, because no server can.
+    pub(crate) fn restore_cluster(&self, history: &mut History) {
+        if let (Some(Attribution::OwnCluster(cluster)), Some(peer), true) =
+            (&self.attribution.announced, self.identity.peer, self.is_open())
+        {
+            history.place_peer(&self.identity.group, peer, cluster);
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Attributes the outage of a peer in a supercluster to what really failed: its cluster, a link, or another host.
+//!
+//! An attribution changes the headline, the reasons and the advice. It runs after all checks, and never changes a
+//! verdict or a public cause. [`clusters`] has the facts about whole clusters, and [`bystander`] finds the silent
+//! host behind a peer that is still running.
+
+mod bystander;
+pub(crate) mod clusters;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CauseKind, CheckResult, Context, ProbableCause, Verdict, unreachable};
+use crate::base::code;
+use crate::base::name::Name;
+use crate::observe::view::{Answer, Contact, GroupView, PeerView};
+
+/// An attribution names at most this many clusters or hosts, because it is saved with its alert.
+const NAMED_MAX: usize = 16;
+
+/// What has really failed. Open alerts save it, so the serialized names must not change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Attribution {
+    /// No server of the peer's own cluster answers.
+    #[serde(rename = "own_cluster")]
+    OwnCluster(Name),
+    /// No server of these clusters answers. They are missing from a lost quorum, or probably include a peer whose
+    /// cluster is unknown.
+    #[serde(rename = "clusters")]
+    Clusters(Vec<Name>),
+    /// The peer's cluster is running, but all of it is cut off from the cluster of the leader or of the watcher.
+    #[serde(rename = "link")]
+    Link { cluster: Name, from: Name },
+    /// The peer is running, but a gateway connection that it depends on probably leads to one of these servers.
+    #[serde(rename = "silent_hosts")]
+    SilentHosts(Vec<Name>),
+}
+
+impl Attribution {
+    /// The names of the runbook's sections for attributions.
+    pub(crate) const TOPICS: [&str; 2] = ["cluster_unreachable", "gateway_cut_off"];
+
+    /// Returns the name of its section in the runbook.
+    pub(crate) fn topic(&self) -> &'static str {
+        match self {
+            Self::OwnCluster(_) | Self::Clusters(_) | Self::Link { .. } => Self::TOPICS[0],
+            Self::SilentHosts(_) => Self::TOPICS[1],
+        }
+    }
+
+    /// Returns the clusters or servers that it blames.
+    pub(crate) fn names(&self) -> &[Name] {
+        match self {
+            Self::OwnCluster(cluster) | Self::Link { cluster, .. } => std::slice::from_ref(cluster),
+            Self::Clusters(names) | Self::SilentHosts(names) => names,
+        }
+    }
+
+    pub(crate) fn is_within_bounds(&self) -> bool {
+        self.names().len() <= NAMED_MAX
+    }
+}
+
+/// An attribution of a peer's outage, with its text.
+struct Explanation {
+    attribution: Attribution,
+    headline: String,
+    because: Vec<String>,
+}
+
+/// Attributes the problems of one group, and marks its results if their impact may be only local.
+pub(super) fn attribute(results: &mut [CheckResult], group: &GroupView, context: &Context<'_>) {
+    let mut is_impact_local = false;
+    for result in results.iter_mut().filter(|result| result.verdict.is_bad()) {
+        if result.check == code::META_006 {
+            attribute_lost_quorum(result, group, context);
+            is_impact_local |= result.attribution.is_some();
+        }
+        let peer = result.peer.filter(|_| result.check == code::META_001).and_then(|id| group.peer(id));
+        let Some(peer) = peer.filter(|peer| is_only_out_of_reach(result, peer)) else { continue };
+        is_impact_local |= may_serve_its_own_cluster(group, peer);
+        let explanation = bystander::explain(group, peer, context)
+            .or_else(|| broken_link(result, group, peer, context))
+            .or_else(|| unreachable_cluster(result, group, peer, context));
+        if let Some(Explanation { attribution, headline, because }) = explanation {
+            is_impact_local = true;
+            result.attribution = Some(attribution);
+            result.problem.change(|problem| {
+                problem.words = Some(headline);
+                problem.cause.iter_mut().for_each(|cause| cause.because.clone_from(&because));
+            });
+        }
+    }
+    if is_impact_local {
+        results.iter_mut().for_each(|result| result.is_impact_local = true);
+    }
+}
+
+/// Adds the unreachable clusters to a quorum that lacks members.
+pub(super) fn attribute_lost_quorum(result: &mut CheckResult, group: &GroupView, context: &Context<'_>) {
+    if result.cause() == Some(CauseKind::TooFewMembers) {
+        let known = clusters::silent(group).into_iter().filter(|it| !clusters::was_shut_down(group, it));
+        let lost: Vec<Name> =
+            known.chain(clusters::never_heard(group, context)).take(NAMED_MAX).cloned().collect();
+        result.attribution = (!lost.is_empty()).then_some(Attribution::Clusters(lost));
+    }
+}
+
+/// Whether the cause says no more than that somebody cannot reach the peer. Any other cause, such as a stop or a
+/// write error, is the peer's own.
+fn is_only_out_of_reach(result: &CheckResult, peer: &PeerView) -> bool {
+    use CauseKind::{
+        Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff,
+    };
+    let kinds =
+        [Crashed, CrashedOrUnreachable, DownBeforeTerm, FrozenOrPartitioned, HiddenFromUs, PartlyCutOff];
+    let is_unspecific =
+        |cause| cause == ProbableCause::CutOffFromLeader || kinds.map(ProbableCause::Plain).contains(&cause);
+    result.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
+}
+
+fn has_announced_stop(peer: &PeerView) -> bool {
+    peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
+}
+
+/// Whether the peer answers us, or the leader or its neighbors still hear from it.
+fn is_alive(peer: &PeerView) -> bool {
+    peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
+}
+
+/// Whether the leader is out of contact with the peer, or at least has not heard it since it went silent.
+fn is_lost_to_leader(peer: &PeerView) -> bool {
+    match peer.contact {
+        Contact::Away(_) => true,
+        Contact::Fresh => peer.answer == Answer::None && !peer.symptoms.leader_still_hears,
+        Contact::Unknown => false,
+    }
+}
+
+/// Whether the streams of an offline peer may still work for the clients of its cluster.
+fn may_serve_its_own_cluster(group: &GroupView, peer: &PeerView) -> bool {
+    let is_remote = clusters::of_leader(group) != Some(&peer.cluster) && !peer.cluster.is_empty();
+    (is_alive(peer) && is_remote && clusters::are_several(group)) || clusters::is_silent(group, &peer.cluster)
+}
+
+/// Explains a peer whose whole cluster is running, but is out of reach for either the watcher or the leader.
+fn broken_link(
+    result: &CheckResult,
+    group: &GroupView,
+    peer: &PeerView,
+    context: &Context<'_>,
+) -> Option<Explanation> {
+    let (name, cluster) = (peer.label(), &peer.cluster);
+    let (from, headline, because) = if clusters::is_silent(group, cluster) && is_alive(peer) {
+        let from = clusters::of_watcher(group, context)?;
+        let headline = format!("cluster {cluster} is unreachable from {from}, but the leader hears {name}");
+        (from, headline, with_own_reasons(format!("no server of cluster {cluster} answers"), result))
+    } else if peer.answer != Answer::None && clusters::is_cut_off_from_leader(group, cluster) {
+        let from = clusters::of_leader(group)?;
+        let because = vec![
+            format!("the leader has lost contact with every member of cluster {cluster}"),
+            format!("{name} still answers metawatch"),
+        ];
+        (from, format!("cluster {cluster} is cut off from the leader in {from} ({name})"), because)
+    } else {
+        return None;
+    };
+    let attribution = Attribution::Link { cluster: cluster.clone(), from: from.clone() };
+    Some(Explanation { attribution, headline, because })
+}
+
+/// Explains a silent peer whose whole cluster is silent.
+fn unreachable_cluster(
+    result: &CheckResult,
+    group: &GroupView,
+    peer: &PeerView,
+    context: &Context<'_>,
+) -> Option<Explanation> {
+    let name = peer.label();
+    let (attribution, subject) = if peer.cluster.is_empty() && peer.answer == Answer::None {
+        let candidates = clusters::never_heard(group, context).take(NAMED_MAX).cloned().collect();
+        (Attribution::Clusters(candidates), format!("probably including {name}"))
+    } else {
+        // If the leader hears a neighbor, the cluster is up and this peer has failed by itself.
+        let is_lost = clusters::is_silent(group, &peer.cluster)
+            && !clusters::members(group, &peer.cluster).any(|other| other.id != peer.id && is_alive(other));
+        (is_lost.then(|| Attribution::OwnCluster(peer.cluster.clone()))?, name)
+    };
+    let names = attribution.names();
+    let lost = clusters::in_words(names)?;
+    let verb = match (result.verdict == Verdict::Fault, names.len()) {
+        (false, _) => "may be",
+        (true, 1) => "is",
+        (true, _) => "are",
+    };
+    // Without a quorum, our side may well be the one that is cut off.
+    let side = unreachable::our_side(group).filter(|_| group.quorum_gone());
+    let side = side.map(|side| format!(" from {side}")).unwrap_or_default();
+    Some(Explanation {
+        headline: format!("{lost} {verb} unreachable{side} ({subject})"),
+        because: with_own_reasons(format!("no server of {lost} answers"), result),
+        attribution,
+    })
+}
+
+fn with_own_reasons(first: String, result: &CheckResult) -> Vec<String> {
+    let own = result.problem.cause.iter().flat_map(|cause| cause.because.iter().cloned());
+    std::iter::once(first).chain(own).collect()
+}

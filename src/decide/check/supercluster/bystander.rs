@@ -1,0 +1,109 @@
+//! Finds the silent host behind a *bystander*: a healthy peer that is out of reach because of a gateway connection.
+//!
+//! A server sends to another cluster over a single outbound gateway connection, to a random server there
+//! (nats-server `server/gateway.go`). If that host goes silent, everything that is sent over the connection is lost
+//! until its pings time out. `STATSZ` doesn't say where a connection leads, so the host is only a probable cause.
+
+use std::time::Duration;
+
+use super::{Attribution, Explanation, NAMED_MAX, clusters, has_announced_stop, is_alive, is_lost_to_leader};
+use crate::base::name::{Name, join_some};
+use crate::base::stamp::human_duration;
+use crate::decide::check::Context;
+use crate::observe::view::{Answer, Contact, GroupView, PeerView};
+
+/// A silent host explains a bystander for this long. With the default pings, the connection timed out after 31 to
+/// 47 s (measured on 2.12.8 and 2.15.3).
+const GATEWAY_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// A bystander may seem to have dropped out this much earlier than the host, because both times are only known to
+/// the last heartbeat or poll.
+const EARLIER_MAX: Duration = Duration::from_secs(5);
+
+pub(super) fn explain(group: &GroupView, peer: &PeerView, context: &Context<'_>) -> Option<Explanation> {
+    let is_lost = is_lost_to_leader(peer);
+    // If the leader has not lost the peer, it is only our requests or its replies that don't arrive.
+    let far_end = if is_lost { clusters::of_leader(group) } else { clusters::of_watcher(group, context) }?;
+    // Leaf nodes that extend the meta group have no gateways.
+    let has_gateways = [far_end, &peer.cluster].into_iter().all(|it| context.history.has_gateways_to(it));
+    if !is_alive(peer) || *far_end == peer.cluster || !has_gateways {
+        return None;
+    }
+    // The connection in the other direction cuts off the whole cluster at once.
+    let is_whole = if is_lost {
+        clusters::is_cut_off_from_leader(group, &peer.cluster)
+    } else {
+        clusters::is_silent(group, &peer.cluster)
+    };
+    let outbound = silent_hosts(group, far_end, peer, context);
+    let (hosts, gateway) = if outbound.is_empty() && is_whole {
+        (silent_hosts(group, &peer.cluster, peer, context), format!("the gateway from {far_end}"))
+    } else {
+        (outbound, "its gateway".to_owned())
+    };
+    let (first, silent_for) = hosts.first()?;
+    let names: Vec<Name> = hosts.iter().map(|(host, _)| Name::new(&host.label())).collect();
+    let which = if names.len() == 1 { "which is silent" } else { "which are silent" };
+    let any = names.iter().map(Name::to_string).collect::<Vec<_>>().join(" or ");
+    let state = if peer.symptoms.leader_still_hears { "hidden from metawatch" } else { "cut off" };
+    let because = vec![
+        format!(
+            "{} in cluster {} went silent {} ago",
+            first.label(),
+            first.cluster,
+            human_duration(*silent_for)
+        ),
+        sign_of_life(peer),
+        "a gateway connection to a silent host takes up to a minute to time out".to_owned(),
+    ];
+    Some(Explanation {
+        headline: format!("{} is probably {state}: {gateway} led to {any}, {which}", peer.label()),
+        attribution: Attribution::SilentHosts(names),
+        because,
+    })
+}
+
+/// Returns the members of a cluster that can have cut off the peer, by name, each with the length of its silence.
+fn silent_hosts<'a>(
+    group: &'a GroupView,
+    cluster: &'a Name,
+    peer: &PeerView,
+    context: &Context<'_>,
+) -> Vec<(&'a PeerView, Duration)> {
+    // A process that exits closes its connections, and the other end reconnects at once.
+    let has_exited = |host: &PeerView| {
+        has_announced_stop(host)
+            || (host.symptoms.routes_closed && !context.history.routes_went_stale(group, host))
+    };
+    let out_for = out_of_reach_for(peer, context);
+    let hosts = clusters::members(group, cluster).filter(|host| !is_alive(host) && !has_exited(host));
+    let hosts = hosts.filter_map(|host| {
+        let answered = host.last_heard.map(|at| context.now.since(at));
+        let silent_for = answered.into_iter().chain(host.leader_heard).min()?;
+        (silent_for < GATEWAY_TIMEOUT_MAX && out_for <= silent_for + EARLIER_MAX)
+            .then_some((host, silent_for))
+    });
+    let mut hosts: Vec<_> = hosts.take(NAMED_MAX).collect();
+    hosts.sort_by_key(|(host, _)| &host.name);
+    hosts
+}
+
+/// Returns for how long the leader or metawatch has missed the peer, at least.
+fn out_of_reach_for(peer: &PeerView, context: &Context<'_>) -> Duration {
+    let away = match peer.contact {
+        Contact::Away(away) => Some(away),
+        Contact::Fresh | Contact::Unknown => None,
+    };
+    let unanswered = peer.symptoms.silence.map(|silence| context.now.since(silence.since));
+    away.max(unanswered).unwrap_or_default()
+}
+
+fn sign_of_life(peer: &PeerView) -> String {
+    let (name, neighbors) = (peer.label(), &peer.symptoms.still_receive);
+    if peer.answer != Answer::None || peer.symptoms.answers_statsz {
+        format!("{name} answers metawatch, but the leader has no contact with it")
+    } else if peer.symptoms.leader_still_hears {
+        format!("{name} does not answer metawatch, but the leader hears from it")
+    } else {
+        format!("{} still receive messages from {name}", join_some(neighbors.iter().map(Name::to_string)))
+    }
+}

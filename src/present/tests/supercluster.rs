@@ -1,0 +1,69 @@
+//! Whether the outputs say that a stream is down, or only down from here.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Returns the text of `check`, the status and the first notification after a fault. `s4` and `s5` are in another
+/// cluster than the leader, and `s4` has the only replica of a stream.
+fn outputs(in_west: &[u8], fault: impl Fn(&mut FakeCluster)) -> (String, SystemStatus, Value) {
+    let monitor = Monitor { name: "m".into(), version: "0".into(), instance: "i".into() };
+    let settings =
+        Settings { rules: Default::default(), life: Default::default(), monitor, prefix: "m".into() };
+    let (mut cluster, mut pipeline) = (FakeCluster::new(5, &[("CLICKS", &[4])]), Pipeline::new(settings));
+    cluster.in_west.extend(in_west);
+    for _ in 0..60 {
+        let gathered = cluster.epoch(|number, now, timeout| pipeline.plan(number, now, timeout));
+        let (result, now) = (pipeline.run_epoch(&gathered), cluster.now);
+        let mut events = result.step.events.iter().map(|event| json!(event.document()));
+        if let Some(event) = events.find(|it| it["state"] == "firing" && it["peer"]["name"] == "s4") {
+            let assets = &AssetOverview::of(&result);
+            let assessment = Assessment::new(&result, pipeline.alert_table()).with_assets(assets);
+            let check = nagios::render(Report { check: &CheckReport::whole(&assessment, 1), assets });
+            return (check, status(&pipeline, &assessment, &ChosenGroups::default()), event);
+        }
+        if let Some(refresh) = pipeline.keeper().due(&result.step.view, now) {
+            let snapshot = cluster.snapshot(refresh.begin(now), &refresh.targets);
+            pipeline.keeper().refreshed(refresh.finish(&snapshot, &snapshot), now);
+        }
+        fault(&mut cluster);
+    }
+    panic!("no alert about s4");
+}
+
+#[track_caller]
+fn assert_local((check, status, event): &(String, SystemStatus, Value)) {
+    assert!(
+        check.contains("\n  impact  from here, 1 stream unavailable\n  down    from here: APP/CLICKS"),
+        "{check}"
+    );
+    for summary in [&status.summary, event["summary"].as_str().unwrap()] {
+        assert!(summary.contains(" Down from here: CLICKS."), "{summary}");
+    }
+    assert!(event["impact"].is_object() && event["local_impact"] == event["impact"], "{event}");
+}
+
+#[test]
+fn streams_of_a_silent_cluster_are_down_from_here() {
+    let outputs = outputs(&[4, 5], |cluster| (cluster.mute, cluster.unheard) = ([4, 5].into(), Some(4)));
+    assert_local(&outputs);
+}
+
+#[test]
+fn streams_of_a_running_peer_in_another_cluster_are_down_from_here() {
+    assert_local(&outputs(&[4, 5], |cluster| cluster.unheard = Some(4)));
+}
+
+#[test]
+fn streams_are_down_after_a_stop_or_within_the_leaders_cluster() {
+    for (check, status, event) in [
+        outputs(&[4, 5], |cluster| cluster.dead = [4, 5].into()),
+        outputs(&[3, 4, 5], |cluster| cluster.dead = [4, 5].into()),
+        outputs(&[3, 5], |cluster| cluster.unheard = Some(4)),
+        outputs(&[], |cluster| cluster.unheard = Some(4)),
+    ] {
+        assert!(check.contains("\n  down    APP/CLICKS"), "{check}");
+        assert!(status.summary.contains(" Down: CLICKS."), "{}", status.summary);
+        assert!(event["local_impact"].is_null(), "{event}");
+    }
+}

@@ -1,0 +1,59 @@
+//! What the first notifications say in the recordings of superclusters.
+
+use std::time::Duration;
+
+use metawatch::alert::State;
+use serde_json::{Value, json};
+
+use super::play::{lines, play_lines, read};
+use crate::support::path;
+
+/// Returns the firing events about a server.
+fn notifications(recording: &str) -> impl Fn(&str) -> Vec<Value> {
+    let text = read(&path(&format!("recordings/{recording}.ndjson.gz")));
+    let events = play_lines(&lines(&text), Duration::from_secs(2)).into_iter().flat_map(|epoch| epoch.events);
+    let firing = events.filter(|it| it.event.state == State::Firing);
+    let firing: Vec<Value> = firing.map(|it| json!(it.document())).collect();
+    move |server| firing.iter().filter(|event| event["peer"]["name"] == server).cloned().collect()
+}
+
+#[track_caller]
+fn assert_says(event: &Value, headline: &str, first_step: &str, topic: &str) {
+    let text = |pointer| event.pointer(pointer).and_then(Value::as_str).unwrap();
+    assert!(text("/summary").contains(headline), "{}", text("/summary"));
+    assert!(text("/advice/0/do").starts_with(first_step), "{}", text("/advice/0/do"));
+    assert_eq!(text("/explain"), format!("metawatch explain META_001 {topic}"));
+}
+
+#[test]
+fn a_lost_cluster_is_named_until_one_of_its_servers_answers() {
+    let about = notifications("super-lost_cluster-2.15.3");
+    for server in ["w1", "w2", "w3"] {
+        let (first, headline) = (&about(server)[0], format!("cluster west is unreachable ({server})"));
+        assert_says(first, &headline, "check the site of cluster west", "cluster_unreachable");
+        assert_eq!(first["cause"]["kind"], "frozen_or_partitioned");
+    }
+    let last = about("w3").pop().unwrap();
+    assert!(last["summary"].as_str().unwrap().contains("w3 is offline"), "{last}");
+}
+
+#[test]
+fn bystanders_point_at_the_silent_host() {
+    for (recording, host, bystanders) in [
+        ("super-silent_bystander-2.15.3", "e1", ["w1", "s1"]),
+        ("super-answering_bystander-2.12.8", "w1", ["e2", "s2"]),
+    ] {
+        let about = notifications(recording);
+        let (headline, step) =
+            (format!("{host} is offline"), format!("check on its host whether {host} runs"));
+        assert_says(&about(host)[0], &headline, &step, "frozen_or_partitioned");
+        for server in bystanders {
+            let [event] = &about(server)[..] else { panic!("{server}: {:#?}", about(server)) };
+            let headline =
+                format!("{server} is probably cut off: its gateway led to {host}, which is silent");
+            assert_says(event, &headline, &format!("check {host} first"), "gateway_cut_off");
+            assert_eq!(event["cause"]["kind"], "partly_cut_off");
+            assert!(!event.to_string().contains("write"), "{event}");
+        }
+    }
+}
