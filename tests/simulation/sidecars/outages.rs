@@ -21,7 +21,11 @@ pub(super) const GRACE: i64 = 30_000;
 const REWRITTEN_WITHIN: i64 = 6_500;
 /// The seeds whose [`random_trial`] breaks a promise.
 const KNOWN_FAILURES: &[KnownFailure] = &[
-    KnownFailure { seeds: &[63, 282], report: "impact: None", exception: "a page can lack its impact" },
+    KnownFailure {
+        seeds: &[63, 282],
+        report: "impact: None",
+        exception: "a notification can lack its impact",
+    },
     KnownFailure { seeds: &[203], report: "history:", exception: "can lack the end of an incident" },
 ];
 
