@@ -1,8 +1,8 @@
-//! Pages for metawatch's critical alerts, and when nobody is watching. The rules are in the library's `Pager`.
+//! An example pager for metawatch's critical alerts and missing heartbeats, built on the library's `Pager`.
 //!
-//! Set `NATS_USER`, `NATS_PASSWORD`, and `NATS_URL` with all your servers: `nats://host1:4222,nats://host2:4222`.
+//! Set `NATS_USER` and `NATS_PASSWORD`, and list all servers in `NATS_URL`: `nats://host1:4222,nats://host2:4222`.
 //! In operator mode, set `NATS_CREDS` to a credentials file instead of the user and password.
-//! In metawatch's repository, start it with `cargo run --example subscriber`.
+//! In the metawatch repository, run it with `cargo run --example subscriber`.
 
 use std::env;
 use std::io::{self, Write};
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Error> {
     let mut heartbeats = client.subscribe("metawatch.heartbeat").await?;
     writeln!(io::stdout(), "listening")?;
 
-    // The time is counted in ticks, so that a pause of this process does not look like missing heartbeats.
+    // Measure time in ticks, so that a pause of this process does not look like missing heartbeats.
     let mut ticks = tokio::time::interval(SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut pager, mut now) = (Pager::with_startup_grace(20 * SECOND), Duration::ZERO);
@@ -47,15 +47,15 @@ async fn main() -> Result<(), Error> {
     }
 }
 
-/// Connects in the background and never gives up, so the pager runs even if no server is up.
+/// Connects in the background and retries forever, so that the pager runs even if no server is reachable.
 async fn connect(servers: &str) -> Result<Client, Error> {
     let servers = servers.split(',').map(str::parse).collect::<io::Result<Vec<ServerAddr>>>()?;
     let mut options = ConnectOptions::new()
         .retry_on_initial_connect()
         .max_reconnects(None)
-        // With the default pings, the client stays on a frozen server for minutes.
+        // With the default ping interval, the client would stay on a frozen server for minutes.
         .ping_interval(SECOND)
-        // It may then try each address of that server again, so no attempt may take long.
+        // Keep attempts short, because the client may retry each address of the frozen server.
         .connection_timeout(2 * SECOND)
         .reconnect_delay_callback(|_| SECOND / 4)
         .event_callback(|event| async move {
@@ -74,7 +74,7 @@ async fn connect(servers: &str) -> Result<Client, Error> {
     Ok(options.connect(servers).await?)
 }
 
-/// Decodes a login that is part of a URL, where `=` has become `%3D`.
+/// Decodes a user name or password from a URL, in which `=` appears as `%3D`.
 fn percent_decode(text: &str) -> Result<String, Error> {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());

@@ -1,4 +1,5 @@
-// Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. In a folder of its own, run:
+// An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
+// Copy it to an empty directory, and run:
 //
 //	go mod init pager && go mod tidy
 //	NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… go run .
@@ -19,7 +20,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Call your paging service in these two.
+// Call your paging service from these two functions.
 func page(key, text string) { fmt.Println("PAGE    ", key, text) }
 func endPage(key string)    { fmt.Println("all well", key) }
 
@@ -62,9 +63,9 @@ type openPage struct {
 	listedAt float64
 }
 
-// system holds the pages of one NATS system. All times are in seconds.
+// system tracks the open alerts of one NATS system. All times are in seconds.
 type system struct {
-	// It counts ticks, so that a pause of this process does not look like missing heartbeats.
+	// Counts ticks, so that a pause of this process does not look like missing heartbeats.
 	now          float64
 	pages        map[string]openPage
 	quietKey     string
@@ -79,7 +80,7 @@ func newSystem() *system {
 }
 
 func (s *system) onHeartbeat(name string, beat heartbeat) {
-	// A longer interval counts only when two heartbeats in a row have it.
+	// Extend the timeout only after two consecutive heartbeats report a longer interval.
 	before := s.interval
 	s.interval = min(3600, beat.IntervalMs/1000)
 	s.heartbeatDue = s.now + max(20, 4*min(before, s.interval))
@@ -94,7 +95,7 @@ func (s *system) onHeartbeat(name string, beat heartbeat) {
 	s.endPages(beat, isPaging)
 }
 
-// Rule 1: page for each critical alert that is listed.
+// Rule 1: page for each critical alert that is not part of a lost quorum.
 func (s *system) openPages(name string, beat heartbeat) (isPaging bool) {
 	for _, a := range beat.Active {
 		if !a.isCritical() || a.QuorumIncident != "" {
@@ -111,7 +112,7 @@ func (s *system) openPages(name string, beat heartbeat) (isPaging bool) {
 	return isPaging
 }
 
-// Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+// Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
 func (s *system) endPages(beat heartbeat, isPaging bool) {
 	isCalm := beat.Calm || beat.Status == "ok"
 	listsAll := beat.Status == "alerting" && len(beat.Active) == beat.Incidents
@@ -134,7 +135,7 @@ func (s *system) endPages(beat heartbeat, isPaging bool) {
 	}
 }
 
-// Rule 3: page when nobody is watching.
+// Rule 3: page when monitoring stops.
 func (s *system) tick(name string) {
 	s.now++
 	if s.now > min(s.heartbeatDue, s.sightDue) && s.quietKey == "" {
@@ -147,7 +148,7 @@ func (s *system) tick(name string) {
 	}
 }
 
-// route gives a heartbeat to its system. The empty id stands for a system whose id is not known yet.
+// route passes a heartbeat to its system. The empty ID is for a system whose ID is not known yet.
 func route(systems map[string]*system, beat heartbeat) {
 	name := beat.System
 	if name == "" && len(systems) == 1 {
@@ -169,12 +170,12 @@ func route(systems map[string]*system, beat heartbeat) {
 	}
 }
 
-// listen passes the heartbeats on until the client gives up, as it does when its login is refused twice.
+// listen delivers heartbeats until the client closes, which it does after two authentication errors.
 func listen(messages chan *nats.Msg) error {
 	closed := make(chan struct{})
 	options := []nats.Option{
 		nats.UserInfo(os.Getenv("NATS_USER"), os.Getenv("NATS_PASSWORD")),
-		// With the default pings it would stay on a frozen server for minutes.
+		// With the default ping interval, the client would stay on a frozen server for minutes.
 		nats.PingInterval(time.Second),
 		nats.MaxReconnects(-1),
 		nats.ClosedHandler(func(*nats.Conn) { close(closed) }),
@@ -197,7 +198,7 @@ func listen(messages chan *nats.Msg) error {
 
 func main() {
 	messages := make(chan *nats.Msg, 1024)
-	// It connects in the background, so that it also pages if no server can be reached.
+	// Connect in the background, so that rule 3 pages even if no server is reachable.
 	go func() {
 		for {
 			log.Println("waiting for a server:", listen(messages))

@@ -1,10 +1,11 @@
-// Pages for metawatch's critical alerts, by the three rules of docs/consumers.md.
+// An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
 //
 // npm install @nats-io/transport-node
 // NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… node alerts.mjs
 //
 // In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
 // The servers, the user and the password can also be given as arguments, in that order.
+// With TLS, use host names, because this client cannot verify a certificate against an IP address.
 
 import { readFileSync } from "node:fs";
 import { connect, credsAuthenticator } from "@nats-io/transport-node";
@@ -17,7 +18,7 @@ import { connect, credsAuthenticator } from "@nats-io/transport-node";
  *   epoch: {heard: number}, left_out?: {groups?: number}}} Heartbeat
  */
 
-// Call your paging service in these two.
+// Call your paging service from these two functions.
 /** @param {string} key @param {string} text */
 const page = (key, text) => console.log(`PAGE     ${key} ${text}`);
 /** @param {string} key */
@@ -29,11 +30,11 @@ const about = (alert) => `${alert.check}/${alert.group}/${alert.peer ?? "_"}`;
 const seesNoMember = (beat) =>
   beat.left_out?.groups ? !beat.epoch.heard : beat.groups.every((group) => group.answering === 0);
 
-/** The pages of one NATS system. */
+/** Tracks the open alerts of one NATS system. */
 class System {
-  now = 0; // It counts ticks, so that a pause of this process does not look like missing heartbeats.
+  now = 0; // Counts ticks, so that a pause of this process does not look like missing heartbeats.
   /** @type {Map<string, {key: string, listedAt: number}>} */
-  pages = new Map(); // For each alert: its page's key, and when it was last listed.
+  pages = new Map(); // Each open alert's key, and when it was last listed.
   quietKey = "";
   heartbeatDue = 20;
   sightDue = Infinity;
@@ -43,7 +44,7 @@ class System {
   /** @param {string} name @param {Heartbeat} beat */
   onHeartbeat(name, beat) {
     const critical = beat.active.filter((alert) => alert.severity === "critical");
-    // A longer interval counts only when two heartbeats in a row have it.
+    // Extend the timeout only after two consecutive heartbeats report a longer interval.
     const before = this.interval;
     this.interval = Math.min(3600, beat.interval_ms / 1000 || 0);
     this.heartbeatDue = this.now + Math.max(20, 4 * Math.min(before, this.interval));
@@ -52,7 +53,7 @@ class System {
     this.sightDue = isBlind ? Math.min(this.sightDue, this.now + 60) : Infinity;
     if (isBlind) return;
 
-    // Rule 1: page for each critical alert that is listed.
+    // Rule 1: page for each critical alert that is not part of a lost quorum.
     const paging = critical.filter((alert) => !alert.quorum_incident);
     for (const alert of paging) {
       const open = this.pages.get(about(alert));
@@ -61,7 +62,7 @@ class System {
       this.pages.set(about(alert), { key, listedAt: this.now });
     }
 
-    // Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+    // Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
     const isCalm = beat.calm || beat.status === "ok";
     const listsAll = beat.status === "alerting" && beat.active.length === beat.incidents;
     const undecided = beat.active.filter((alert) => alert.state === "suspected" || alert.quorum_incident);
@@ -78,7 +79,7 @@ class System {
     }
   }
 
-  /** Rule 3: page when nobody is watching. @param {string} name */
+  /** Rule 3: page when monitoring stops. @param {string} name */
   tick(name) {
     this.now += 1;
     if (this.now > Math.min(this.heartbeatDue, this.sightDue) && !this.quietKey) {
@@ -89,7 +90,7 @@ class System {
   }
 }
 
-const systems = new Map([["", new System()]]); // The empty id stands for a system whose id is not known yet.
+const systems = new Map([["", new System()]]); // The empty ID is for a system whose ID is not known yet.
 
 /** @param {Heartbeat} beat */
 function onHeartbeat(beat) {
@@ -102,15 +103,15 @@ function onHeartbeat(beat) {
   systems.set(name, system);
 }
 
-// This starts first, so that it also pages if no server can be reached.
+// Start the timer before connecting, so that rule 3 pages even if no server is reachable.
 setInterval(() => systems.forEach((system, name) => system.tick(name)), 1_000);
 
 const { NATS_URL, NATS_USER, NATS_PASSWORD, NATS_CREDS } = process.env;
 const [servers = NATS_URL || "127.0.0.1:4222", user = NATS_USER, pass = NATS_PASSWORD] = process.argv.slice(2);
 // The file is read for each connection attempt, so renewed credentials need no restart.
 const authenticator = NATS_CREDS ? credsAuthenticator(() => readFileSync(NATS_CREDS)) : undefined;
-// With the default pings and timeout it would stay on a frozen server for minutes. Its first reconnect tries
-// that server again, and without `resolve: false` it would wait once for each of its addresses.
+// With the default ping interval and timeout, the client would stay on a frozen server for minutes. It retries
+// that server first, and without `resolve: false` it would wait for each of the server's addresses to time out.
 const options = { user, pass, pingInterval: 500, timeout: 2_000, resolve: false, maxReconnectAttempts: -1 };
 for (;;) {
   let client;

@@ -1,10 +1,14 @@
-"""Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. It needs Python 3.11.
+"""An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
+
+It needs Python 3.11 or later:
 
 pip install 'nats-py[nkeys]'
 NATS_URL=nats://host1:4222,nats://host2:4222 NATS_USER=pager NATS_PASSWORD=… python alerts.py
 
 In operator mode, set NATS_CREDS to a credentials file instead of the user and password.
 The servers can also be given as an argument, such as nats://user:password@host1:4222,nats://host2:4222.
+Percent-encode any punctuation in that password. To use a client certificate, load it into an ssl.SSLContext
+and pass that to nats.connect as `tls`.
 """
 
 import asyncio
@@ -38,11 +42,11 @@ def sees_no_member(beat: Json) -> bool:
 
 
 class System:
-    """The pages of one NATS system."""
+    """Tracks the open alerts of one NATS system."""
 
     def __init__(self) -> None:
-        self.now = 0  # It counts ticks, so that a pause of this process does not look like missing heartbeats.
-        self.pages: dict[str, tuple[str, int]] = {}  # For each alert: its page's key, and when it was last listed.
+        self.now = 0  # Counts ticks, so that a pause of this process does not look like missing heartbeats.
+        self.pages: dict[str, tuple[str, int]] = {}  # Each open alert's key, and when it was last listed.
         self.quiet_key = ""
         self.heartbeat_due, self.sight_due, self.interval = 20.0, math.inf, 3600.0
         self.had_meta_group = False
@@ -50,7 +54,7 @@ class System:
     def on_heartbeat(self, name: str, beat: Json) -> None:
         alerts = {f"{it['check']}/{it['group']}/{it.get('peer', '_')}": it for it in beat["active"]}
         critical = {about: it for about, it in alerts.items() if it["severity"] == "critical"}
-        # A longer interval counts only when two heartbeats in a row have it.
+        # Extend the timeout only after two consecutive heartbeats report a longer interval.
         before, self.interval = self.interval, min(3600, beat["interval_ms"] / 1000)
         self.heartbeat_due = self.now + max(20, 4 * min(before, self.interval))
         self.had_meta_group |= bool(beat["groups"])
@@ -59,7 +63,7 @@ class System:
             return
         self.sight_due = math.inf
 
-        # Rule 1: page for each critical alert that is listed.
+        # Rule 1: page for each critical alert that is not part of a lost quorum.
         paging = [about for about, it in critical.items() if "quorum_incident" not in it]
         for about in paging:
             key = self.pages[about][0] if about in self.pages else f"{name}/{about}"
@@ -67,7 +71,7 @@ class System:
                 page(key, alerts[about].get("summary", beat["summary"]))
             self.pages[about] = key, self.now
 
-        # Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+        # Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
         is_calm = beat.get("calm") or beat["status"] == "ok"
         lists_all = beat["status"] == "alerting" and len(beat["active"]) == beat["incidents"]
         undecided = [it for it in alerts.values() if it["state"] == "suspected" or "quorum_incident" in it]
@@ -81,7 +85,7 @@ class System:
             self.quiet_key = ""
 
     def tick(self, name: str) -> None:
-        # Rule 3: page when nobody is watching.
+        # Rule 3: page when monitoring stops.
         self.now += 1
         if self.now > min(self.heartbeat_due, self.sight_due) and not self.quiet_key:
             why = "no heartbeats from metawatch" if self.now > self.heartbeat_due else "metawatch sees no meta group"
@@ -89,7 +93,7 @@ class System:
             page(self.quiet_key, f"{why}: nobody is watching")
 
 
-systems = {"": System()}  # The empty id stands for a system whose id is not known yet.
+systems = {"": System()}  # The empty ID is for a system whose ID is not known yet.
 
 
 async def on_heartbeat(message: Msg) -> None:
@@ -111,17 +115,17 @@ async def watch_for_silence() -> None:
 
 
 async def main(servers: list[str]) -> None:
-    # This starts first, so that it also pages if no server can be reached.
+    # Start the timer before connecting, so that rule 3 pages even if no server is reachable.
     watchdog = asyncio.create_task(watch_for_silence())
     reported: set[type] = set()
 
     async def on_error(error: Exception) -> None:
-        # Without a connection, the same error comes again and again.
+        # Report each kind of error once, because it repeats while the client is disconnected.
         if type(error) not in reported:
             print(f"{type(error).__name__}: {error}", file=sys.stderr)
         reported.add(type(error))
 
-    # The login is also for the servers that the cluster advertises.
+    # Pass the credentials as options, so that they also apply to discovered servers.
     first = urlsplit(servers[0])
     user, password = unquote(first.username or ""), unquote(first.password or "")
     if not user:
@@ -132,9 +136,9 @@ async def main(servers: list[str]) -> None:
         if b"BEGIN NATS USER JWT" not in Path(credentials_file).read_bytes():
             sys.exit(f"NATS_CREDS={credentials_file}: not a credentials file")
         login["user_credentials"] = credentials_file
-    # By default, it would notice a frozen server after minutes, and then wait 30 s for it to end TLS.
+    # By default, the client takes minutes to detect a frozen server, and then waits 30 s for the TLS shutdown.
     asyncio.constants.SSL_SHUTDOWN_TIMEOUT = 0.1
-    # The client closes for good when a server withdraws its login, so a new client takes its place.
+    # The client closes permanently when a server revokes its credentials, so create a new one.
     while not watchdog.done():
         client = await nats.connect(servers, ping_interval=1, max_reconnect_attempts=-1, error_cb=on_error, **login)
         await client.subscribe("metawatch.heartbeat", cb=on_heartbeat)

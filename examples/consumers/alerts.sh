@@ -1,23 +1,24 @@
 #!/bin/bash
-# Pages for metawatch's critical alerts, by the three rules of docs/consumers.md. It needs the nats CLI and jq.
+# An example pager for metawatch's critical alerts. It implements the three rules in docs/consumers.md.
+# It needs the nats CLI and jq.
 #
 # ./alerts.sh --server nats://host1:4222,nats://host2:4222 --user … --password …
 #
 # In operator mode, use --creds FILE or set NATS_CREDS instead of the user and password.
-# List all your servers: this script cannot learn of others.
+# List all your servers, because this script cannot discover them.
 set -u
 
-# shellcheck disable=SC2016 # The variables are those of jq.
+# shellcheck disable=SC2016 # These are jq variables.
 pager='
 def page($key; $text): .out += ["PAGE     \($key) \($text)"];
 def end_page($key): .out += ["all well \($key)"];
 def about: "\(.check)/\(.group)/\(.peer // "_")";
 def sees_no_member: if .left_out.groups then .epoch.heard == 0 else all(.groups[]; .answering == 0) end;
 
-# The state of one NATS system. For each alert, pages has the key of its page, and when it was last listed.
+# The state of one NATS system. pages holds the key of each open alert, and when it was last listed.
 def new_system: {now: 0, pages: {}, heartbeat_due: 20, sight_due: infinite, interval: 3600, out: []};
 
-# Rule 1: page for each critical alert that is listed.
+# Rule 1: page for each critical alert that is not part of a lost quorum.
 def open_pages($beat; $paging):
   reduce $paging[] as $alert (.;
     ($alert | about) as $about
@@ -25,7 +26,7 @@ def open_pages($beat; $paging):
     | if .pages[$about] then . else page($key; $alert.summary // $beat.summary) end
     | .pages[$about] = {$key, listed_at: .now});
 
-# Rule 2: end a page when its alert is no longer open. Wait a little, as another watcher may still list it.
+# Rule 2: resolve an alert once it has been gone for 5 seconds, because another watcher may still list it.
 def end_pages($beat; $paging):
   ($beat.calm or $beat.status == "ok") as $is_calm
   | ($beat.status == "alerting" and ($beat.active | length) == $beat.incidents) as $lists_all
@@ -37,7 +38,7 @@ def end_pages($beat; $paging):
   | if .quiet_key and ($is_calm or $paging != [] or ($lists_all and $undecided == []) or (.had_meta_group | not))
     then end_page(.quiet_key) | del(.quiet_key) else . end;
 
-# Rule 3: page when nobody is watching.
+# Rule 3: page when monitoring stops.
 def tick($seconds):
   .now += $seconds
   | if .now > ([.heartbeat_due, .sight_due] | min) and (.quiet_key | not) then
@@ -49,7 +50,7 @@ def tick($seconds):
 def on_heartbeat($beat):
   ($beat.active | map(select(.severity == "critical"))) as $critical
   | ($critical | map(select(.quorum_incident | not))) as $paging
-  # A longer interval counts only when two heartbeats in a row have it.
+  # Extend the timeout only after two consecutive heartbeats report a longer interval.
   | .interval as $before
   | .interval = ([3600, $beat.interval_ms / 1000] | min)
   | .heartbeat_due = .now + ([20, 4 * ([$before, .interval] | min)] | max)
@@ -58,7 +59,7 @@ def on_heartbeat($beat):
     then .sight_due = ([.sight_due, .now + 60] | min)
     else .sight_due = infinite | open_pages($beat; $paging) | end_pages($beat; $paging) end;
 
-# Gives a heartbeat to its system. The empty id stands for a system whose id is not known yet.
+# Passes a heartbeat to its system. The empty ID is for a system whose ID is not known yet.
 def route($beat):
   . as $systems
   | ($beat.system // (if length == 1 then keys[0] else "" end)) as $name
@@ -67,14 +68,14 @@ def route($beat):
   | if length < 64 then .[$name] = (($systems[$former] // new_system) + {$name} | on_heartbeat($beat)) else . end;
 
 foreach inputs as $line ({systems: {"": new_system}, clock: now};
-  # A pause of this process, or a step of the clock, must not look like missing heartbeats.
+  # Cap the elapsed time, so that a process pause or a clock jump does not look like missing heartbeats.
   ([0, ([now - .clock, 2] | min)] | max) as $seconds
   | .clock = now
   | .systems[] |= (.out = [] | tick($seconds))
   | .systems = ([.systems | try route($line | fromjson)][0] // .systems);
   .systems[].out[])'
 
-# Passes lines on, and adds an empty one for each second without any. A line can come in parts.
+# Copies its input, and prints an empty line for each second without a complete line, so that jq can keep time.
 ticking() {
     local line='' part
     while :; do
@@ -91,10 +92,10 @@ ticking() {
 }
 
 echo listening
-# The CLI has no flag for pings. It leaves a frozen server by ending after a silence, and starting again.
+# The CLI has no flag for the ping interval, so restart it after 3.5 s of silence to get off a frozen server.
 while :; do
     nats "$@" sub --raw --wait 3500ms metawatch.heartbeat || sleep 2
-    echo || exit # This ends the loop if nothing reads it any more.
+    echo || exit # Stop if jq has exited.
 done | ticking | jq -nRr --unbuffered "$pager"
 echo "PAGE     /quiet this pager has failed: nobody is watching"
 exit 1

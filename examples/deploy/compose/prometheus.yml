@@ -6,8 +6,8 @@ scrape_configs:
     static_configs: [{ targets: ["metawatch:7778"] }]
 rule_files: [/etc/prometheus/metawatch.rules.yml]
 alerting:
-  # The forwarders report these faults, so the rules need not page a second time. Without forwarders, leave this out.
-  # Do not add MetawatchQuorumLost: a lost quorum must page even if all forwarders are down.
+  # Drop the alerts that the forwarders already send. Remove this rule if you run no forwarder.
+  # Don't add MetawatchQuorumLost, because a lost quorum must page even if all forwarders are down.
   # With the Prometheus Operator, put this rule in additionalAlertRelabelConfigs.
   alert_relabel_configs:
     - { action: drop, source_labels: [alertname], regex: 'Metawatch(PeerOffline|Incident)' }
