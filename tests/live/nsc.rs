@@ -54,11 +54,22 @@ async fn nsc_steps_grant_all_watcher_permissions_and_export_the_alerts() {
 
 #[tokio::test]
 async fn quick_start_with_a_credentials_file_delivers_a_test_alert() {
+    follow_quick_start(&nsc_steps("docs/start.md")).await;
+}
+
+#[tokio::test]
+async fn quick_start_with_the_restricted_user_delivers_a_test_alert() {
+    // Permissions tells readers of the quick start to edit the user that they already have.
+    let restrict = nsc_steps("docs/permissions.md").replace("nsc add user", "nsc edit user");
+    follow_quick_start(&(nsc_steps("docs/start.md") + &restrict)).await;
+}
+
+async fn follow_quick_start(create_user: &str) {
     if Command::new("nats").arg("--version").output().is_err() {
         return skipped("the quick start in operator mode, because there is no nats CLI");
     }
     let Some(mut cluster) = OperatorCluster::start().await else { return };
-    cluster.run(&nsc_steps("docs/permissions.md"));
+    cluster.run(create_user);
     let mut heartbeats = cluster.client("sys.creds").await.subscribe("metawatch.heartbeat").await.unwrap();
     let receiver = Mock::default();
     let (webhook, port) = (receiver.listen().await, free_port().unwrap());

@@ -22,6 +22,10 @@ const ELSEWHERE: &[(&str, &str)] = &[
         "metawatch run --context system --alert-",
         "the tests of the recipes run it with the users of user.conf",
     ),
+    (
+        "metawatch forward --context system --pagerduty ",
+        "would contact PagerDuty; the tests of the forwarder use a local receiver",
+    ),
     ("./alerts.sh", "the tests of the consumers run it"),
     ("nats --context system sub ", "`nats_cli` runs it during a crash"),
     ("nats --context system server request ", "needs the nats CLI; the tests of files read what it prints"),
@@ -67,10 +71,18 @@ fn root() -> PathBuf {
 /// Returns the commands in the code blocks: all lines of `sh` blocks, and the lines after `$ ` in `console`
 /// blocks.
 pub(super) fn commands(file: &str) -> Vec<String> {
-    let text = fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-    let mut block = "";
+    commands_in(&fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}")))
+}
+
+fn commands_in(text: &str) -> Vec<String> {
+    let (mut block, mut indent) = ("", "");
     let mut found = Vec::new();
     for line in text.lines() {
+        // A block inside a list item is indented as far as its opening fence.
+        if block.is_empty() {
+            indent = &line[..line.len() - line.trim_start().len()];
+        }
+        let line = line.strip_prefix(indent).unwrap_or(line);
         match (line.strip_prefix("```"), block) {
             (Some(kind), "") => block = if kind.is_empty() { "text" } else { kind },
             (Some(_), _) => block = "",
@@ -136,6 +148,13 @@ async fn check(cluster: &Cluster, folder: &Path, command: &str) {
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "$ {command}\n{said}");
     assert!(!said.contains("error:"), "$ {command}\n{said}");
+}
+
+#[test]
+fn commands_are_found_in_blocks_inside_list_items() {
+    let text = "1. First:\n\n   ```sh\n   one\n   for a in b; do\n     two\n   done\n   three\n   ```\n\n   \
+                Prose.\n\n   ```console\n   $ four\n   output\n   ```\n\n```sh\nfive\n```\n";
+    assert_eq!(commands_in(text), ["one", "for a in b; do", "three", "four", "five"]);
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ const NAMES: [&str; 3] = ["s1", "s2", "s3"];
 pub(crate) fn nsc_steps(guide: &str) -> String {
     let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(guide)).unwrap();
     let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let steps: String = blocks.filter(|block| block.starts_with("nsc ")).collect();
+    let steps: String = blocks.filter(|block| block.trim_start().starts_with("nsc ")).collect();
     assert!(!steps.is_empty(), "{guide} has no steps for nsc");
     steps
 }

@@ -19,11 +19,11 @@ pub(super) const PAGE: &str = "docs/start.md";
 /// Adds the user of the page to the system account of the running servers.
 async fn add_user(cluster: &mut Cluster) {
     let page = fs::read_to_string(root().join(PAGE)).unwrap();
-    let user = page.split("```").find_map(|block| block.strip_prefix("text\n")).unwrap();
+    let user = page.lines().find(|line| line.contains("{ user: metawatch")).unwrap();
     for name in cluster.names() {
         let file = cluster.folder().join(&name).join("server.conf");
         let before = fs::read_to_string(&file).unwrap();
-        fs::write(&file, before.replacen("{ user: admin", &format!("{user}{{ user: admin"), 1)).unwrap();
+        fs::write(&file, before.replacen("{ user: admin", &format!("{user}\n{{ user: admin"), 1)).unwrap();
         Command::new("kill").args(["-HUP", &cluster.pid(&name).unwrap().to_string()]).status().unwrap();
         let log = || fs::read_to_string(file.with_file_name("log")).unwrap();
         let reloaded = async {
@@ -65,7 +65,11 @@ async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
     let (pager, folder) = (Mock::default(), tempfile::tempdir().unwrap());
     let (hook, port) = (pager.listen_on("127.0.0.1:0").await, free_port().unwrap().to_string());
     // The tests of nsc run the variant with a credentials file.
-    let mut steps = commands(PAGE).into_iter().filter(|step| !step.contains("--creds"));
+    let mut steps =
+        commands(PAGE).into_iter().filter(|step| !step.contains("--creds") && !step.starts_with("nsc "));
+    // `add_user` has reloaded the servers. The tests of the recipes cover that step as Permissions gives it.
+    let reload = steps.next().unwrap();
+    assert!(commands("docs/permissions.md").contains(&reload), "{reload}");
     let contexts = [("system", context(&steps.next().unwrap(), &cluster))];
     let mut running = Vec::new();
     for step in steps {
