@@ -92,5 +92,8 @@ async fn the_steps_of_the_manual_end_in_a_page_for_a_crash() {
     assert_eq!((&page["system"], &page["peer"]["name"]), (&json!("prod"), &json!("s3")), "{page}");
     let explain = format!("metawatch explain META_001 {}", page["cause"]["kind"].as_str().unwrap());
     let output = shell(folder.path(), &contexts, &explain).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("start it with the same name"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("Start the server with the same name"),
+        "{output:?}"
+    );
 }
