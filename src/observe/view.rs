@@ -102,7 +102,7 @@ pub(crate) fn merge_with_remarks(
     };
     remarks.list_in(&mut view);
     history.stores.update(&view);
-    history.total_outages.update(&view);
+    history.track_total_outages(&view);
     (view, remarks)
 }
 

@@ -7,8 +7,9 @@
 use super::level::{fault, without_data};
 use super::{Check, CheckResult, Context, Measure, ProbableCause, Problem, Severity, Subject, Unit, Verdict};
 use crate::base::code;
+use crate::base::name::{Name, join_some};
 use crate::base::stamp::{human_duration, millis};
-use crate::observe::view::{GroupView, OutageStage, TotalOutage};
+use crate::observe::view::{Answer, GroupView, OutageStage, TotalOutage};
 
 pub(super) const CHECK: Check = Check {
     code: code::META_108,
@@ -51,6 +52,18 @@ fn explain(mut result: CheckResult, group: &GroupView, total_outage: &TotalOutag
             size.max(restarted)
         ),
     ];
+    let is_silent = |cluster: &&Name| {
+        let mut members =
+            group.peers.iter().filter(|peer| peer.member && peer.cluster == **cluster).peekable();
+        members.peek().is_some() && members.all(|peer| peer.answer == Answer::None)
+    };
+    let silent: Vec<String> = group.clusters.iter().filter(is_silent).map(Name::to_string).collect();
+    if !silent.is_empty() && group.answering > 0 {
+        because.push(format!(
+            "no member in {} answers, so those servers may have kept running",
+            join_some(silent)
+        ));
+    }
     if !facts.is_certain {
         result.severity = Severity::Warning;
         because.push("they may have restarted one after the other".to_owned());

@@ -22,7 +22,7 @@ use super::stores::Stores;
 use super::total_outages::TotalOutages;
 use super::trackers::Trackers;
 use super::unheard::UnheardPeers;
-use super::{Streak, UnagreedRemoval};
+use super::{ClusterView, Streak, UnagreedRemoval};
 use crate::base::name::{Name, PeerId};
 use crate::base::rare::Rare;
 use crate::base::rules::Rules;
@@ -394,6 +394,10 @@ impl History {
                 server.stopped = true;
             }
         }
+    }
+
+    pub(super) fn track_total_outages(&mut self, view: &ClusterView) {
+        self.total_outages.update(view, |key| self.groups.get(key).map(|group| &group.mesh));
     }
 
     /// Forgets the servers and groups that are no longer relevant.

@@ -10,12 +10,19 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ages::HistoryTimes;
-use super::{Answer, ClusterView, GroupView, PeerView};
+use super::{Answer, ClusterView, GroupView, PeerView, RouteMesh};
 use crate::base::name::{Name, PeerId};
+use crate::base::rules::SILENT_EPOCHS_MIN;
 use crate::base::stamp::{Stamp, millis};
 
 /// No rolling restart fits into a shorter gap.
 const ROLLING_RESTART_MIN: Duration = Duration::from_secs(3);
+/// By this time after its first answer, a server has connected to the other clusters that run. It dials its gateways
+/// 1 s after it starts, and can win an election before that (nats-server `server/gateway.go`, `startGateways`).
+const GATEWAYS_DIALED: Duration = Duration::from_secs(3);
+/// A server that ran throughout may go on sending into its old gateway connection until the pings time out, which
+/// took up to 53 s (measured, 2.12.8 and 2.15.3).
+const STALE_GATEWAY_MAX: Duration = Duration::from_secs(60);
 
 /// Why a group was not heard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,12 +78,15 @@ pub(super) struct SavedTotalOutage {
     unheard_ms: Option<u64>,
     #[serde(rename = "blackout", default, skip_serializing_if = "Option::is_none")]
     total_outage: Option<(u64, u64, TotalOutageFacts)>,
+    /// Releases up to 0.7.0 neither write nor read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    spans_clusters: bool,
 }
 
 impl SavedTotalOutage {
     /// Returns everything but its times.
-    pub(super) fn facts(&self) -> (bool, Option<&TotalOutageFacts>) {
-        (self.unheard_ms.is_some(), self.total_outage.as_ref().map(|(.., facts)| facts))
+    pub(super) fn facts(&self) -> (bool, bool, Option<&TotalOutageFacts>) {
+        (self.unheard_ms.is_some(), self.spans_clusters, self.total_outage.as_ref().map(|(.., facts)| facts))
     }
 }
 
@@ -95,6 +105,8 @@ struct GroupOutages {
     heard: Option<Stamp>,
     silence_reason: SilenceReason,
     last: Option<TotalOutage>,
+    /// Whether members have answered from several clusters. A restarted watcher may hear only one of them at first.
+    spans_clusters: bool,
 }
 
 /// The last total outage of each group, by key.
@@ -103,9 +115,13 @@ pub(crate) struct TotalOutages(BTreeMap<Name, GroupOutages>);
 
 impl TotalOutages {
     /// Takes in a view.
-    pub(super) fn update(&mut self, view: &ClusterView) {
+    pub(super) fn update<'a>(
+        &mut self,
+        view: &ClusterView,
+        mesh_of: impl Fn(&Name) -> Option<&'a RouteMesh>,
+    ) {
         for group in &view.groups {
-            self.0.entry(group.key.clone()).or_default().follow(group, view);
+            self.0.entry(group.key.clone()).or_default().follow(group, view, mesh_of(&group.key));
         }
         // A group that was only recalled is in no view before it answers.
         let is_recalled = |group: &GroupOutages| {
@@ -137,6 +153,7 @@ impl TotalOutages {
                 .last
                 .as_ref()
                 .map(|last| (age(last.since), age(last.until), last.facts.clone())),
+            spans_clusters: group.spans_clusters,
         }
     }
 
@@ -150,6 +167,7 @@ impl TotalOutages {
             facts,
         });
         let group = self.0.entry(key.clone()).or_default();
+        group.spans_clusters |= saved.spans_clusters;
         let is_newer = group.heard.is_none_or(|own| heard > own);
         let stays = group.last.as_ref().is_some_and(|own| match own.facts.stage {
             OutageStage::Reported => last.as_ref().is_none_or(|other| other.since < own.until),
@@ -170,7 +188,8 @@ impl TotalOutages {
 }
 
 impl GroupOutages {
-    fn follow(&mut self, group: &GroupView, view: &ClusterView) {
+    fn follow(&mut self, group: &GroupView, view: &ClusterView, mesh: Option<&RouteMesh>) {
+        self.spans_clusters |= group.clusters.len() > 1;
         let answers = |peer: &&PeerView| peer.answer != Answer::None && !peer.server_id.is_empty();
         let answering = || group.peers.iter().filter(answers);
         if answering().next().is_none() {
@@ -200,7 +219,9 @@ impl GroupOutages {
             last.facts.is_certain |= is_telling && !group.led && !group.followed;
         }
         self.last.take_if(|last| {
-            last.facts.stage == OutageStage::Possible && !last.facts.follow(group, answering())
+            let back_for = now.since(last.until);
+            let may_run = |peer: &PeerView| self.spans_clusters && may_run_unheard(peer, mesh, back_for);
+            last.facts.stage == OutageStage::Possible && !last.facts.follow(group, answering(), may_run)
         });
         if group.led {
             self.runs.retain(|id, _| group.peer(*id).is_some());
@@ -229,9 +250,24 @@ impl GroupOutages {
     }
 }
 
+/// Whether a member of a supercluster may be running although neither we nor the new leader hear it. Each direction of
+/// a gateway has its own connection, so the restarted servers reach a running cluster before it reaches them.
+fn may_run_unheard(peer: &PeerView, mesh: Option<&RouteMesh>, back_for: Duration) -> bool {
+    // The connections to a member are requested only after it has missed an epoch.
+    let were_requested = peer.symptoms.silence.is_some_and(|silence| silence.epochs >= SILENT_EPOCHS_MIN);
+    let is_connected = peer.symptoms.routes_held
+        || mesh.is_some_and(|mesh| mesh.gateways.is_connected_but_silent(&peer.cluster));
+    back_for < STALE_GATEWAY_MAX && (back_for < GATEWAYS_DIALED || !were_requested || is_connected)
+}
+
 impl TotalOutageFacts {
     /// Takes in the members that answer. Returns false if one of them has run all the time.
-    fn follow<'a>(&mut self, group: &GroupView, answering: impl Iterator<Item = &'a PeerView>) -> bool {
+    fn follow<'a>(
+        &mut self,
+        group: &GroupView,
+        answering: impl Iterator<Item = &'a PeerView>,
+        may_run: impl Fn(&PeerView) -> bool,
+    ) -> bool {
         for peer in answering {
             match self.awaited.remove(&peer.id) {
                 Some(run) if run == peer.server_id => return false,
@@ -240,7 +276,9 @@ impl TotalOutageFacts {
             }
         }
         // A member that stays away must not hide the outage, unless the new leader hears from it.
-        let is_down = |id: &PeerId| group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online);
+        let is_down = |id: &PeerId| {
+            group.online.is_some() && group.peer(*id).is_none_or(|peer| !peer.online && !may_run(peer))
+        };
         let are_enough = group.quorum.is_some_and(|quorum| self.restarted.len() as u64 >= quorum);
         if are_enough && self.awaited.keys().all(is_down) {
             (self.stage, self.awaited) = (OutageStage::Confirmed, BTreeMap::new());

@@ -29,6 +29,8 @@ pub(crate) struct Gateways {
     /// The pairs that needed a gateway in the last epoch. The gateways to a cluster that crashes all close at once, and
     /// then no list places it in the supercluster any more.
     pairs: Vec<[Name; 2]>,
+    /// The clusters from which no member answered, although a member listed a gateway to them.
+    connected_but_silent: BTreeSet<Name>,
     /// Whether we saw a missing gateway come back.
     mended: bool,
 }
@@ -79,6 +81,12 @@ impl Gateways {
         !self.pairs.is_empty()
     }
 
+    /// Whether a member holds a connection into this cluster, from which no member answers. An empty name stands for
+    /// any cluster.
+    pub(in crate::observe::view) fn is_connected_but_silent(&self, cluster: &Name) -> bool {
+        self.connected_but_silent.iter().any(|name| cluster.is_empty() || name == cluster)
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.gaps.is_empty()
     }
@@ -102,6 +110,10 @@ impl Gateways {
         gathered: &EpochData,
     ) {
         let clusters = Clusters::new(members, reports);
+        let is_silent =
+            |name: &&Name| !clusters.listed.contains_key(name) && !clusters.partial.contains(name);
+        self.connected_but_silent =
+            clusters.listed.values().flatten().copied().filter(is_silent).cloned().collect();
         let before = std::mem::replace(&mut self.pairs, clusters.pairs());
         let pairs: BTreeSet<[Name; 2]> = self.gaps.keys().chain(&self.pairs).cloned().chain(before).collect();
         for ends in pairs {
