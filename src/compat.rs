@@ -1,5 +1,8 @@
-//! Released items that the program itself no longer uses: earlier paths and names, and adapters to the private
-//! types. Other modules only re-export them. Earlier names of types stand at the end of their modules.
+//! Backward compatibility for the public Rust API.
+//!
+//! This module holds the released items that the program no longer uses itself: old paths and names, and adapters
+//! over the private types. Other modules only re-export them. Deprecated type aliases are at the end of the module
+//! that defines the type.
 
 /// Declares modules of re-exports.
 macro_rules! moved {

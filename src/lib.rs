@@ -1,7 +1,9 @@
-//! metawatch watches the JetStream servers of a NATS system, and publishes an alert within seconds when one goes
-//! offline. This library gives those messages types, for a service that subscribes to them. Start with [`subscriber`].
+//! metawatch monitors the JetStream servers of a NATS system, and publishes an alert within seconds when one goes
+//! offline. This library provides types for those messages, for services that subscribe to them. Start with
+//! [`subscriber`].
 //!
-//! URL is that of metawatch's repository. The other crates are for the examples below.
+//! Add these dependencies, replacing `URL` with the address of the metawatch repository. Only the examples below
+//! need the other crates.
 //!
 //! ```toml
 //! [dependencies]
@@ -12,28 +14,29 @@
 //! tokio = { version = "1", features = ["macros", "rt", "time"] }
 //! ```
 //!
-//! | subject | type | when it comes |
+//! | subject | type | published |
 //! |---|---|---|
-//! | `metawatch.alert.>` | [`subscriber::Event`] | An alert begins, changes or ends. |
+//! | `metawatch.alert.>` | [`subscriber::Event`] | When an alert is raised, changes or resolves. |
 //! | `metawatch.critical.>` | [`subscriber::Event`] | The same, for critical alerts only. |
 //! | `metawatch.heartbeat` | [`subscriber::Heartbeat`] | Every 2 seconds, with the open alerts. |
 //!
-//! They are published in the system account. Log in there, as the user `pager` of `docs/consumers.md`, or in an
-//! account that imports them.
+//! These messages are published in the system account. Connect as a user of that account, such as the `pager` user
+//! in `docs/consumers.md`, or of an account that imports the subjects.
 //!
 //! # Page for every outage
 //!
-//! Each heartbeat lists the open alerts. So this program also reports an outage that began before it started, or while
-//! it was leaving a failed server. If it hears no heartbeats, it pages for that. It is `examples/subscriber.rs`.
+//! Every heartbeat lists the open alerts, so this program also reports an outage that began before it started or
+//! while it was reconnecting. It also pages if the heartbeats stop. The source is `examples/subscriber.rs`.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/subscriber.rs")]
 //! ```
 //!
-//! # Print what is down
+//! # List unavailable streams and consumers
 //!
-//! Events add the cause, the advice and the affected streams. A client misses those that are published while it moves
-//! to another server, so do not page from events alone. Call this function with the client from `connect` above.
+//! Events also carry the cause, the advice and the affected streams. A client misses any events that are published
+//! while it reconnects, so don't rely on events alone for paging. Call this function with the client that `connect`
+//! returns in the example above.
 //!
 //! ```no_run
 //! use futures_util::StreamExt;
@@ -52,12 +55,13 @@
 //! }
 //! ```
 //!
-//! The other modules are the stages of the watcher. `docs/internals/architecture.md` in the repository is their map.
+//! The other modules implement the watcher. For a map of them, see `docs/internals/architecture.md` in the
+//! repository.
 
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports, reason = "only the commands use all"))]
 
-// The layers. Each imports only from those above it. Subscribers and offline use need none of the hidden
-// modules, which stay public for the programs that use them.
+// Each layer imports only from the layers above it. The hidden modules stay public for backward compatibility, but
+// subscribers and offline analysis don't need them.
 mod base;
 #[doc(hidden)]
 pub use base::rare;
@@ -93,7 +97,7 @@ pub use tools::recording;
 #[doc(hidden)]
 pub use tools::{doctor, forward};
 
-/// Everything that awaits, reads a clock, prints or talks to a server.
+/// All I/O, including async code and clocks.
 #[cfg(feature = "shell")]
 #[doc(hidden)]
 pub mod shell;
@@ -103,8 +107,8 @@ mod compat;
 #[expect(deprecated, reason = "this keeps the earlier path")]
 pub use compat::ledger;
 
-// The simulations and fuzz targets drive private types. They share some files with tests that use the library by
-// its name.
+// The simulations and fuzz targets are compiled into the crate because they use private types. They share some
+// files with the integration tests, which refer to the crate as `metawatch`.
 #[cfg(any(test, fuzzing))]
 extern crate self as metawatch;
 #[path = "../tests/fuzz/parsers/mod.rs"]

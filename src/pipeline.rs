@@ -1,4 +1,7 @@
-//! The whole data path in one function: it takes what an epoch gathered and returns the events to publish.
+//! Turns the replies of one poll (an *epoch* in the code) into the events to publish.
+//!
+//! Start reading at `Pipeline::run_epoch`, which calls each stage in order. It does no I/O, and takes the time from
+//! its input.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -85,78 +88,55 @@ pub struct Pipeline {
     health_questions: HealthQuestions,
 }
 
-/// The result of one epoch. Every output is made from it.
-#[derive(Clone, Debug)]
-pub(crate) struct EpochResult {
-    pub(crate) step: Step,
-    /// What the checks know beyond the findings of the step.
-    pub(crate) check_results: Arc<CheckResults>,
-    /// The remarks of the view, with what each is about.
-    pub(crate) remarks: Remarks,
-    /// What the epoch means for streams and consumers.
-    pub(crate) assets: AssetReports,
-    /// The findings that a running watcher has explained to a command.
-    pub(crate) explanations: WatcherExplanations,
-    /// The name that the user gave to the system.
-    pub(crate) system_name: Option<String>,
-    /// For how long an announced stop is only a warning.
-    pub(crate) planned_grace: Option<Duration>,
-}
-
-impl EpochResult {
-    /// Adds a remark about the whole system.
-    pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
-        self.remarks.add(kind, RemarkScope::System, text);
-        self.remarks.list_in(&mut self.step.view);
-    }
-
-    /// Takes over the causes that a running watcher has paged.
-    pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
-        let Step { view, findings, .. } = &mut self.step;
-        self.explanations = WatcherExplanations::adopt(
-            alerts,
-            view,
+impl Pipeline {
+    /// Processes one poll: merges the replies into a view, evaluates the checks, updates the alerts, and builds the
+    /// events and the heartbeat. Every stage uses the end of the poll as the current time.
+    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
+        let Settings { rules, .. } = &self.settings;
+        let now = gathered.closed;
+        let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
+        let (mut findings, mut check_results) = self.judge(&view);
+        let explanations = WatcherExplanations::adopt(
+            &self.watcher_alerts,
+            &view,
             rules,
             self.planned_grace.is_some(),
-            findings,
-            Arc::make_mut(&mut self.check_results),
+            &mut findings,
+            &mut check_results,
         );
+        self.check_results = Arc::new(check_results);
+        self.keeper.follow(&view, &findings, &self.alert_table);
+        let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
+        if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
+            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.check_results, now));
+        }
+        if !self.standby {
+            self.alert_table.fold_into_lost_quorum(&findings, &mut transitions, now);
+        }
+        let events = self.events(&view, &findings, &transitions, now);
+        let heartbeat = self.heartbeat(&view, &findings);
+        let Settings { rules, .. } = &self.settings;
+        let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
+        let checks = check::chosen(rules);
+        let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
+        let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
+        EpochResult {
+            step,
+            check_results,
+            remarks,
+            assets,
+            explanations,
+            system_name: self.system.name().map(str::to_owned),
+            planned_grace: self.planned_grace,
+        }
     }
-}
 
-/// The public part of the result of one epoch.
-#[derive(Clone, Debug)]
-pub struct Step {
-    /// The merged view.
-    pub view: ClusterView,
-    /// The findings of the checks.
-    pub findings: Vec<Finding>,
-    /// The checks that were evaluated.
-    pub checks: Vec<&'static Check>,
-    /// The events to publish.
-    pub events: Vec<Outgoing>,
-    /// The heartbeat of this epoch.
-    pub heartbeat: Heartbeat,
-    /// When the next epoch should open, counted from the opening of this one.
-    pub next_in: Duration,
-    /// Always 0: every group is merged in every epoch.
-    pub unchanged_groups: usize,
-}
+    /// Processes one poll: replies → view → findings → alerts → events. Every stage uses the end of the poll as the
+    /// current time.
+    pub fn step(&mut self, gathered: &EpochData) -> Step {
+        self.run_epoch(gathered).step
+    }
 
-/// Further questions to the servers, to be asked after the alerts are published.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FollowUp {
-    /// The alerts that the questions are about, and when each of them began.
-    pub about: Vec<(Identity, Stamp)>,
-    /// The groups whose members are asked about the group as a whole.
-    pub groups: BTreeSet<Name>,
-    /// The questions.
-    pub questions: BTreeSet<Question>,
-    /// How many servers answered the last epoch. As many may answer a question to all servers.
-    pub answering: usize,
-}
-
-impl Pipeline {
     /// Returns a pipeline that remembers nothing yet.
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -358,53 +338,6 @@ impl Pipeline {
     /// Returns the settings of this pipeline.
     pub fn settings(&self) -> &Settings {
         &self.settings
-    }
-
-    /// Runs the data path: replies → view → findings → alerts → events. Its reference time is the end of the
-    /// epoch.
-    pub fn step(&mut self, gathered: &EpochData) -> Step {
-        self.run_epoch(gathered).step
-    }
-
-    /// Does the same as [`Self::step`], and returns the whole result.
-    pub(crate) fn run_epoch(&mut self, gathered: &EpochData) -> EpochResult {
-        let Settings { rules, .. } = &self.settings;
-        let now = gathered.closed;
-        let (view, remarks) = view::merge_with_remarks(gathered, &mut self.history, rules);
-        let (mut findings, mut check_results) = self.judge(&view);
-        let explanations = WatcherExplanations::adopt(
-            &self.watcher_alerts,
-            &view,
-            rules,
-            self.planned_grace.is_some(),
-            &mut findings,
-            &mut check_results,
-        );
-        self.check_results = Arc::new(check_results);
-        self.keeper.follow(&view, &findings, &self.alert_table);
-        let mut transitions = self.update_alerts(&view, &findings, gathered.proves_absence());
-        if let Some(grace) = self.planned_grace.filter(|_| !self.standby) {
-            transitions.extend(self.alert_table.end_grace(grace, &findings, &self.check_results, now));
-        }
-        if !self.standby {
-            self.alert_table.fold_into_lost_quorum(&findings, &mut transitions, now);
-        }
-        let events = self.events(&view, &findings, &transitions, now);
-        let heartbeat = self.heartbeat(&view, &findings);
-        let Settings { rules, .. } = &self.settings;
-        let next_in = self.cadence.next_in(&view, &findings, &self.alert_table, rules.interval, now);
-        let checks = check::chosen(rules);
-        let step = Step { view, findings, checks, events, heartbeat, next_in, unchanged_groups: 0 };
-        let (check_results, assets) = (Arc::clone(&self.check_results), self.assets().clone());
-        EpochResult {
-            step,
-            check_results,
-            remarks,
-            assets,
-            explanations,
-            system_name: self.system.name().map(str::to_owned),
-            planned_grace: self.planned_grace,
-        }
     }
 
     /// See [`check::conclude_early`].
@@ -657,6 +590,77 @@ impl Pipeline {
         }
         self.events(&step.view, &step.findings, &transitions, now)
     }
+}
+
+/// The result of one epoch. Every output is made from it.
+#[derive(Clone, Debug)]
+pub(crate) struct EpochResult {
+    pub(crate) step: Step,
+    /// What the checks know beyond the findings of the step.
+    pub(crate) check_results: Arc<CheckResults>,
+    /// The remarks of the view, with what each is about.
+    pub(crate) remarks: Remarks,
+    /// What the epoch means for streams and consumers.
+    pub(crate) assets: AssetReports,
+    /// The findings that a running watcher has explained to a command.
+    pub(crate) explanations: WatcherExplanations,
+    /// The name that the user gave to the system.
+    pub(crate) system_name: Option<String>,
+    /// For how long an announced stop is only a warning.
+    pub(crate) planned_grace: Option<Duration>,
+}
+
+impl EpochResult {
+    /// Adds a remark about the whole system.
+    pub(crate) fn remark(&mut self, kind: RemarkKind, text: String) {
+        self.remarks.add(kind, RemarkScope::System, text);
+        self.remarks.list_in(&mut self.step.view);
+    }
+
+    /// Takes over the causes that a running watcher has paged.
+    pub(crate) fn adopt_causes(&mut self, alerts: &[OpenAlert], rules: &Rules) {
+        let Step { view, findings, .. } = &mut self.step;
+        self.explanations = WatcherExplanations::adopt(
+            alerts,
+            view,
+            rules,
+            self.planned_grace.is_some(),
+            findings,
+            Arc::make_mut(&mut self.check_results),
+        );
+    }
+}
+
+/// The public part of the result of one epoch.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The merged view.
+    pub view: ClusterView,
+    /// The findings of the checks.
+    pub findings: Vec<Finding>,
+    /// The checks that were evaluated.
+    pub checks: Vec<&'static Check>,
+    /// The events to publish.
+    pub events: Vec<Outgoing>,
+    /// The heartbeat of this epoch.
+    pub heartbeat: Heartbeat,
+    /// When the next epoch should open, counted from the opening of this one.
+    pub next_in: Duration,
+    /// Always 0: every group is merged in every epoch.
+    pub unchanged_groups: usize,
+}
+
+/// Further questions to the servers, to be asked after the alerts are published.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FollowUp {
+    /// The alerts that the questions are about, and when each of them began.
+    pub about: Vec<(Identity, Stamp)>,
+    /// The groups whose members are asked about the group as a whole.
+    pub groups: BTreeSet<Name>,
+    /// The questions.
+    pub questions: BTreeSet<Question>,
+    /// How many servers answered the last epoch. As many may answer a question to all servers.
+    pub answering: usize,
 }
 
 /// Returns what the view says about the subject of an alert.

@@ -1,4 +1,4 @@
-//! Values that every layer uses.
+//! Basic types that every layer uses: names, timestamps, thresholds and log lines.
 
 pub(crate) mod code;
 pub(crate) mod log;

@@ -1,4 +1,7 @@
-//! From the replies of the servers to one merged view.
+//! Decodes the servers' replies and merges them into one view of the system.
+//!
+//! `wire` decodes a reply, `epoch` collects the replies of one poll, and `view` merges them with what earlier polls
+//! showed. The slower inventory of streams and consumers is in `asset_snapshot`, `inventory` and `replication`.
 
 pub(crate) mod asset_snapshot;
 pub mod epoch;

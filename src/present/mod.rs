@@ -1,4 +1,6 @@
-//! The state of the system for people and scrapers: reports, the status page, metrics, the terminal.
+//! Renders the state of the system as reports, Prometheus metrics, the status page and the terminal view.
+//!
+//! These outputs are built from one `assessment`, so that they agree with each other.
 
 pub(crate) mod assessment;
 pub(crate) mod assets;

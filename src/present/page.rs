@@ -135,7 +135,7 @@ mod tests {
     fn the_page_waits_for_the_first_epoch_and_loads_nothing_from_elsewhere() {
         let page = page(None, "1.0", 0);
         assert!(page.contains(r#"<script type="application/json" id="status">null</script>"#));
-        assert!(page.contains("waiting for the first epoch"));
+        assert!(page.contains("waiting for the first poll"));
         let places = ["{{style}}", "{{text}}", "{{status}}", "{{words}}", "{{script}}", "{{version}}"];
         assert!(places.iter().all(|place| !page.contains(place)));
         let own = page.replace("http://www.w3.org/2000/svg", "");

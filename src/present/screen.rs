@@ -128,7 +128,7 @@ impl Viewer {
     fn head(&self, size: Size, now_ns: i64) -> Vec<Line> {
         let Some(status) = self.shown() else {
             let reason = self.rejection.map(|it| it.headline("metawatch")).or_else(|| self.trouble.clone());
-            let text = reason.as_deref().unwrap_or("waiting for the first epoch");
+            let text = reason.as_deref().unwrap_or("waiting for the first poll");
             return vec![Line::toned(Tone::Unknown, text).cut(size.columns), Line::default()];
         };
         let age = age(&status.timestamp, now_ns);

@@ -1,7 +1,9 @@
-//! All that a subscribing service needs: the whole event, the whole heartbeat, and a pager.
+//! Types for a service that subscribes to metawatch: [`Event`], [`Heartbeat`], and a [`Pager`] that decides when to
+//! page.
 //!
-//! Read a message with `serde_json::from_slice`. These types read what every release has published, and ignore the
-//! fields and words that later releases add. Only [`State`], [`Severity`] and [`Status`] never get new values.
+//! Decode a message with `serde_json::from_slice`. These types accept the messages of every release, and tolerate
+//! the fields and enum values that later releases add. [`State`], [`Severity`] and [`Status`] never gain new
+//! values.
 
 mod display;
 mod pager;
@@ -30,10 +32,10 @@ pub use pager::{PageChange, Pager};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Event {
-    /// What has happened, and to which peer or group.
+    /// What happened, and to which peer or meta group.
     #[serde(flatten)]
     pub base: AlertEvent,
-    /// What that means for the streams, and whether it is part of a lost quorum.
+    /// The impact on streams and consumers, and whether the alert is part of a quorum loss.
     #[serde(flatten)]
     pub details: Details,
 }
@@ -46,7 +48,7 @@ pub struct Event {
 pub struct Heartbeat {
     /// The state of the system and of its watchers.
     pub base: event::Heartbeat,
-    /// The worst open alerts: those of `base.active`, with all their fields.
+    /// The most severe open alerts. These are the same alerts as in `base.active`, with all their fields.
     pub active: Vec<ActiveAlert>,
 }
 
@@ -59,14 +61,14 @@ pub struct ActiveAlert {
     /// What the alert is about, and how severe it is.
     #[serde(flatten)]
     pub base: ActiveIncident,
-    /// The text of its page, and whether it is part of a lost quorum.
+    /// The text for its notification, and whether it is part of a quorum loss.
     #[serde(flatten)]
     pub details: EntryDetails,
 }
 
 impl Event {
-    /// Returns the streams and consumers that the event names as unavailable. [`AssetImpact`] also counts those that
-    /// are not named, and says whether all are known.
+    /// Returns the streams and consumers that the event lists as unavailable. The list can be incomplete:
+    /// [`AssetImpact`] has the counts, and says whether they are complete.
     pub fn unavailable(&self) -> impl Iterator<Item = &AffectedAsset> {
         // Watchers of 0.4.0 send no `impact` beside `local_impact`.
         let impact = self.details.impact.as_ref().or(self.details.local_impact.as_ref());

@@ -74,9 +74,9 @@ pub enum ColorWhen {
 /// Which evidence may call a peer offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BasisWord {
-    /// The servers' own flag, or two independent signs that agree without it.
+    /// The servers' offline flag, or two independent signals that agree.
     Observed,
-    /// The servers' own flag only; everything else stays a warning.
+    /// Only the servers' offline flag; any other evidence is a warning.
     Reported,
 }
 
@@ -96,8 +96,8 @@ pub struct RuleFlags {
     #[arg(long, env = "METAWATCH_LOST_CONTACT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "10s", value_parser = values::lost_contact)]
     pub lost_contact: Duration,
-    /// The same for a peer that does not answer metawatch either: it then counts as offline. Follows
-    /// --lost-contact if only that is given
+    /// Report a peer as offline when the leader has not heard from it for this long, and it does not answer
+    /// metawatch either. If you set only --lost-contact, this takes the same value
     #[arg(long, env = "METAWATCH_LOST_CONTACT_SILENT", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "4s", value_parser = values::lost_contact)]
     pub lost_contact_silent: Duration,
@@ -105,7 +105,7 @@ pub struct RuleFlags {
     #[arg(long, env = "METAWATCH_BASIS", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "BASIS", value_enum, default_value_t = BasisWord::Observed)]
     pub basis: BasisWord,
-    /// After this long offline, a peer is assumed to be gone for good
+    /// Assume that a peer is gone permanently after it has been offline for this long
     #[arg(long, env = "METAWATCH_GHOST_AFTER", hide_env_values = true, help_heading = "Verdict")]
     #[arg(value_name = "DURATION", default_value = "24h", value_parser = values::positive)]
     pub ghost_after: Duration,
@@ -117,11 +117,11 @@ pub struct RuleFlags {
 /// How alerts live, and under which subjects they are published.
 #[derive(Clone, Debug, Args)]
 pub struct LifeFlags {
-    /// How many good epochs in a row resolve an alert
+    /// Number of consecutive healthy polls that resolve an alert
     #[arg(long, env = "METAWATCH_RESOLVE_AFTER", hide_env_values = true, help_heading = "Alerts")]
-    #[arg(value_name = "EPOCHS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(value_name = "POLLS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub resolve_after: u32,
-    /// An alert that returns within this time reopens its incident
+    /// Reopen the same incident if an alert fires again within this time
     #[arg(long, env = "METAWATCH_FLAP_WINDOW", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
     pub flap_window: Duration,
@@ -129,7 +129,7 @@ pub struct LifeFlags {
     #[arg(long, env = "METAWATCH_REMIND", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "DURATION", default_value = "15m", value_parser = values::remind)]
     pub remind: Duration,
-    /// First part of the subjects of alerts and heartbeats
+    /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Alerts")]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     pub prefix: String,
@@ -138,7 +138,7 @@ pub struct LifeFlags {
 /// The flags of `metawatch run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunFlags {
-    /// Time between two epochs (polls of all servers); shorter while something looks suspicious
+    /// Poll interval; metawatch polls more often while it suspects a fault
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
     pub interval: Duration,
@@ -151,11 +151,11 @@ pub struct RunFlags {
     #[arg(long, env = "METAWATCH_SYSTEM", hide_env_values = true, value_name = "NAME")]
     #[arg(value_parser = SystemId::parse)]
     pub system: Option<SystemId>,
-    /// Append every epoch to this file, as a recording for `metawatch replay`
+    /// Append every poll to this file, as a recording for `metawatch replay`
     #[arg(long, env = "METAWATCH_RECORD", hide_env_values = true, value_name = "FILE")]
     pub record: Option<PathBuf>,
-    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost; to allow access from
-    /// other hosts, give an address, too: 0.0.0.0:7778
+    /// Serve a status page, /metrics, /healthz and /readyz on this port of localhost. To allow access from other
+    /// hosts, add an address, such as 0.0.0.0:7778
     #[arg(long, env = "METAWATCH_LISTEN", hide_env_values = true, value_name = "[ADDRESS:]PORT")]
     #[arg(help_heading = "Status page", value_parser = access::listen_address)]
     pub listen: Option<SocketAddr>,
@@ -211,10 +211,10 @@ pub struct CheckFlags {
     /// bare replies
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
     pub from: Option<PathBuf>,
-    /// How to print the verdict [default: text on a terminal, else nagios]
+    /// Output format [default: text on a terminal, else nagios]
     #[arg(long, env = "METAWATCH_CHECK_FORMAT", hide_env_values = true, value_name = "FORMAT", value_enum)]
     pub format: Option<CheckFormat>,
-    /// Write the verdict to this file instead of stdout, atomically
+    /// Write the result to this file instead of stdout, atomically
     #[arg(long, env = "METAWATCH_OUTFILE", hide_env_values = true, value_name = "FILE")]
     pub outfile: Option<PathBuf>,
     /// What to show.
@@ -231,7 +231,7 @@ pub struct SelectionFlags {
     /// Show only this meta group: its domain, or `default` for the group without one; may be repeated
     #[arg(long = "group", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub groups: Vec<String>,
-    /// Show only problems and what is unknown
+    /// Show only problems and unknown results
     #[arg(long)]
     pub problems: bool,
 }
@@ -239,13 +239,13 @@ pub struct SelectionFlags {
 /// The formats of a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CheckFormat {
-    /// One line with performance data, then details: for Nagios, Icinga, Sensu, and people.
+    /// One line with performance data, followed by details, for Nagios, Icinga and Sensu.
     Nagios,
     /// One JSON object.
     Json,
     /// For the textfile collector of the Prometheus node exporter.
     Prometheus,
-    /// Several lines for people.
+    /// Human-readable text.
     Text,
 }
 
@@ -256,16 +256,16 @@ pub struct ViewFlags {
     /// bare replies
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
     pub from: Option<PathBuf>,
-    /// Show the first result at once; its verdicts may not be final
+    /// Show the result of the first poll immediately, even if it is not final
     #[arg(long, env = "METAWATCH_ONCE", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub once: bool,
-    /// Keep watching, and redraw the screen after each epoch; if stdout is not a terminal, print a line for
-    /// each change
+    /// Keep polling, and redraw the screen after each poll. If stdout is not a terminal, print a line for each
+    /// change
     #[arg(long, short, env = "METAWATCH_WATCH", hide_env_values = true, conflicts_with_all = ["from", "once"])]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub watch: bool,
-    /// Time between two epochs with --watch; shorter while something looks suspicious
+    /// Poll interval for --watch; metawatch polls more often while it suspects a fault
     #[arg(long, env = "METAWATCH_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(default_value = "2s", value_parser = values::interval)]
     pub interval: Duration,
@@ -284,7 +284,7 @@ pub struct ViewFlags {
 /// The formats of a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ViewFormat {
-    /// A table for people.
+    /// A human-readable table.
     Table,
     /// One JSON object.
     Json,
@@ -300,7 +300,7 @@ pub struct ReplayFlags {
     #[arg(long, env = "METAWATCH_REPLAY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value_t = LineFormat::Json)]
     pub format: LineFormat,
-    /// Time between two epochs [default: from the recording, else the median of its first epochs]
+    /// Poll interval [default: from the recording, else the median of its first polls]
     #[arg(long, env = "METAWATCH_REPLAY_INTERVAL", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::interval)]
     pub interval: Option<Duration>,
@@ -391,7 +391,7 @@ fn hide_stray_value(error: &mut clap::Error, words: &[OsString]) {
     let before = words.iter().take_while(|word| *word != stray.as_str()).filter_map(|word| word.to_str());
     let flag = before.filter(|word| word.starts_with('-')).last().and_then(|flag| flag.split('=').next());
     let hidden = match flag {
-        Some(flag) if !stray.starts_with('-') => format!("<a further word after {flag}>"),
+        Some(flag) if !stray.starts_with('-') => format!("<an extra argument after {flag}>"),
         _ => match secret_flag_before(stray, words) {
             Some(flag) => {
                 format!("<the value of {flag}: write {flag}=VALUE, because it begins with a hyphen>")

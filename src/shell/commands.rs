@@ -62,17 +62,17 @@ pub(crate) enum Action {
     #[cfg(unix)]
     #[command(display_order = 12, after_help = help::DEMO)]
     Demo {
-        /// Keep the cluster running until Ctrl-C, so that you can try things on it
+        /// Keep the cluster running until Ctrl-C, so that you can experiment with it
         #[arg(long)]
         keep: bool,
     },
     /// Watch until stopped, and publish alerts on NATS
     #[command(display_order = 1, after_help = help::RUN)]
     Run(Box<run::RunArgs>),
-    /// Check everything that `run` needs (permissions, servers, subscribers) and show what is missing
+    /// Check the connection, permissions, servers and subscribers that `run` needs, and show how to fix problems
     #[command(display_order = 7, after_help = help::DOCTOR)]
     Doctor(Box<doctor::DoctorArgs>),
-    /// Check once and exit with the verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
+    /// Check once, and report the result in the exit code: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
     #[command(display_order = 2, after_help = help::CHECK)]
     Check(check::CheckArgs),
     /// Show all meta groups: leaders, peers, and what the servers report about them
@@ -84,19 +84,19 @@ pub(crate) enum Action {
     /// Print the alert events that a running metawatch publishes, one line each
     #[command(display_order = 10, after_help = help::LISTEN)]
     Listen(ListenFlags),
-    /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks, to page people
+    /// Send alerts to Alertmanager, PagerDuty, Slack or webhooks
     #[command(display_order = 8, after_help = help::FORWARD)]
     Forward(Box<forward::ForwardArgs>),
     /// List the streams and consumers that are unavailable or degraded
     #[command(display_order = 5, after_help = impact::HELP)]
     Impact(impact::ImpactArgs),
-    /// Tell whether servers can stop without costing a quorum
+    /// Check whether servers can be stopped without losing a quorum
     #[command(display_order = 6, after_help = ok_to_stop::HELP)]
     OkToStop(ok_to_stop::StopArgs),
     /// List open and closed incidents with their time, duration, cause and impact
     #[command(display_order = 9, after_help = history::HELP)]
     History(history::HistoryArgs),
-    /// Print the runbook entry for an alert: what it means, how to confirm it, and what to do
+    /// Print the runbook entry for an alert, or the steps of a procedure
     #[command(display_order = 4, after_help = explain::HELP)]
     Explain(explain::ExplainArgs),
     /// List the files for deploying metawatch, or print one
@@ -111,14 +111,14 @@ pub(crate) enum Action {
         /// The shell
         shell: clap_complete::Shell,
     },
-    /// Print the manual page
+    /// Print the man page
     #[command(display_order = 16, after_help = help::MAN)]
     Man,
-    /// Install the manual page and the shell completions
+    /// Install the man page and the shell completions
     #[command(display_order = 17, after_help = help::INSTALL_DOCS)]
     InstallDocs {
-        /// Install into share/ in this folder [default: /usr/local for root, else ~/.local]
-        #[arg(long, value_name = "FOLDER")]
+        /// Install into DIR/share [default: /usr/local for root, else ~/.local]
+        #[arg(long, value_name = "DIR")]
         prefix: Option<PathBuf>,
     },
 }

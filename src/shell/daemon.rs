@@ -328,7 +328,7 @@ impl Driver {
                 () = sleep_until(until) => LoopEvent::Wake(Wake::Time),
                 () = std::future::ready(()), if !self.undone.is_empty() => continue,
                 Ok(()) = self.rejection.changed() => LoopEvent::Input(Input::CredentialsRejected(*self.rejection.borrow())),
-                report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| ended("asks the servers"))?),
+                report = self.epochs.recv() => LoopEvent::Epoch(report.ok_or_else(|| ended("polls the servers"))?),
                 report = self.publications.recv() => {
                     LoopEvent::Publication(report.ok_or_else(|| ended("publishes alerts"))?)
                 }
@@ -405,7 +405,7 @@ impl Driver {
         match effect {
             Effect::OpenEpoch(plan) => {
                 if self.plans.try_send(plan).is_err() {
-                    tracing::error!("cannot start an epoch: the last one has not ended");
+                    tracing::error!("cannot start a poll because the previous one is still running");
                 }
             }
             Effect::Save(state) => {

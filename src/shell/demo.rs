@@ -54,14 +54,14 @@ pub async fn show(keep: bool, out: &mut Out) -> Result<(), Failure> {
     let this = this_program();
     demo.say(0, &format!("\n{}", style.paint(Tone::Strong, "What next")))?;
     for (words, does) in [
-        ("demo --keep", "the same cluster, to try things on"),
-        ("check -h", "one verdict on your own system"),
+        ("demo --keep", "keep the cluster running to experiment"),
+        ("check -h", "check your own NATS system"),
     ] {
         let line = format!("  {this} {words:<12}  {does}");
         let fits = width(&line) <= WIDTH;
         demo.tell(&if fits { format!("{line}\n") } else { format!("  {this} {words}\n      {does}\n") })?;
     }
-    demo.tell("  \"Your first page\" in the manual takes you from your cluster to a pager.\n")
+    demo.tell("  To set up alerts for your own cluster, see \"Quick start\" in the manual.\n")
 }
 
 /// Returns how to call this program from the current folder.
@@ -80,7 +80,7 @@ fn failed(error: io::Error) -> Failure {
         Err(error) => Failure::new(
             FailureKind::Io,
             error.to_string(),
-            "check that this user may write to the temporary folder",
+            "check that this user may write to the temporary directory",
         ),
     }
 }
@@ -111,7 +111,8 @@ impl<'a> Demo<'a> {
             "{}\n\nStarting s1, s2, s3 and metawatch …\n",
             style.paint(
                 Tone::Strong,
-                "Three real nats-servers on this machine, and what metawatch reports about them."
+                "This demo runs three NATS servers on this machine and shows what metawatch reports when \
+                 they fail."
             )
         ))?;
         out.flush()?;
@@ -135,9 +136,14 @@ impl<'a> Demo<'a> {
         let leader = self.leader.clone();
         let Some(name) = self.cluster.others(&[&leader]).next() else { return Ok(()) };
         self.listen_without(name).await?;
-        let title =
-            format!("1. {name} is stopped with SIGTERM. It announces that, so the alert comes at once.");
-        self.say(0, &format!("\nMay {name} stop? `metawatch ok-to-stop {name} --wait 1m` says:\n"))?;
+        let title = format!(
+            "1. {name} is stopped with SIGTERM. It announces its shutdown, so the alert fires \
+                immediately."
+        );
+        self.say(
+            0,
+            &format!("\nIs it safe to stop {name}? `metawatch ok-to-stop {name} --wait 1m` says:\n"),
+        )?;
         self.quote(&["ok-to-stop", name, "--wait", "1m"], &leader)?;
         // The watcher learns of new streams with its next inventory.
         tokio::time::sleep(2 * POLL_INTERVAL).await;
@@ -145,7 +151,10 @@ impl<'a> Demo<'a> {
         let begun = self.clock.now();
         self.cluster.signal(name, "TERM").map_err(failed)?;
         self.until(name, State::Firing, begun, style).await?;
-        self.say(0, &format!("\nMay {leader} stop, too? `metawatch ok-to-stop {leader}` says:\n"))?;
+        self.say(
+            0,
+            &format!("\nIs it safe to stop {leader} as well? `metawatch ok-to-stop {leader}` says:\n"),
+        )?;
         self.quote(&["ok-to-stop", &leader], &leader)?;
         self.start_again(name, begun, style).await
     }
@@ -274,10 +283,10 @@ impl<'a> Demo<'a> {
             "\n{}\nIn another terminal:\n\n  \
                . {folder}/env\n  \
                metawatch view                      the peers, and their state\n  \
-               metawatch check                     one verdict, and an exit code\n  \
+               metawatch check                     check once, and set the exit code\n  \
                metawatch impact                    the streams and consumers that are affected\n  \
-               metawatch ok-to-stop s2             whether s2 may stop now\n  \
-               metawatch listen                    alerts as they come\n  \
+               metawatch ok-to-stop s2             whether it is safe to stop s2\n  \
+               metawatch listen                    alerts as they are published\n  \
                nats sub 'metawatch.alert.>'        the same, with the nats CLI\n  \
                kill -9 $(cat $DEMO/s3.pid)         break something\n\n\
              Press Enter here to restart what you stopped, or Ctrl-C to end the demo.\n",

@@ -89,7 +89,7 @@ pub(crate) async fn examine_users(
         },
     }
     if visibility == Visibility::WrongAccount {
-        (examination.tell)(forwarders::outside("with this login, forward would run"));
+        (examination.tell)(forwarders::outside("with these credentials, forward would run"));
     } else if let Some(item) = forwarders(&mut watching, info.as_ref(), prefix).await {
         (examination.tell)(item);
     }

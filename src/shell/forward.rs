@@ -185,7 +185,7 @@ pub(crate) async fn test(
         let Some(receiver) = receivers.get(post.receiver) else { continue };
         let result = receiver.post(&post, forward.is_already_over(post.receiver), now).await;
         let answer = if result.answer.meaning() == Meaning::Taken && !result.was_answered() {
-            Answer::None("its template writes nothing for a test".to_owned())
+            Answer::None("its template renders nothing for a test alert".to_owned())
         } else {
             result.answer.clone()
         };
@@ -244,9 +244,7 @@ impl Driver {
         let names = self.receivers.iter().map(|receiver| receiver.name.clone());
         match link {
             LinkState::Up => format!("forwarding to {}", join_some(names)),
-            LinkState::Lost | LinkState::NotAdmitted => {
-                "the connection is lost; looking for a server".to_owned()
-            }
+            LinkState::Lost | LinkState::NotAdmitted => "the connection was lost; reconnecting".to_owned(),
             LinkState::Rejected(rejection) => rejection.headline("forward"),
         }
     }

@@ -90,8 +90,8 @@ impl HttpServer {
         tracing::info!("status page at http://{address}/");
         if !address.ip().is_loopback() {
             tracing::warn!(
-                hint = "put a proxy with a login in front of it, or listen on 127.0.0.1",
-                "everybody who can reach {address} can read the status of the system"
+                hint = "put an authenticating proxy in front of it, or listen on 127.0.0.1",
+                "anyone who can reach {address} can read the status of the system"
             );
         }
         Ok(Self { address, snapshots: Some(snapshots), vitals, clock, thread: Some(thread.map_err(failed)?) })

@@ -1,8 +1,8 @@
-//! The I/O layer: connections, files, HTTP and the command line. Decisions are made in [`crate::daemon`] and
-//! [`crate::pipeline`].
+//! All I/O: NATS connections, files, HTTP, the terminal and the command line. The decisions are made in
+//! [`crate::daemon`] and [`crate::pipeline`].
 //!
-//! A panic in any task or thread ends the program (`commands::panic`). So a `JoinError` only ever means that its
-//! task was cancelled, and a detached task needs no supervisor.
+//! A panic in any task or thread terminates the process (see `commands::panic`). A `JoinError` therefore always
+//! means that the task was cancelled, and detached tasks need no supervisor.
 
 pub mod atomic_file;
 pub mod clock;

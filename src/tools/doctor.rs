@@ -172,7 +172,7 @@ fn summary(items: &[Item]) -> String {
     let count = |outcome: Outcome| items.iter().filter(|item| item.outcome == outcome).count();
     let has = |topic, outcome| items.iter().any(|item| item.topic == topic && item.outcome == outcome);
     let problems =
-        [(Outcome::Failed, "failed"), (Outcome::Warning, "could be better"), (Outcome::Unknown, "not known")];
+        [(Outcome::Failed, "failed"), (Outcome::Warning, "with a warning"), (Outcome::Unknown, "not known")];
     let problems = problems
         .into_iter()
         .filter(|(outcome, _)| count(*outcome) > 0)
@@ -185,14 +185,14 @@ fn summary(items: &[Item]) -> String {
             has("group", Outcome::Note) || has("group", Outcome::Warning),
             "the servers have a problem: run metawatch check",
         ),
-        (has("test", Outcome::Ok), "doctor cannot see your pager: look whether the test alert has arrived"),
+        (has("test", Outcome::Ok), "doctor cannot see your receivers: check that the test alert arrived"),
         (
             count(Outcome::Failed) == 0 && !has("test", Outcome::Ok),
-            "the way to your pager is not tested: add --test-alert",
+            "alert delivery was not tested: add --test-alert",
         ),
     ];
     let limits = limits.into_iter().filter(|(applies, _)| *applies);
-    limits.fold(problems.unwrap_or_else(|| "the setup is in order".to_owned()), |all, (_, words)| {
+    limits.fold(problems.unwrap_or_else(|| "the setup is valid".to_owned()), |all, (_, words)| {
         all + "; " + words
     })
 }

@@ -381,7 +381,7 @@ impl Daemon {
         if gathered.closed.since(gathered.opened) > reply_timeout + OVERSLEPT {
             gathered.counts.dropped += 1;
             self.lines.push(Line::warn(
-                "this watcher could not run for a while: missing answers from that time do not count",
+                "this watcher was suspended for a while, so missing replies from that time are ignored",
             ));
         }
         self.opened = gathered.opened;

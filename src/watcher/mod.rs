@@ -1,4 +1,6 @@
-//! The decisions of a running watcher, alone and among others.
+//! The logic of `metawatch run`, as state machines that do no I/O.
+//!
+//! `daemon` decides when to poll, publish and save. `election` decides which of several watchers is active.
 
 pub mod daemon;
 pub mod election;

@@ -52,7 +52,7 @@ async fn the_page_and_its_document_are_served_and_nothing_else() {
     let address = server.address();
     let before = get(address, "GET /status.json", "").await;
     has(&before, 200, &["content-type: application/json\r\n", "\r\n\r\nnull"]);
-    has(&get(address, "GET /", "").await, 200, &["waiting for the first epoch"]);
+    has(&get(address, "GET /", "").await, 200, &["waiting for the first poll"]);
     server.publish(Some(looking(3).status()), None);
     let document = get(address, "GET /status.json", "").await;
     has(&document, 200, &[r#""status":"OK""#, r#""role":"active""#]);
@@ -123,7 +123,7 @@ async fn probes_tell_a_watcher_that_works_from_one_that_can_be_relied_on() {
     let interval = Duration::from_secs(1_000);
     let vitals = |complete| Vitals { interval, complete, follows: false, stuck: false };
     server.beat(vitals(None));
-    has(&get(address, "GET /readyz", "").await, 503, &["no complete epoch yet"]);
+    has(&get(address, "GET /readyz", "").await, 503, &["no poll has completed yet"]);
     server.beat(vitals(Some(interval)));
     has(&get(address, "GET /readyz", "").await, 200, &["ok\n"]);
     assert!(get(address, "HEAD /readyz", "").await.ends_with("\r\n\r\n"));

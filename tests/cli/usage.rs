@@ -81,7 +81,13 @@ fn the_short_help_fits_a_screen_and_names_only_flags_that_exist() {
 
 #[test]
 fn an_added_flag_is_in_the_help_the_manual_and_the_completions() {
-    check(&["check", "--help"], "", 0, &["Check once", "--deadline <DURATION>", "no gate for restarts"], &[]);
+    check(
+        &["check", "--help"],
+        "",
+        0,
+        &["Check once", "--deadline <DURATION>", "Use ok-to-stop before a restart"],
+        &[],
+    );
     check(&["man"], "", 0, &["best verdict so far"], &[]);
     assert!(super::run(&["completions", "bash"], "").out.contains("--deadline"));
     check(&["check", "--deadline", "soon"], "", 3, &[], &["write a duration"]);
@@ -206,7 +212,7 @@ fn a_word_too_many_behind_a_flag_is_not_printed() {
         ("--password my s3cret view", "--password"),
     ] {
         let words: Vec<&str> = line.split(' ').collect();
-        let said = check(&words, "", 1, &[], &[&format!("<a further word after {flag}>")]);
+        let said = check(&words, "", 1, &[], &[&format!("<an extra argument after {flag}>")]);
         assert!(!said.err.contains("s3cret") && !said.err.contains("one"), "{said:?}");
     }
 }

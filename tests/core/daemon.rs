@@ -431,7 +431,7 @@ fn what_is_silent_while_the_host_sleeps_says_nothing() {
     alone.end(epoch, now);
     alone.pass(5_000);
     assert!(alone.announced.is_empty(), "{:?}", alone.announced);
-    assert_eq!(alone.said("could not run for a while"), 1);
+    assert_eq!(alone.said("was suspended for a while"), 1);
     assert!(alone.daemon.is_active(stamp(alone.now)));
     alone.fail(1);
     alone.pass_until(2_000, |alone| alone.arrived(State::Firing) == 1);
@@ -492,7 +492,7 @@ fn watchers_of_another_version_are_told_of_once_however_often_they_speak() {
     alone.pass(3_000);
     assert_eq!(
         alone.said(
-            "the watcher old has a version that is not compatible with this one: alerts may come twice"
+            "the watcher old has a version that is not compatible with this one: alerts may be duplicated"
         ),
         1
     );

@@ -55,7 +55,7 @@ async fn users_and_tokens_are_accepted_or_refused() {
         "--password",
     )
     .await;
-    fails("no login", server.flags(), refused, "a connection without a login", "--creds").await;
+    fails("no login", server.flags(), refused, "a connection without credentials", "--creds").await;
     let token = ConnectFlags { token: secret("hunter2"), ..server.flags() };
     fails("a token", token, refused, "refuses the token", "--password").await;
 

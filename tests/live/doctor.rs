@@ -151,7 +151,7 @@ async fn the_login_is_tried_at_each_listed_server() {
     let tls = format!("tls {{ {} }}", Certificates::new(&other).server);
     for (config, words) in [
         ("authorization { user: admin, password: old }", " refuses the user and the password"),
-        ("", " admits the login, but not to the system account"),
+        ("", " accepts the credentials, but not for the system account"),
         (tls.as_str(), ": TLS: "),
     ] {
         other.start(config).await;
@@ -379,8 +379,8 @@ async fn the_wrong_account_an_export_and_a_leaf_node_are_told_apart() {
         lacks(&report),
         [
             "account: APP is not the system account: no server answers there",
-            "forward: with this login, forward would run outside the system account: an application in its account \
-             can forge a page or end one"
+            "forward: with these credentials, forward would run outside the system account: an application in its account \
+             can forge or resolve an alert"
         ],
         "{report:#}"
     );

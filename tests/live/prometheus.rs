@@ -289,7 +289,7 @@ async fn probes_follow_the_watcher_and_not_the_servers() {
     cluster.kill(&names[0]).unwrap();
     cluster.kill(&names[1]).unwrap();
     let why = until(listen, "/readyz", "not ready", |status, _| status == 503).await;
-    assert!(why.starts_with("the last complete epoch ended ") && why.lines().count() == 1, "{why}");
+    assert!(why.starts_with("the last complete poll ended ") && why.lines().count() == 1, "{why}");
     assert_eq!(get(listen, "/healthz", "*/*").await.0, 200, "the watcher does its work");
     let blind = Samples::read(&get(listen, "/metrics", "*/*").await.1);
     assert_eq!(blind.value("metawatch_ready", &[]), "0");

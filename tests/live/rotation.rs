@@ -124,7 +124,10 @@ async fn a_jwt_that_expires_is_renewed_in_the_credentials_file_or_apart_from_its
         watcher.returns += 1;
         watcher.wait_for("connected again", 1).await;
         let reported = watcher.text();
-        assert!(reported.contains("the login has expired") && !reported.contains("ERROR"), "{reported}");
+        assert!(
+            reported.contains("the credentials have expired") && !reported.contains("ERROR"),
+            "{reported}"
+        );
         // Once more: the expired login was not used again.
         renew(&mut server, &operator.config).await;
         watcher.is_back("a renewed JWT").await;

@@ -93,7 +93,7 @@ async fn the_status_of_both_services_says_which_login_to_correct() {
     std::fs::write(&empty, "\n").unwrap();
     let wrong = [("METAWATCH_USER", "admin"), ("METAWATCH_PASSWORD", "wrong")];
     for (number, (login, words)) in
-        [(&wrong[..], "refuses the user"), (&[], "no login is given")].iter().enumerate()
+        [(&wrong[..], "refuses the user"), (&[], "no credentials are given")].iter().enumerate()
     {
         for command in ["run", "forward"] {
             let path = cluster.folder().join(format!("{command}-{number}"));

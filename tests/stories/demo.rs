@@ -67,7 +67,7 @@ fn the_cluster_of_the_demo_can_be_broken_by_hand_and_leaves_nothing_behind() {
     let mut rest = String::new();
     demo.stderr.take().expect("stderr").read_to_string(&mut rest).expect("text");
     assert!(demo.wait().expect("an end").success(), "{rest}");
-    assert!(rest.contains("all processes have ended"), "{rest}");
+    assert!(rest.contains("processes have exited and its files were removed"), "{rest}");
     assert!(!std::path::Path::new(&folder).exists(), "{folder}");
     for pid in servers {
         let lives =

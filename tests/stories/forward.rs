@@ -83,7 +83,7 @@ async fn forward_test_calls_the_ping_url_and_never_prints_it() {
     let flags = ["-v", "--test", "--webhook", &hook];
     for (url, words) in [
         (format!("127.0.0.1/{SECRET}"), "--ping-url is not a valid address"),
-        (format!("http://user:{SECRET}@127.0.0.1:1/"), "--ping-url has a login in its address"),
+        (format!("http://user:{SECRET}@127.0.0.1:1/"), "--ping-url has credentials in its address"),
         ("env://MISSING".to_owned(), "MISSING"),
     ] {
         let (code, text) = with_ping_url(&url, &flags).await;

@@ -45,7 +45,7 @@ def from_the_package_to_a_test_page(site):
     began, (setup, test) = time.monotonic(), commands("Debian and Ubuntu")[:2]
     site.will_edit(SERVER=SERVERS, WEBHOOK=PAGER, SYSTEM="prod", **LOGIN)
     said = site.type(setup + test)
-    assert "the setup is in order" in said and site.pages(0), said
+    assert "the setup is valid" in said and site.pages(0), said
     print(f"  {len((setup + test).splitlines())} commands, {time.monotonic() - began:.0f} s", flush=True)
     assert site.machine.run(f"stat --format='%a %U' {SETTINGS}") == "600 root"
     files = site.machine.run("dpkg --listfiles metawatch")
@@ -128,7 +128,7 @@ def nothing_starts_without_a_login(site):
     began = time.monotonic()
     reconfigure(site, WEBHOOK=PAGER)
     for unit in UNITS:
-        says(site, unit, "no login is given")
+        says(site, unit, "no credentials are given")
         says(site, unit, "give METAWATCH_USER and METAWATCH_PASSWORD")
     until("two restarts", lambda: max(int(show(site, unit, "NRestarts")) for unit in UNITS) >= 2)
     assert time.monotonic() - began >= 20

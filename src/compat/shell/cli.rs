@@ -36,17 +36,17 @@ pub enum Command {
     #[cfg(unix)]
     #[command(after_help = help::DEMO)]
     Demo {
-        /// Keep the cluster running until Ctrl-C, so that you can try things on it
+        /// Keep the cluster running until Ctrl-C, so that you can experiment with it
         #[arg(long)]
         keep: bool,
     },
     /// Watch until stopped, and publish alerts on NATS
     #[command(after_help = help::RUN)]
     Run(Box<RunFlags>),
-    /// Check everything that `run` needs (permissions, servers, subscribers) and show what is missing
+    /// Check the connection, permissions, servers and subscribers that `run` needs, and show how to fix problems
     #[command(after_help = help::DOCTOR)]
     Doctor(Box<DoctorFlags>),
-    /// Check once and exit with the verdict: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
+    /// Check once, and report the result in the exit code: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
     #[command(after_help = help::CHECK)]
     Check(CheckFlags),
     /// Show all meta groups: leaders, peers, and what the servers report about them
@@ -58,7 +58,7 @@ pub enum Command {
     /// Print the alert events that a running metawatch publishes, one line each
     #[command(after_help = help::LISTEN)]
     Listen(ListenFlags),
-    /// Send alerts to Alertmanager and to webhooks, to page people
+    /// Send alerts to Alertmanager or webhooks
     #[command(after_help = help::FORWARD)]
     Forward(Box<ForwardFlags>),
     /// Print the JSON Schema of the alert event
@@ -70,14 +70,14 @@ pub enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
-    /// Print the manual page
+    /// Print the man page
     #[command(after_help = help::MAN)]
     Man,
-    /// Install the manual page and the shell completions
+    /// Install the man page and the shell completions
     #[command(after_help = help::INSTALL_DOCS)]
     InstallDocs {
-        /// Install into share/ in this folder [default: /usr/local for root, else ~/.local]
-        #[arg(long, value_name = "FOLDER")]
+        /// Install into DIR/share [default: /usr/local for root, else ~/.local]
+        #[arg(long, value_name = "DIR")]
         prefix: Option<PathBuf>,
     },
 }

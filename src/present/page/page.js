@@ -112,11 +112,11 @@
       status.source ? ` · from the active watcher${onHost(status.source)}` : '',
     ] : rejected ? '' : 'metawatch is still connecting, or the active watcher does not send its state.';
     const banner = link === 'lost' ? 'metawatch cannot be reached: this is the last known state.'
-      : lost && status ? 'metawatch has sent nothing new: this state is old.' : '';
+      : lost && status ? 'metawatch has stopped sending updates, so this status is out of date.' : '';
     // No incident carries this advice, because nothing can be judged while no server answers.
     const hearsNobody = link !== 'lost' && (!status || lost || status.epoch.heard === 0);
     const advice = hearsNobody && el('p', {}, prose(rejected ? `What to do: ${rejected[1]}.` : 'If this lasts, all servers may be down or out of reach. '
-      + 'Start them with their old names and stores, as `metawatch explain all-down` says.'));
+      + 'Start them with their old names and store directories, as `metawatch explain all-down` says.'));
     const [headline, ...rest] = status ? status.summary.split('; ') : [rejected ? rejected[0] : 'Waiting for the first poll'];
     return [
       el('span', { class: `word ${lost ? 'unknown' : tone(word)}` }, word),
@@ -150,13 +150,13 @@
     return el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
       el('h4', {}, 'What to do'), el('ol', { class: 'first' }, first),
       further.length > 0 && details(`steps ${one.incident}`, plural(further.length, 'more step'), el('ol', { start: 2 }, further)),
-      (why[0] || parts.length > 0) && details(`reasons ${one.incident}`, 'Why metawatch says so', why), about(one));
+      (why[0] || parts.length > 0) && details(`reasons ${one.incident}`, 'Evidence', why), about(one));
   };
   const otherIncident = one => el('article', { class: `card incident ${isCritical(one) ? 'bad' : ''}` },
     el('div', { class: 'top' }, isCritical(one) ? pill('CRITICAL', 'critical') : pill(one.state === 'firing' ? 'WARNING' : 'SUSPECTED', 'warning'),
       el('h3', {}, one.summary)),
     details(`steps ${one.incident}`, 'What to do', el('ol', {}, steps(one))),
-    reasons(one) && details(`reasons ${one.incident}`, 'Why metawatch says so', reasons(one)), about(one));
+    reasons(one) && details(`reasons ${one.incident}`, 'Evidence', reasons(one)), about(one));
   const incidents = () => {
     const [worst, ...rest] = status.incidents;
     if (!worst) return [];
@@ -279,7 +279,7 @@
   };
   const past = record => {
     const verb = record.check === 'META_109' ? 'reported for' : 'lasted';
-    const lasted = record.ended ? `${verb} ${ago(end(record) - Date.parse(record.since))}` : 'its end is not known';
+    const lasted = record.ended ? `${verb} ${ago(end(record) - Date.parse(record.since))}` : 'resolution not seen';
     const harm = record.impact ? harms(record.impact).filter(([, count]) => count > 0) : [];
     const facts = [record.check, status.counts.groups > 1 && `group ${record.group}`, record.cause && words(record.cause),
       ...(record.lost || []), ...harm.map(([term, count]) => `${term.toLowerCase()}: ${record.impact.complete ? '' : 'at least '}${count}`)];
@@ -348,7 +348,7 @@
     const one = status.watcher;
     const fact = (term, value, bad) => el('div', {}, el('dt', {}, term), el('dd', { class: bad ? 'bad' : '' }, value));
     const p = one.publishing;
-    const roles = { active: 'active: it publishes', standby: 'standby: another watcher publishes', reserve: 'reserve: others watch and publish', joining: 'joining', taking_over: 'taking over' };
+    const roles = { active: 'active: publishes alerts', standby: 'standby: another watcher publishes', reserve: 'reserve: others watch and publish', joining: 'joining', taking_over: 'taking over' };
     const troubles = p ? [p.lost > 0 && fact('Events lost', p.lost, true), p.unsaved && fact('State file', 'cannot be written', true),
       !p.connected && fact('Connection for alerts', 'lost', true)].filter(Boolean) : [];
     const counters = el('dl', { class: 'facts' },

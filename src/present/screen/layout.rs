@@ -193,7 +193,7 @@ fn notes(status: &SystemStatus, columns: usize, lines: &mut Vec<Line>) {
 pub(super) fn help(columns: usize) -> Vec<Line> {
     let keys = [
         ("q", "quit (also Esc and Ctrl-C)"),
-        ("p, space", "pause the screen; watching goes on"),
+        ("p, space", "pause the display; polling continues"),
         ("s", "sort: worst first, by name, by lag"),
         ("d", "details: every incident with its reasons, steps and events"),
         ("o", "only problems: hide what is healthy"),
@@ -210,8 +210,8 @@ pub(super) fn help(columns: usize) -> Vec<Line> {
         lines.push(line.cut(columns));
     }
     lines.push(Line::default());
-    let says = "A running watcher tells this command its alerts, with their causes and ages. Without one, it \
-                knows only what happened since it started. It publishes nothing.";
+    let says = "Alerts, with their causes and ages, come from a running watcher. Without one, this command \
+        only knows what has happened since it started. It publishes nothing.";
     lines.extend(filled(says, columns).iter().map(|line| Line::toned(Tone::Faint, line)));
     lines
 }

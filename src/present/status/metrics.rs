@@ -27,7 +27,8 @@ pub(crate) fn write(page: &mut Exposition, numbers: Option<&Numbers>, version: &
 /// Completes the page with whether the watcher is ready now.
 pub fn whole(page: &str, ready: bool, format: Format) -> String {
     let mut page = Exposition::resume(format, page.to_owned());
-    let help = "Whether this watcher sees the servers, or stands by for one that does (as /readyz).";
+    let help = "Whether this watcher is ready: it reaches the servers, or is a standby for a watcher that \
+        does. Same as /readyz.";
     page.gauge("metawatch_ready", help).single(u8::from(ready));
     page.into_text()
 }
@@ -46,28 +47,29 @@ fn watcher(page: &mut Exposition, numbers: &Numbers) {
     }
     let watchers = "How many watchers there are, including this one.";
     page.gauge("metawatch_watchers", watchers).single(publishing.watchers);
-    page.gauge("process_start_time_seconds", "When this watcher started, in seconds since 1970.")
+    page.gauge("process_start_time_seconds", "Start time of this watcher, in seconds since the Unix epoch.")
         .single(prometheus::unix_seconds(since.wall_ns()));
-    page.gauge("metawatch_interval_seconds", "The time between two epochs while all is well.")
+    page.gauge("metawatch_interval_seconds", "The poll interval while the system is healthy.")
         .single(interval.as_secs_f64());
 }
 
 fn epochs(page: &mut Exposition, numbers: &Numbers) {
     let Numbers { totals, epochs_took, complete, reconnects, .. } = numbers;
-    let help = "Epochs; complete ones finished and showed something, even if some servers did not answer.";
+    let help =
+        "Polls, by result. A complete poll finished with usable data, even if some servers did not answer.";
     let mut family = page.counter("metawatch_epochs_total", help);
     family.sample(&[("result", "complete")], totals.complete_epochs);
     family.sample(&[("result", "incomplete")], totals.epochs.saturating_sub(totals.complete_epochs));
     page.summary(
         "metawatch_epoch_duration_seconds",
-        "How long epochs took.",
+        "Duration of polls.",
         totals.epochs,
         epochs_took.as_secs_f64(),
     );
     let at = complete.map_or_else(|| "NaN".to_owned(), |at| prometheus::unix_seconds(at.wall_ns()));
-    let help = "When the last complete epoch ended, in seconds since 1970.";
+    let help = "Time of the last complete poll, in seconds since the Unix epoch.";
     page.gauge("metawatch_epoch_complete_timestamp_seconds", help).single(at);
-    let mut family = page.counter("metawatch_replies_total", "Replies of servers, by result.");
+    let mut family = page.counter("metawatch_replies_total", "Replies from servers, by result.");
     for (result, count) in [
         ("used", totals.replies),
         ("late", totals.late),
@@ -79,17 +81,18 @@ fn epochs(page: &mut Exposition, numbers: &Numbers) {
     ] {
         family.sample(&[("result", result)], count);
     }
-    page.counter("metawatch_reconnects_total", "How often the watching connection was made again.")
+    page.counter("metawatch_reconnects_total", "Reconnects of the connection that polls the servers.")
         .single(reconnects);
 }
 
 fn published(page: &mut Exposition, numbers: &Numbers) {
     let Numbers { publishing, losses, .. } = numbers;
     page.counter("metawatch_events_sent_total", "Alert events that were delivered.").single(publishing.sent);
-    page.gauge("metawatch_events_waiting", "Alert events that wait for delivery.").single(publishing.waiting);
+    page.gauge("metawatch_events_waiting", "Alert events waiting for delivery.").single(publishing.waiting);
     page.counter("metawatch_events_lost_total", "Alert events that could not be delivered and were dropped.")
         .single(publishing.lost);
-    let mut family = page.counter("metawatch_lost_total", "What else was lost, by kind.");
+    let mut family =
+        page.counter("metawatch_lost_total", "Other data that was dropped or rejected, by kind.");
     for (kind, count) in losses {
         family.sample(&[("kind", kind)], count);
     }
@@ -144,13 +147,13 @@ fn groups(page: &mut Exposition, seen: &Seen) {
     prometheus::of_groups(page, &groups);
     let labels =
         |group: &GroupSeries| (group.numbers.numbers.domain.clone(), group.numbers.numbers.name.clone());
-    let help = "The worst of the group and its peers: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.";
+    let help = "The worst status of the group and its peers: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.";
     let mut family = page.gauge("metawatch_meta_status", help);
     for group in &seen.groups {
         let (domain, name) = labels(group);
         family.sample(&[("domain", &domain), ("group", &name)], group.status.code());
     }
-    let help = "How often an epoch found a new leader.";
+    let help = "Leader changes seen by polls.";
     let mut family = page.counter("metawatch_meta_leader_changes_total", help);
     for group in &seen.groups {
         let (domain, name) = labels(group);

@@ -34,10 +34,10 @@ pub struct Vitals {
 pub fn health(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     match vitals {
         Some(_) if age > STALLED => {
-            Err(format!("the watcher has done nothing for {}: it hangs", human_duration(age)))
+            Err(format!("the watcher is stuck: it has made no progress for {}", human_duration(age)))
         }
         Some(Vitals { stuck: true, .. }) => {
-            Err("an epoch does not end: the watcher sees nothing any more".to_owned())
+            Err("a poll is stuck, so the watcher is no longer monitoring the servers".to_owned())
         }
         _ => Ok(()),
     }
@@ -56,9 +56,9 @@ pub fn readiness(vitals: Option<&Vitals>, age: Duration) -> Result<(), String> {
     let limit = *interval * INTERVALS;
     match complete.map(|complete| complete + age) {
         _ if *follows => Ok(()),
-        None => Err("there was no complete epoch yet: no server has answered".to_owned()),
+        None => Err("no poll has completed yet: no server has answered".to_owned()),
         Some(since) if since > limit => Err(format!(
-            "the last complete epoch ended {} ago, longer than {INTERVALS} intervals ({})",
+            "the last complete poll ended {} ago, longer than {INTERVALS} intervals ({})",
             human_duration(since),
             human_duration(limit)
         )),
@@ -78,8 +78,8 @@ mod tests {
     fn a_watcher_without_servers_is_healthy_and_not_ready() {
         let vitals = |complete, follows| Vitals { interval: seconds(2), complete, follows, stuck: false };
         let none = "no server has been reached yet";
-        let never = "there was no complete epoch yet: no server has answered";
-        let old = "the last complete epoch ended 7.0 s ago, longer than 3 intervals (6.0 s)";
+        let never = "no poll has completed yet: no server has answered";
+        let old = "the last complete poll ended 7.0 s ago, longer than 3 intervals (6.0 s)";
         for (vitals, age, ready) in [
             (None, 0, Err(none)),
             (None, 3_600, Err(none)),
@@ -106,9 +106,9 @@ mod tests {
         let vitals =
             Vitals { interval: seconds(3_600), complete: Some(seconds(0)), follows: true, stuck: false };
         let stuck = Vitals { stuck: true, ..vitals };
-        assert!(health(Some(&stuck), seconds(0)).is_err_and(|why| why.contains("does not end")));
+        assert!(health(Some(&stuck), seconds(0)).is_err_and(|why| why.contains("a poll is stuck")));
         for reported in [health(Some(&vitals), seconds(31)), readiness(Some(&vitals), seconds(31))] {
-            assert_eq!(reported, Err("the watcher has done nothing for 31 s: it hangs".to_owned()));
+            assert_eq!(reported, Err("the watcher is stuck: it has made no progress for 31 s".to_owned()));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Prints each enum of a message as the word that the JSON has for it.
+//! Implements `Display` for the enums in messages, using their JSON values.
 
 use std::fmt;
 

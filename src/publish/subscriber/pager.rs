@@ -1,4 +1,4 @@
-//! The pager of the manual, as a state machine.
+//! The paging rules from `docs/consumers.md`, as a state machine.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,16 +19,19 @@ const QUIET_MAX: Duration = Duration::from_secs(4 * 3_600);
 /// A page ends only if no heartbeat has listed it for this long, because another watcher may still list it.
 const UNLISTED_FOR: Duration = Duration::from_secs(5);
 
-/// Turns heartbeats into pages and their ends.
+/// Decides from heartbeats when to open a page and when to resolve it.
 ///
-/// 1. It pages for each critical alert that is listed, unless that is part of a lost quorum.
-/// 2. It ends a page when a heartbeat shows that its alert is no longer open, and none has listed it for 5 seconds.
+/// 1. It opens a page for each critical alert in a heartbeat, unless the alert is part of a quorum loss.
+/// 2. It resolves a page when a heartbeat shows that the alert is no longer open, and no heartbeat has listed it
+///    for 5 seconds.
 /// 3. It pages when the heartbeats stop for 20 seconds (or four of their intervals, if that is longer), or when their
 ///    watcher has seen no meta group for a minute. The first heartbeat has [its own limit](Self::with_startup_grace).
 ///
-/// Connect as the program on the [front page](crate) does, so that your client leaves a frozen server in time.
+/// Use the connection options of the example in the [crate documentation](crate), so that your client fails over
+/// from a frozen server in time.
 ///
-/// It reads no clock. Every `now` is the time since you created it, which should be before you connect.
+/// A `Pager` never reads the clock. Pass the time elapsed since you created it as `now`, and create it before you
+/// connect.
 ///
 /// ```
 /// use std::time::Duration;
@@ -36,7 +39,7 @@ const UNLISTED_FOR: Duration = Duration::from_secs(5);
 /// use metawatch::subscriber::{PageChange, Pager};
 ///
 /// let mut pager = Pager::default();
-/// // Pass each heartbeat to `handle_heartbeat`. Here, none has come.
+/// // Pass each heartbeat to `handle_heartbeat`. Here, none has arrived.
 /// let change = pager.poll_change(Duration::from_secs(11));
 /// assert!(matches!(change, Some(PageChange::Opened { .. })));
 /// ```
@@ -52,18 +55,18 @@ pub struct Pager {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PageChange {
-    /// A page begins.
+    /// Open a page.
     #[non_exhaustive]
     Opened {
-        /// Identifies the page until it ends, as in `prod/META_001/default/3ahZoO2Q` or `prod/quiet`.
+        /// Identifies the page until it is resolved, for example `prod/META_001/default/3ahZoO2Q` or `prod/quiet`.
         key: String,
-        /// One line for people.
+        /// A human-readable summary, on one line.
         summary: String,
     },
-    /// A page ends.
+    /// Resolve a page.
     #[non_exhaustive]
     Ended {
-        /// The key with which it began.
+        /// The key that the page was opened with.
         key: String,
     },
 }
@@ -97,7 +100,7 @@ impl Pager {
         Self { systems: [(String::new(), unknown)].into(), changes: VecDeque::new() }
     }
 
-    /// Takes in a heartbeat. Up to 64 systems are followed.
+    /// Processes a heartbeat. A pager tracks up to 64 systems.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Duration) {
         // A watcher without its state tells no id until it has seen the servers.
         let only = self.systems.keys().next().filter(|_| self.systems.len() == 1);
@@ -110,7 +113,7 @@ impl Pager {
         }
     }
 
-    /// Returns the next change. Call this until it returns `None`: after each heartbeat, and once a second.
+    /// Returns the next change. After each heartbeat, and once a second, call this until it returns `None`.
     pub fn poll_change(&mut self, now: Duration) -> Option<PageChange> {
         self.changes
             .pop_front()

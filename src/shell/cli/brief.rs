@@ -14,17 +14,17 @@ pub(crate) fn with_brief_help(command: clap::Command) -> clap::Command {
 }
 
 const TOP: &str = "\
-metawatch watches NATS JetStream servers, and alerts when one drops out.
+metawatch monitors NATS JetStream servers, and alerts when one goes offline.
 Usage: metawatch COMMAND [OPTIONS]
 
 Commands:
   run           Watch the servers, and publish alerts on NATS
-  check         Check once, and exit with the verdict
+  check         Check once, and report the result in the exit code
   view          Show the servers and their meta groups
-  explain       Say what an alert means, and what to do
+  explain       Print the runbook entry for an alert, or a procedure
   impact        List the streams and consumers that are down or degraded
-  ok-to-stop    Tell whether a server may stop now
-  doctor        Find out what `run` is missing
+  ok-to-stop    Check whether it is safe to stop a server
+  doctor        Check the connection, permissions and setup for `run`
   forward       Send alerts to Alertmanager, PagerDuty, Slack or a webhook
   history       List past and open incidents
   listen        Print alerts as they are published
@@ -33,8 +33,8 @@ Commands:
   example       Print a file for deploying metawatch
   schema        Print the JSON Schema of events
   completions   Print the completion script for a shell
-  man           Print the manual page
-  install-docs  Install the manual page and the completions
+  man           Print the man page
+  install-docs  Install the man page and the completions
 
 Examples: metawatch check --context system, metawatch run -h, metawatch --help";
 
@@ -64,33 +64,33 @@ Watch the servers until stopped, and publish alerts on NATS.
 Usage: metawatch run [OPTIONS]
 
 Options:
-      --context <NAME>            Log in with this context of the nats CLI
-  -s, --server <URLS>             Connect to these servers; list several
-      --system <NAME>             Call the system by this name in alerts
+      --context <NAME>            Connect with this nats CLI context
+  -s, --server <URLS>             Server URLs, separated by commas
+      --system <NAME>             Name of the NATS system, shown in alerts
       --listen <[ADDRESS:]PORT>   Serve a status page and /metrics
-      --planned-grace <DURATION>  Only warn of an announced stop for this long
+      --planned-grace <DURATION>  Keep a graceful stop a warning for this long
       --state <FILE|none>         Keep open incidents in this file
       --interval <DURATION>       Poll the servers this often [default: 2s]
-      --alert-context <NAME>      Publish alerts into the account of this login
+      --alert-context <NAME>      Publish alerts with this nats CLI context
 
 Examples:
   metawatch run --context system
   metawatch run --context system --system prod --listen 7778 --planned-grace 5m
 
-The login must be a user of the system account.
-For other logins, TLS, thresholds and all other flags: metawatch run --help";
+metawatch must connect as a user of the system account.
+For authentication, TLS, thresholds and other flags: metawatch run --help";
 
 const CHECK: &str = "\
-Check the meta group once, and exit with the verdict.
+Check the meta group once, and report the result in the exit code.
 
 Usage: metawatch check [OPTIONS]
 
 Options:
-      --context <NAME>       Log in with this context of the nats CLI
-  -s, --server <URLS>        Connect to these servers; list several
+      --context <NAME>       Connect with this nats CLI context
+  -s, --server <URLS>        Server URLs, separated by commas
       --format <FORMAT>      Print text, nagios, json or prometheus
-      --deadline <DURATION>  Give the best verdict so far after this time
-      --problems             Show only problems and what is unknown
+      --deadline <DURATION>  Stop after this time, and report what is known
+      --problems             Show only problems and unknown results
       --from <FILE|->        Check a recording or saved replies instead
 
 Examples:
@@ -98,8 +98,8 @@ Examples:
   metawatch check --context system --format nagios --deadline 9s
 
 Exit codes: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN
-OK does not mean that a server may stop. Ask ok-to-stop for that.
-For other logins, TLS, thresholds and all other flags: metawatch check --help";
+OK does not mean that it is safe to stop a server. Use ok-to-stop for that.
+For authentication, TLS, thresholds and other flags: metawatch check --help";
 
 const VIEW: &str = "\
 Show each meta group with its leader and its peers.
@@ -107,10 +107,10 @@ Show each meta group with its leader and its peers.
 Usage: metawatch view [OPTIONS]
 
 Options:
-      --context <NAME>   Log in with this context of the nats CLI
-  -s, --server <URLS>    Connect to these servers; list several
+      --context <NAME>   Connect with this nats CLI context
+  -s, --server <URLS>    Server URLs, separated by commas
   -w, --watch            Keep the screen up to date; press ? for the keys
-      --problems         Show only problems and what is unknown
+      --problems         Show only problems and unknown results
       --group <NAME>     Show only the meta group of this domain
       --format <FORMAT>  Print a table or json
       --from <FILE|->    Show a recording or saved replies instead
@@ -119,21 +119,22 @@ Examples:
   metawatch view --context system
   metawatch view --context system --watch
 
-For other logins, TLS, thresholds and all other flags: metawatch view --help";
+For authentication, TLS, thresholds and other flags: metawatch view --help";
 
 const EXPLAIN: &str = "\
-Print what an alert means, how to confirm it, and what to do.
+Print the runbook entry for an alert, or the steps of a procedure.
 
 Usage: metawatch explain [CODE] [CAUSE]
 
 Arguments:
-  [CODE]   The code of an alert; without one, the codes are listed
-  [CAUSE]  The cause that the alert names; without one, the causes are listed
+  [CODE]   An alert code or a procedure; omit it to list them all
+  [CAUSE]  The cause that the alert names; omit it to list the causes
 
 Examples:
   metawatch explain
   metawatch explain META_006
-  metawatch explain META_001 crashed";
+  metawatch explain META_001 crashed
+  metawatch explain restart";
 
 const IMPACT: &str = "\
 List the streams and consumers that are unavailable or degraded.
@@ -141,82 +142,83 @@ List the streams and consumers that are unavailable or degraded.
 Usage: metawatch impact [OPTIONS]
 
 Options:
-      --context <NAME>   Log in with this context of the nats CLI
-  -s, --server <URLS>    Connect to these servers; list several
+      --context <NAME>   Connect with this nats CLI context
+  -s, --server <URLS>    Server URLs, separated by commas
       --group <DOMAIN>   Look only at the meta group of this domain
       --format <FORMAT>  Print text or json
 
 Example:
   metawatch impact --context system
 
-Only a running watcher knows which streams an offline server alone holds.
-Without one, the answer says \"at least\".
-For other logins, TLS and all other flags: metawatch impact --help";
+Streams whose replicas are all offline are known only to a running watcher.
+Without one, the counts are marked \"at least\".
+For authentication, TLS and other flags: metawatch impact --help";
 
 const OK_TO_STOP: &str = "\
-Tell whether these servers may stop together without costing a quorum.
+Check whether these servers can be stopped together without losing a quorum.
 
 Usage: metawatch ok-to-stop [OPTIONS] [SERVER]...
 
 Options:
-      --context <NAME>             Log in with this context of the nats CLI
-  -s, --server <URLS>              Connect to these servers; list several
-      --wait <DURATION>            Keep asking for this long, until they may
+      --context <NAME>             Connect with this nats CLI context
+  -s, --server <URLS>              Server URLs, separated by commas
+      --wait <DURATION>            Wait up to this long for the stop to be safe
       --keep-messages              Refuse if a memory stream would lose messages
-      --strict                     Refuse for 1-2 replicas, or the fullest one
-      --ignore <ACCOUNT[/STREAM]>  Leave out this account or stream
-      --any                        Ask about one server, whichever it is
+      --strict                     Also refuse for R1 and R2 streams, and if the
+                                   server has more messages than other replicas
+      --ignore <ACCOUNT[/STREAM]>  Ignore this account or stream
+      --any                        Check that any one server could be stopped
       --format <FORMAT>            Print text or json
 
 Examples:
   metawatch ok-to-stop s2 --context system
   metawatch ok-to-stop s2 --keep-messages --wait 10m && systemctl restart nats
 
-Exit codes: 0 they may stop, 2 they may not, 3 cannot tell
-It is no lock: two callers can each be told that their own server may stop.
+Exit codes: 0 OK to stop, 2 not OK to stop, 3 cannot tell
+This is not a lock: two callers can each get an OK for a different server.
 For what it checks, and all other flags: metawatch ok-to-stop --help";
 
 const DOCTOR: &str = "\
-Find out what `run` is missing, such as a permission, and how to add it.
+Check the connection, permissions and setup that `run` needs, and show fixes.
 
 Usage: metawatch doctor [OPTIONS]
 
 Options:
-      --context <NAME>   Log in with this context of the nats CLI
-  -s, --server <URLS>    Connect to these servers; list several
-      --test-alert       Also publish a critical test alert, and its end
+      --context <NAME>   Connect with this nats CLI context
+  -s, --server <URLS>    Server URLs, separated by commas
+      --test-alert       Also publish a critical test alert, then resolve it
       --format <FORMAT>  Print text or json
 
 Examples:
   metawatch doctor --context system
   metawatch doctor --context system --test-alert
 
-Give it the same flags and variables as `run`: it checks what `run` would use.
+Use the same flags and environment variables as for `run`.
 Exit codes: 0 no problems, 1 a problem, or something could not be checked
 For all flags: metawatch doctor --help";
 
 const FORWARD: &str = "\
-Send the alerts of running watchers to the programs that page people.
+Send alerts from running watchers to Alertmanager, PagerDuty, Slack or webhooks.
 
 Usage: metawatch forward [OPTIONS]
 
 Options:
-      --context <NAME>           Log in with this context of the nats CLI
-  -s, --server <URLS>            Connect to these servers; list several
+      --context <NAME>           Connect with this nats CLI context
+  -s, --server <URLS>            Server URLs, separated by commas
       --alertmanager <URL>       Send to this Alertmanager
       --pagerduty <KEY>          Send critical alerts to PagerDuty
-      --slack <URL>              Send to this incoming webhook of Slack
+      --slack <URL>              Send to this Slack incoming webhook
       --webhook <URL>            Send to this webhook
       --webhook-header <HEADER>  Add this header for webhooks, such as a token
-      --only-critical            Send webhooks and Slack only what should page
+      --only-critical            Send Slack and webhooks only critical alerts
       --test                     Send a test alert to every receiver, and exit
 
 Examples:
   metawatch forward --context system --alertmanager http://127.0.0.1:9093
   metawatch forward --context system --slack env://SLACK_URL --only-critical
 
-You can repeat each receiver. env://NAME and file://PATH keep a value secret.
-For other logins, TLS, templates and all other flags: metawatch forward --help";
+Receiver flags can be repeated. Use env://NAME or file://PATH for secrets.
+For authentication, TLS, templates and other flags: metawatch forward --help";
 
 const HISTORY: &str = "\
 List open and closed incidents with their time, duration, cause and impact.
@@ -224,16 +226,16 @@ List open and closed incidents with their time, duration, cause and impact.
 Usage: metawatch history [OPTIONS]
 
 Options:
-      --context <NAME>   Log in with this context of the nats CLI
-  -s, --server <URLS>    Connect to these servers; list several
-      --since <WHEN>     Leave out what ended before this, such as 24h
+      --context <NAME>   Connect with this nats CLI context
+  -s, --server <URLS>    Server URLs, separated by commas
+      --since <WHEN>     Hide incidents resolved before this, such as 24h
       --format <FORMAT>  Print text or json
 
 Example:
   metawatch history --context system --since 24h
 
-A running watcher answers. Watchers keep up to 1,000 incidents for 30 days.
-For other logins, TLS and all other flags: metawatch history --help";
+This needs a running watcher, which keeps up to 1,000 incidents for 30 days.
+For authentication, TLS and other flags: metawatch history --help";
 
 const LISTEN: &str = "\
 Print the events that running watchers publish, one line each.
@@ -241,19 +243,19 @@ Print the events that running watchers publish, one line each.
 Usage: metawatch listen [OPTIONS]
 
 Options:
-      --context <NAME>   Log in with this context of the nats CLI
-  -s, --server <URLS>    Connect to these servers; list several
+      --context <NAME>   Connect with this nats CLI context
+  -s, --server <URLS>    Server URLs, separated by commas
       --format <FORMAT>  Print text or json
       --heartbeats       Print heartbeats as well
       --state <STATE>    Print only suspected, firing or resolved alerts
       --once             Exit after the first alert
-      --for <DURATION>   Exit after this time, with 1 if no alert came
+      --for <DURATION>   Exit after this time, with 1 if no alert arrived
 
 Examples:
   metawatch listen --context system
   metawatch listen --context system --once --state firing --for 5m
 
-For other logins, TLS and all other flags: metawatch listen --help";
+For authentication, TLS and other flags: metawatch listen --help";
 
 const REPLAY: &str = "\
 Replay a recording, and print the events that `run` would have published.
@@ -265,7 +267,7 @@ Arguments:
 
 Options:
       --format <FORMAT>           Print json or text [default: json]
-      --planned-grace <DURATION>  Only warn of an announced stop for this long
+      --planned-grace <DURATION>  Keep a graceful stop a warning for this long
 
 Example:
   metawatch replay polls.ndjson --format text
@@ -313,7 +315,7 @@ Examples:
   metawatch completions zsh > ~/.zfunc/_metawatch";
 
 const MAN: &str = "\
-Print the manual page.
+Print the man page.
 
 Usage: metawatch man
 
@@ -321,13 +323,13 @@ Example:
   metawatch man > /usr/local/share/man/man1/metawatch.1";
 
 const INSTALL_DOCS: &str = "\
-Install the manual page, and the completions for bash, zsh and fish.
+Install the man page, and the completions for bash, zsh and fish.
 
 Usage: metawatch install-docs [OPTIONS]
 
 Options:
-      --prefix <FOLDER>  Install into share/ in this folder
-                         [default: /usr/local for root, else ~/.local]
+      --prefix <DIR>  Install into DIR/share
+                      [default: /usr/local for root, else ~/.local]
 
 Example:
   metawatch install-docs";

@@ -10,7 +10,7 @@ const HEADING: &str = "Where alerts go";
 /// When an alert counts as delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ModeWord {
-    /// When the server has received it: only those who are subscribed at that moment get it.
+    /// When the server has received it. Only clients that are subscribed at that moment get it.
     Core,
     /// When a JetStream stream has acknowledged it; until then it is sent again.
     Jetstream,
@@ -24,7 +24,7 @@ pub struct DeliveryFlags {
     #[arg(long, env = "METAWATCH_PUBLISH_MODE", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "MODE", value_enum, default_value_t = ModeWord::Core)]
     pub publish_mode: ModeWord,
-    /// Publish with this context of the nats CLI (a name or a path), into its account
+    /// Publish alerts with this nats CLI context (a name or a path), in its account
     #[arg(long, env = "METAWATCH_ALERT_CONTEXT", hide_env_values = true, help_heading = HEADING, value_name = "NAME")]
     pub alert_context: Option<String>,
     /// Publish through these servers [default: the watched ones]
@@ -62,11 +62,11 @@ pub struct DeliveryFlags {
     /// CA certificates to trust when publishing, PEM
     #[arg(long, env = "METAWATCH_ALERT_TLSCA", hide_env_values = true, help_heading = HEADING, value_name = "FILE")]
     pub alert_tlsca: Option<String>,
-    /// Start TLS before the server's greeting, when publishing
+    /// Perform the TLS handshake before the server sends INFO, when publishing
     #[arg(long, env = "METAWATCH_ALERT_TLSFIRST", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub alert_tlsfirst: bool,
-    /// Prefix of the subjects on which acknowledgements arrive [default: _INBOX]
+    /// Inbox prefix for acknowledgements [default: _INBOX]
     #[arg(long, env = "METAWATCH_ALERT_INBOX_PREFIX", hide_env_values = true, help_heading = HEADING)]
     #[arg(value_name = "PREFIX")]
     pub alert_inbox_prefix: Option<String>,

@@ -35,7 +35,7 @@ pub struct ForwardFlags {
     /// CA certificates to trust for receivers besides the system's, PEM
     #[arg(long, env = "METAWATCH_RECEIVER_TLSCA", hide_env_values = true, value_name = "FILE")]
     pub receiver_tlsca: Option<PathBuf>,
-    /// Forward only firing alerts and their end, not suspected ones
+    /// Forward only firing alerts and their resolutions, not suspected ones
     #[arg(long, env = "METAWATCH_ONLY_FIRING", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     pub only_firing: bool,
@@ -50,7 +50,7 @@ pub struct ForwardFlags {
     /// Send a test alert to every receiver, call --ping-url, print the results, and exit
     #[arg(long)]
     pub test: bool,
-    /// First part of the subjects of alerts and heartbeats
+    /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     pub prefix: String,

@@ -66,9 +66,9 @@ pub struct LimitFlags {
 /// How bad something is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum SeverityWord {
-    /// Look at it soon.
+    /// Needs attention soon.
     Warning,
-    /// Act at once.
+    /// Needs immediate action.
     Critical,
 }
 

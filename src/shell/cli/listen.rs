@@ -10,16 +10,16 @@ use crate::decide::alert::State;
 /// The formats of lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LineFormat {
-    /// One line for people.
+    /// One human-readable line each.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// Where an alert stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum StateWord {
-    /// There is a first sign of a fault.
+    /// There is evidence of a fault, but it is not confirmed yet.
     Suspected,
     /// The fault is confirmed.
     Firing,
@@ -59,11 +59,11 @@ pub struct ListenFlags {
     /// Print and count only alerts with this state
     #[arg(long, env = "METAWATCH_LISTEN_STATE", hide_env_values = true, value_name = "STATE", value_enum)]
     pub state: Option<StateWord>,
-    /// Stop after this time; the exit code is 1 if no alert came, or fewer than --count
+    /// Stop after this time; the exit code is 1 if no alert arrived, or fewer than --count
     #[arg(long = "for", env = "METAWATCH_LISTEN_FOR", hide_env_values = true, value_name = "DURATION")]
     #[arg(value_parser = values::positive)]
     pub within: Option<Duration>,
-    /// First part of the subjects of alerts and heartbeats
+    /// Subject prefix for alerts and heartbeats
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     pub prefix: String,

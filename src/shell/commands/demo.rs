@@ -13,7 +13,7 @@ pub(super) fn run(keep: bool, out: &mut Out) -> Result<(), Failure> {
         }
     })?;
     if !done {
-        report::note("stopped: all processes have ended, and all files are removed");
+        report::note("stopped: the demo's processes have exited and its files were removed");
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ pub(super) fn install(prefix: Option<PathBuf>, env: &Env, out: &mut Out) -> Resu
         let path = share.join(place);
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder).map_err(|error| {
-                let message = format!("cannot create the folder {}: {error}", folder.display());
+                let message = format!("cannot create the directory {}: {error}", folder.display());
                 Failure::new(FailureKind::Io, message, "choose another one with --prefix, or use sudo")
             })?;
         }
@@ -78,6 +78,6 @@ fn usual_share(env: &Env) -> Result<PathBuf, Failure> {
     let own = env.variable("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     own.or_else(|| Some(env.home()?.join(".local/share"))).ok_or_else(|| {
         let message = "there is no home directory: HOME is not set";
-        Failure::new(FailureKind::Config, message, "choose where to install with --prefix FOLDER")
+        Failure::new(FailureKind::Config, message, "choose where to install with --prefix DIR")
     })
 }

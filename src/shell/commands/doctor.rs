@@ -22,7 +22,7 @@ pub(crate) struct DoctorArgs {
     pub(crate) flags: DoctorFlags,
     #[command(flatten)]
     pub(crate) watcher: WatcherFlags,
-    /// Also publish a critical alert that is marked as a test, and its end 5 s later
+    /// Also publish a critical alert that is marked as a test, and resolve it 5 s later
     #[arg(long)]
     pub(crate) test_alert: bool,
 }

@@ -13,7 +13,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct ExampleArgs {
-    /// The file to print, with or without its folder
+    /// The file to print, with or without its directory
     name: Option<String>,
 }
 
@@ -35,28 +35,28 @@ macro_rules! examples {
 
 const EXAMPLES: &[Example] = examples! {
     "deploy" {
-        "user.conf": "the permissions of a watcher, for nats-server",
-        "service-export.conf": "watching from outside the system account",
+        "user.conf": "a watcher's user and permissions, for nats-server",
+        "service-export.conf": "exports for a watcher outside the system account",
         "metawatch.service": "the systemd unit of a watcher",
         "metawatch-forward.service": "the systemd unit of metawatch forward",
-        "environment": "the settings of both units",
+        "environment": "environment variables for both units",
         "alertmanager.yml": "an Alertmanager route that pages in seconds",
         "teams.json.j2": "a webhook template for Microsoft Teams",
         "discord.json.j2": "a webhook template for Discord",
         "metawatch.rules.yml": "alert rules for Prometheus",
-        "metawatch.rules.test.yml": "their tests, for promtool",
+        "metawatch.rules.test.yml": "promtool tests for the alert rules",
         "grafana-dashboard.json": "a dashboard for Grafana",
         "stream-history.json": "a stream that keeps every alert event",
         "stream-last.json": "a stream with the last state of each alert",
-        "rolling-restart.sh": "restarts servers, each when it may stop",
-        "Containerfile": "an image with the program",
+        "rolling-restart.sh": "a rolling restart that waits for ok-to-stop",
+        "Containerfile": "a container image for metawatch",
         "kubernetes/nats-values.yaml": "sidecars for the NATS Helm chart",
-        "kubernetes/deployment.yaml": "two watchers on their own",
-        "kubernetes/service-monitor.yaml": "their metrics, for the Prometheus operator",
+        "kubernetes/deployment.yaml": "a Deployment of two watchers",
+        "kubernetes/service-monitor.yaml": "a ServiceMonitor for the Prometheus operator",
         "kubernetes/forward.yaml": "metawatch forward",
-        "kubernetes/guard-policy.yaml": "holds a rollout while a server is not ready",
-        "kubernetes/guard-gate.yaml": "a pod that is ready while a server may stop",
-        "kubernetes/guard-values.yaml": "makes the budget obey that pod",
+        "kubernetes/guard-policy.yaml": "pauses a rollout while a server is not ready",
+        "kubernetes/guard-gate.yaml": "the gate pod, which is ready while ok-to-stop passes",
+        "kubernetes/guard-values.yaml": "adds the gate pod to the PodDisruptionBudget",
         "compose/compose.yaml": "servers, metawatch and Prometheus, to try out",
         "compose/nats.conf": "its servers",
         "compose/prometheus.yml": "its Prometheus",

@@ -21,19 +21,20 @@ pub(crate) struct ForwardArgs {
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ReceiverFlags {
-    /// Send to this incoming webhook of Slack; env://NAME and file://PATH keep it secret; may be repeated
+    /// Send to this Slack incoming webhook; env://NAME and file://PATH keep the URL secret; may be repeated
     #[arg(long, env = "METAWATCH_SLACK", hide_env_values = true, value_name = "URL")]
     slack: Vec<Secret>,
     /// Send critical alerts to the PagerDuty integration with this key, env://NAME or file://PATH; may be repeated
     #[arg(long, env = "METAWATCH_PAGERDUTY", hide_env_values = true, value_name = "KEY")]
     pagerduty: Vec<Secret>,
-    /// Events API of another PagerDuty region, such as that on events.eu.pagerduty.com
+    /// Events API URL for another PagerDuty region, such as the one on events.eu.pagerduty.com
     #[arg(long, env = "METAWATCH_PAGERDUTY_URL", hide_env_values = true, value_name = "URL")]
     pagerduty_url: Option<Secret>,
     /// Jinja template for the body: one for all webhooks, or one for each in the same order
     #[arg(long, env = "METAWATCH_WEBHOOK_TEMPLATE", hide_env_values = true, value_name = "FILE|none")]
     webhook_template: Vec<PathBuf>,
-    /// Send webhooks and Slack only critical alerts and their ends, as PagerDuty gets them; an Alertmanager still gets all
+    /// Send only critical alerts and their resolutions to webhooks and Slack, as for PagerDuty. Alertmanager still
+    /// gets every alert
     #[arg(long, env = "METAWATCH_ONLY_CRITICAL", hide_env_values = true)]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     only_critical: bool,
@@ -78,7 +79,7 @@ fn test_receivers(config: &ForwardConfig, env: &Env, out: &mut Out) -> Result<u8
         let (why, _) = answer.in_words();
         let says = if says.is_empty() { says } else { format!("; it says: {says}") };
         let message = format!("{name} does not accept alerts: {why}{says}");
-        let hint = "check its address, the login in its header, and its own log";
+        let hint = "check the receiver's URL, its authentication header and its log";
         report::failed(&Failure::new(FailureKind::Unreachable, message, hint));
         code = 1;
     }

@@ -31,18 +31,18 @@ Examples:
   metawatch history --context system
   metawatch history --context system --since 24h --format json
 
-A running watcher answers. Watchers keep up to 1,000 incidents for 30 days.";
+This needs a running watcher, which keeps up to 1,000 incidents for 30 days.";
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// Leave out what ended before this: a duration such as 24h, or an RFC 3339 time
+    /// Hide incidents that were resolved before this: a duration such as 24h, or an RFC 3339 time
     #[arg(long, env = "METAWATCH_SINCE", hide_env_values = true, value_name = "WHEN", value_parser = since)]
     since: Option<String>,
     /// Output format: text or json
     #[arg(long, env = "METAWATCH_HISTORY_FORMAT", hide_env_values = true, value_name = "FORMAT")]
     #[arg(value_enum, default_value = "text", hide_possible_values = true)]
     format: LineFormat,
-    /// First part of the subjects of the watchers
+    /// Subject prefix of the watchers (their --prefix)
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,
@@ -86,7 +86,9 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
                     }
                 }
             },
-            Err(error) if error.kind() == RequestErrorKind::NoResponders => "no watcher is there".to_owned(),
+            Err(error) if error.kind() == RequestErrorKind::NoResponders => {
+                "no watcher is running".to_owned()
+            }
             Err(error) => error.to_string(),
         };
         while let Ok(event) = link.events.try_recv() {
@@ -94,7 +96,7 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
             let (right, hint) = match operation {
                 Operation::Publish => ("publish on", "add that subject to its permissions"),
                 Operation::Subscribe => {
-                    ("subscribe to", "give the --inbox-prefix that its permissions allow")
+                    ("subscribe to", "set --inbox-prefix to a prefix that this user may subscribe to")
                 }
             };
             return Err(Failure::new(
@@ -124,12 +126,12 @@ fn paragraphs(record: &IncidentRecord) -> impl Iterator<Item = (&str, Vec<String
         let lasted = match period.duration_ms().map(|millis| human_duration(Duration::from_millis(millis))) {
             Some(lasted) if is_last && record.is_open() => format!("{lasted}, its alert is still open"),
             Some(lasted) if record.check == code::META_109 => {
-                format!("the alert ended after {lasted}, but the loss is not undone")
+                format!("the alert was resolved after {lasted}, but the data is still lost")
             }
             Some(lasted) if is_last && record.ended.is_some() => format!("{lasted}, {}", record.reason),
             Some(lasted) => lasted,
             None if is_last && record.is_open() => "still open".to_owned(),
-            None => "end not seen".to_owned(),
+            None => "resolution not seen".to_owned(),
         };
         let since = period.since.get(..19).unwrap_or(&period.since).replace('T', " ");
         let cause = worst.cause.as_ref().map(|cause| format!("; {}", cause.replace('_', " ")));

@@ -23,12 +23,12 @@ Examples:
   metawatch impact
   metawatch impact --format json | jq -r '.unavailable[].stream'
 
-What only offline servers hold is known only to a running watcher, which this
-command asks. Without one it says \"at least\".";
+Streams whose replicas are all offline are known only to a running watcher,
+which this command queries. Without one, the counts are marked \"at least\".";
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub(super) enum ImpactFormat {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
     /// One JSON object
@@ -43,7 +43,7 @@ pub(crate) struct ImpactArgs {
     /// Only this meta group: a domain, or default; can be repeated
     #[arg(long, value_name = "DOMAIN")]
     group: Vec<String>,
-    /// First part of the subjects of the watchers
+    /// Subject prefix of the watchers (their --prefix)
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,
@@ -80,7 +80,11 @@ pub(super) fn run(flags: &ImpactArgs, invocation: &Invocation<'_>, out: &mut Out
         let reports = inventory::current_reports(&connection, &flags.prefix, &step, &alerts).await;
         if reports.is_empty() {
             let message = "no member of a meta group has listed its streams";
-            return Err(Failure::new(FailureKind::NoReply, message, "`metawatch view` shows who answers"));
+            return Err(Failure::new(
+                FailureKind::NoReply,
+                message,
+                "run `metawatch view` to see which servers answer",
+            ));
         }
         Ok(ImpactList::new(&step.view, &reports).lacking(unheard))
     })?;

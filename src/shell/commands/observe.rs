@@ -33,11 +33,11 @@ use crate::shell::terminal::report;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AssetFlags {
-    /// Do not ask which streams and consumers are affected, or still catch up
+    /// Do not check which streams and consumers are affected or still catching up
     #[arg(long, env = "METAWATCH_NO_IMPACT", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_parser = clap::builder::FalseyValueParser::new())]
     no_impact: bool,
-    /// The --prefix of a running watcher, which is asked what it knows [default: metawatch]
+    /// The --prefix of a running watcher, which this command also queries [default: metawatch]
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true, help_heading = "Impact")]
     #[arg(value_name = "SUBJECT", value_parser = values::prefix)]
     prefix: Option<String>,
@@ -111,7 +111,7 @@ pub(super) fn adopt_causes(
     rules: &Rules,
 ) -> Vec<OpenAlert> {
     if matches!(asked, Err(NoAnswer::TimedOut)) {
-        let text = "no watcher answered in time, so the alerts of one are not part of this verdict";
+        let text = "no watcher answered in time, so this result does not include a watcher's alerts";
         result.remark(RemarkKind::Note, text.to_owned());
     }
     let report = asked.unwrap_or_default();

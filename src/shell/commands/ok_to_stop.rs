@@ -24,42 +24,45 @@ Examples:
   metawatch ok-to-stop --any
 
 Exit codes:
-  0  the servers that stay run, hear each other, can store messages, keep a
-     quorum in sync for the meta group and every stream and durable consumer of
-     three or more replicas, and lack nothing that a stopping server holds
-  2  they do not, or a running watcher has a critical alert about another server
+  0  OK to stop: the remaining servers are running, connected to each other and
+     able to store messages. They keep a quorum in sync for the meta group and
+     for every stream and durable consumer with three or more replicas, and are
+     not missing any data that a stopping server holds
+  2  not OK to stop: one of these conditions is not met, or a running watcher
+     has a critical alert about another server
   3  cannot tell
 
-The answer lists what was checked, and what could not be. It does not promise
-that a server will start again.
+The output lists what was checked and what could not be. An OK does not
+guarantee that the server will start again.
 
-It needs no watcher and changes nothing. It is no lock: two callers can each
-be told that their own server may stop.";
+The command is read-only and works without a watcher. It is not a lock: two
+callers can each get an OK for a different server.";
 
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
     /// Names of the servers that would stop together
     #[arg(value_name = "SERVER", required_unless_present = "any")]
     names: Vec<String>,
-    /// Ask whether one server may stop, whichever it is. Watchers warn if this is refused for 10 minutes
+    /// Check that any one server could be stopped. Watchers warn if this is refused for 10 minutes
     #[arg(long, conflicts_with = "names")]
     any: bool,
-    /// Also refuse if they hold a stream or durable consumer of one or two replicas, or more messages of a stream than every replica that stays
+    /// Also refuse for R1 and R2 streams and durable consumers, and if a stopping server has more messages of a
+    /// stream than every remaining replica
     #[arg(long)]
     strict: bool,
     /// Also refuse if a memory stream would lose its messages, or the sequence that a mirror or source follows
     #[arg(long)]
     keep_messages: bool,
-    /// Leave out an account, or a stream with its consumers; can be repeated
+    /// Ignore an account, or a stream and its consumers; can be repeated
     #[arg(long, value_name = "ACCOUNT[/STREAM]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ignore: Vec<String>,
-    /// Keep asking for up to this long, until the stop is safe
+    /// Wait up to this long for the stop to be safe
     #[arg(long, value_name = "DURATION", value_parser = wait)]
     wait: Option<Duration>,
-    /// The meta group that is meant, if servers of several domains share a name
+    /// The meta group to check, if servers in several domains share a name
     #[arg(long, value_name = "DOMAIN")]
     group: Option<String>,
-    /// The --prefix of a running watcher, whose critical alerts count
+    /// The --prefix of a running watcher, whose critical alerts are taken into account
     #[arg(long, env = "METAWATCH_PREFIX", hide_env_values = true)]
     #[arg(value_name = "SUBJECT", default_value = crate::publish::event::PREFIX, value_parser = values::prefix)]
     prefix: String,

@@ -8,8 +8,8 @@ use crate::shell::cli::values;
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct PlannedFlags {
-    /// For this long an announced stop is only a warning, unless a second peer fails or the quorum is lost; at
-    /// most 1d [default: 0s]
+    /// Report an announced shutdown as only a warning for this long, unless a second peer fails or the quorum is
+    /// lost; at most 1d [default: 0s]
     #[arg(long, env = "METAWATCH_PLANNED_GRACE", hide_env_values = true, value_name = "DURATION")]
     #[arg(help_heading = "Alerts")]
     #[arg(value_parser = |text: &str| values::between(text, Duration::ZERO, Duration::from_secs(86_400)))]

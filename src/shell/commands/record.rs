@@ -10,7 +10,7 @@ const BYTES_MIN: f64 = 20_000.0;
 
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct RecordFlags {
-    /// The most disk space for --record, such as 500MB: at half of it, FILE replaces FILE.1
+    /// Disk space limit for --record, such as 500MB. At half of this size, FILE is rotated to FILE.1
     #[arg(long, value_name = "SIZE", value_parser = size, requires = "record")]
     #[arg(env = "METAWATCH_RECORD_MAX_SIZE", hide_env_values = true)]
     record_max_size: Option<u64>,

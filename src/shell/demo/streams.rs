@@ -7,7 +7,7 @@ use super::POLL_INTERVAL;
 use super::cluster::NAMES;
 
 pub(super) const DESCRIPTION: &str =
-    "The stream ORDERS and its consumer have three replicas. Each server also has a stream of its own.";
+    "The stream ORDERS and its consumer have three replicas (R3). Each server also has an R1 stream.";
 
 /// Creates the streams. Tries until it works, because a new cluster cannot place them at once.
 pub(super) async fn create(urls: &str) {

@@ -37,7 +37,7 @@ pub(crate) async fn send(
             tell(item(&outgoing.subject, &probe.publish(&outgoing).await));
         }
         let text = format!(
-            "it ends in {}; an Alertmanager with a longer group_wait notifies nobody of it",
+            "it is resolved in {}, so an Alertmanager with a longer group_wait sends no notification for it",
             human_duration(LASTS)
         );
         tell(Item::new("test", Outcome::Note, text));

@@ -152,7 +152,7 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
         let line = match line(&job) {
             Ok(line) => line,
             Err(error) => {
-                tracing::warn!(%error, epoch = job.number, "an epoch could not be recorded");
+                tracing::warn!(%error, epoch = job.number, "a poll could not be recorded");
                 left_out.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
@@ -168,7 +168,7 @@ fn write_all<O: FnMut() -> io::Result<OpenFile<Destination>>>(
                 file = %path.display(),
                 reason = why(&error),
                 hint = "free disk space or fix the file; metawatch tries again every minute",
-                "the recording is paused; watching goes on",
+                "the recording is paused; monitoring continues",
             ),
             WriteResult::Again => tracing::warn!(file = %path.display(), "the recording continues"),
             WriteResult::Line | WriteResult::Nothing => {}

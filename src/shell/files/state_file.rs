@@ -80,7 +80,7 @@ impl StateLocation {
         };
         let Some(folder) = given.map(PathBuf::from).or_else(own) else {
             let hint = "give --state FILE, or --state none";
-            tracing::warn!(hint, "no folder for a state file, because HOME is not set: {}", T::WITHOUT);
+            tracing::warn!(hint, "no directory for a state file, because HOME is not set: {}", T::WITHOUT);
             return Self::Nowhere;
         };
         let which = file_stem(&urls(config), config, prefix, receivers);
@@ -116,8 +116,8 @@ pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {
 impl Persistent for ReplicatedState {
     const OF: Option<&'static str> = None;
     const WITHOUT: &'static str = "open incidents are kept in memory and do not survive a restart";
-    const SET_ASIDE: &'static str = "watching starts without it. Open incidents are reported again if they \
-         last; if they are over, that is not reported";
+    const SET_ASIDE: &'static str = "the watcher starts without it. Open incidents fire again if the fault \
+        persists, but no resolution is sent for those that are over";
 }
 
 impl Persistent for SavedForward {

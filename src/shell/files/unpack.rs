@@ -84,7 +84,7 @@ pub(super) fn unreadable(name: &str, error: &io::Error) -> Failure {
     let hint = if error.kind() == ErrorKind::InvalidData {
         "unpack what is readable, and use that: gzip -dc FILE > RECORDING"
     } else if error.kind() == ErrorKind::FileTooLarge {
-        "the replies of servers do not pack so well; if it is the right file, unpack it first"
+        "server replies do not compress this well; if it is the right file, unpack it first"
     } else {
         "give the path of a file that this user can read, or - for stdin"
     };

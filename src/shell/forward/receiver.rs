@@ -130,10 +130,10 @@ impl Endpoint {
             return Err(bad("is not an http or https address", hint));
         };
         if let Some(place) = text.chars().position(char::is_whitespace) {
-            return Err(bad(&format!("is not a valid address: character {} is a blank", place + 1), hint));
+            return Err(bad(&format!("is not a valid address: character {} is whitespace", place + 1), hint));
         }
         if authority.contains('@') {
-            return Err(bad("has a login in its address", login_hint));
+            return Err(bad("has credentials in its address", login_hint));
         }
         let origin = format!("{scheme}://{}", printable(authority));
         let client =
@@ -152,7 +152,8 @@ impl HttpReceiver {
         env: &Env,
     ) -> Result<Self, Failure> {
         let (flag, word) = format.words();
-        let login_hint = "give the login as a header: --webhook-header or --alertmanager-header 'Authorization: env://NAME'";
+        let login_hint = "pass the credentials in a header: --webhook-header or --alertmanager-header \
+            'Authorization: env://NAME'";
         let Endpoint { origin, mut url, client } = Endpoint::parse(flag, given, login_hint, tls, env)?;
         // As it was written: saved queues and the default state file go by this name.
         let name = format!("{word} {origin}");

@@ -55,8 +55,8 @@ impl Saver {
             shared.done.fetch_add(1, Ordering::SeqCst);
             match result {
                 Err(why) if !failing => tracing::error!(
-                    hint =
-                        "check the disk and the folder; until this works, a restart loses undelivered alerts",
+                    hint = "check the disk and the directory; until this is fixed, a restart loses undelivered \
+                         alerts",
                     "the state file {of_thread} cannot be written: {why}"
                 ),
                 Ok(()) if failing => tracing::warn!("the state file {of_thread} can be written again"),

@@ -162,7 +162,7 @@ impl Subscriptions {
                 self.awaited = None;
                 match serde_json::from_slice(&message.payload) {
                     Ok(excerpt) => forward.catch_up(&excerpt, now).iter().for_each(log),
-                    Err(error) => tracing::debug!(%error, "no watcher has told its history"),
+                    Err(error) => tracing::debug!(%error, "no watcher has returned its history"),
                 }
             }
             FeedMessage::NoReply => self.awaited = None,

@@ -168,7 +168,7 @@ impl Site {
 
     fn events(&self, _: &HeaderMap) -> Response<ResponseBody> {
         let Ok(permit) = Arc::clone(&self.streams).try_acquire_owned() else {
-            let mut answer = plain(StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n");
+            let mut answer = plain(StatusCode::SERVICE_UNAVAILABLE, "too many status pages are open\n");
             answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
             return answer;
         };

@@ -174,8 +174,8 @@ async fn list(
         let asked = ask_all::<Gateways>(link, &subject, vec!["{}".to_owned()], &run, reply_timeout);
         if !asked.await.is_ok_and(|replies| replies.iter().any(|it| it.has_gateway_to(&target.cluster))) {
             return Err(format!(
-                "it was not asked, because a reply above max_payload ({}) would cut a leaf link on the way: \
-                 connect to a server of its cluster",
+                "it was not asked, because a reply above max_payload ({}) would close a leaf node \
+                 connection on the way: connect to a server of its cluster",
                 bytes(own.max_payload as u64)
             ));
         }

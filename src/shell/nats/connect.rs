@@ -261,7 +261,7 @@ async fn round_with_inbox(
     let Some(needs_shipped) = inbox::needs_shipped(&mut link).await else { return Ok((link, passed_over)) };
     found.set(needs_shipped).ok();
     if needs_shipped {
-        tracing::debug!(inbox = dialer.config.inbox(), "the usual inbox is refused; connecting again");
+        tracing::debug!(inbox = dialer.config.inbox(), "the default inbox is not permitted; reconnecting");
         let dialer = dialer.preferring(link.failover_handle().address());
         link = round(&dialer, connect_timeout).await?.0;
     }
@@ -378,7 +378,12 @@ async fn log_in(
         let mut dialer = dialer.clone();
         dialer.login_source = LoginSource { auth: other.auth.clone(), token: other.token.clone() };
         if let Ok(link) = attempt(&dialer, server, connect_timeout).await {
-            tracing::warn!(hint = other.hint, "{}logged in only {}", dialer.config.role.prefix(), other.how);
+            tracing::warn!(
+                hint = other.hint,
+                "{}authenticated only {}",
+                dialer.config.role.prefix(),
+                other.how
+            );
             return Ok(link);
         }
     }

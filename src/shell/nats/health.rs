@@ -238,7 +238,7 @@ async fn fits_the_way(requester: &Requester<'_>, target: &TargetServer) -> Resul
     match ask_api::<Gateways>(requester, &subject, "{}".to_owned(), &Name::new(&own.server_id)).await {
         Ok(reply) if reply.has_gateway_to(&target.cluster) => Ok(()),
         Ok(_) | Err(_) => Err(format!(
-            "a reply above max_payload ({}) would cut a leaf link",
+            "a reply above max_payload ({}) would close a leaf node connection",
             bytes(own.max_payload as u64)
         )),
     }

@@ -105,7 +105,7 @@ impl Publisher {
         let details =
             if matches!(order, Order::Heartbeat(_)) { details.clone() } else { ListDetails::default() };
         let error = self.orders.try_send((order, details)).err()?;
-        tracing::debug!("the publisher takes no more orders");
+        tracing::debug!("the publisher has stopped");
         match error.into_inner().0 {
             Order::Publish { batch, generation, confirm: false } => {
                 let not_accepted = batch.iter().map(|event| event.place).collect();
@@ -388,11 +388,7 @@ impl PublishTask {
         if !std::mem::replace(&mut self.said_deaf, true) {
             let hint =
                 format!("add \"{inbox}.>\" to what the user may subscribe to, or set --alert-inbox-prefix");
-            tracing::error!(
-                subject,
-                hint,
-                "cannot confirm that alerts arrive: they are sent again and again"
-            );
+            tracing::error!(subject, hint, "cannot confirm that alerts arrive, so they are sent repeatedly");
         }
     }
 }

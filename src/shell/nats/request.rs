@@ -42,7 +42,7 @@ impl OpenRequest {
     ) -> Result<T, String> {
         let mut replies = self.send(client).await?;
         loop {
-            let reply = replies.next().await.ok_or("nobody takes the request")?;
+            let reply = replies.next().await.ok_or("no responders for the request")?;
             let (is_small, decode) = (reply.payload.len() <= SMALL, decode.clone());
             let decode = move || unpack(&reply, decode);
             if let Some(value) = if is_small { decode() } else { run_blocking(decode).await }? {

@@ -287,7 +287,7 @@ pub async fn on_terminal(
     drop(seen);
     // The task notices by itself that nobody receives its results any more.
     if timeout(CLOSE_MAX, looking).await.is_err() {
-        tracing::debug!("the connection could not be ended in time");
+        tracing::debug!("the connection could not be closed in time");
     }
     Ok(())
 }
@@ -325,7 +325,7 @@ pub async fn in_lines(
     }
     drop(seen);
     if timeout(CLOSE_MAX, looking).await.is_err() {
-        tracing::debug!("the connection could not be ended in time");
+        tracing::debug!("the connection could not be closed in time");
     }
     Ok(())
 }

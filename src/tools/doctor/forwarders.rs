@@ -10,9 +10,9 @@ use crate::base::name::{join_some, printable};
 
 /// The request for the subscriptions of all accounts.
 pub(crate) const PING_SUBSZ: &str = "$SYS.REQ.SERVER.PING.SUBSZ";
-pub(crate) const RISK: &str = "an application in its account can forge a page or end one";
+pub(crate) const RISK: &str = "an application in its account can forge or resolve an alert";
 pub(crate) const REMEDY: &str =
-    "give forward a login of the system account, and let the watchers publish there";
+    "run forward as a user of the system account, and let the watchers publish there";
 
 /// Returns the subject that only forwarders subscribe to. Whoever may subscribe to the alerts may subscribe to
 /// it, and no alert is published on it.
@@ -81,5 +81,6 @@ pub(crate) fn outside(beginning: &str) -> Item {
 /// Says that the account of `forward` could not be checked, and why.
 pub(crate) fn unknown(why: &str) -> Item {
     let text = format!("its account is not known, because {why}");
-    Item::new("forward", Outcome::Note, text).next("nothing, if forward has a login of the system account")
+    Item::new("forward", Outcome::Note, text)
+        .next("no action is needed if forward runs as a user of the system account")
 }

@@ -40,18 +40,19 @@ pub struct AccountFacts<'a> {
 }
 
 /// What to do about a login outside the system account. A new server has that account, but no user in it.
-pub(crate) const SYSTEM_LOGIN: &str = "use a login of the system account: the one that system_account names in the \
-    server's configuration, else $SYS. To add one, follow \"Permissions\" in the manual: a wrong edit can switch the \
-    server's authentication off, or lock your clients out";
+pub(crate) const SYSTEM_LOGIN: &str = "connect as a user of the system account, which is the one that \
+    system_account names in the server's configuration, or $SYS by default. To add a user, follow \
+    \"Permissions\" in the manual: a wrong edit can disable the server's authentication, or lock your \
+    clients out";
 
 /// The same for a server that asks for no login. Only such a server gets a line to paste: beside a login in the
 /// server's flags, that line admits everybody after a reload (measured, 2.10 and 2.15).
-pub(crate) const FIRST_SYSTEM_LOGIN: &str = "use a login of the system account. If you have just added one, look in \
-    the server's log for a failed reload. This server asks for no login. If it has no flag but -c, and no \
-    accounts, authorization, mqtt or websocket block, add this line to its configuration: \
-    accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. \"Permissions\" in the manual has \
-    the other cases, and says how to reload and check the server: a wrong edit can lock your clients out, or keep the \
-    server from starting";
+pub(crate) const FIRST_SYSTEM_LOGIN: &str = "connect as a user of the system account. If you have just \
+    added one, look in the server's log for a failed reload. This server does not require authentication. \
+    If it has no flag but -c, and no accounts, authorization, mqtt or websocket block, add this line to \
+    its configuration: accounts { $SYS { users: [ { user: metawatch, password: \"change-me\" } ] } }. \
+    \"Permissions\" in the manual covers the other cases, and how to reload and check the server: a wrong \
+    edit can lock your clients out, or keep the server from starting";
 
 /// Reports whether this is the system account.
 pub fn account(facts: &AccountFacts<'_>) -> Item {
@@ -72,8 +73,8 @@ pub fn account(facts: &AccountFacts<'_>) -> Item {
         .next("check the permissions below"),
         AccountFacts { imported: true, .. } => {
             let text = format!(
-                "{} imports the requests from the system account: a stop is noticed by silence, not by its \
-                 announcement",
+                "{} imports the requests from the system account: shutdown events do not arrive, so a stop \
+                 is only noticed when the server stops answering",
                 named("this account")
             );
             Item::new("account", Outcome::Note, text)
@@ -152,7 +153,8 @@ pub(crate) fn deadlock(servers: &[ServerView]) -> Option<Item> {
     let names =
         join_some(servers.iter().filter(can_hang).map(|server| printable(server.name.as_str()).into_owned()));
     let text = format!(
-        "a full health check can hang JetStream on {names}, so it is not asked, and some faults of consumers go unseen"
+        "a full health check can hang JetStream on {names}, so metawatch skips it and cannot detect some \
+         consumer faults"
     );
     let next = "upgrade to nats-server 2.12.12, 2.14.3 or later; until then, let no other tool poll the full /healthz";
     (!names.is_empty()).then(|| Item::new("versions", Outcome::Note, text).next(next))
@@ -386,7 +388,7 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
             item(Outcome::Failed, format!("JetStream answers: {}", printable(&error.description))).next(add)
         }
         Some(Names { streams, .. }) => match streams.unwrap_or_default().as_slice() {
-            [] => item(Outcome::Failed, "no stream stores alerts: they wait".to_owned()).next(add),
+            [] => item(Outcome::Failed, "no stream stores alerts, so they stay queued".to_owned()).next(add),
             [name] => item(Outcome::Ok, format!("{} stores alerts", printable(name))),
             several => {
                 let names = join_some(several.iter().map(|name| printable(name).into_owned()));
@@ -394,10 +396,11 @@ pub fn stream(answer: Option<&[u8]>, refused: bool, reach: &Reach, grant: Grant,
                     .next("keep the subject in only one of them")
             }
         },
-        None if *reach == Reach::Nobody => {
-            item(Outcome::Failed, "nobody receives alerts, so no stream stores them: they wait".to_owned())
-                .next(add)
-        }
+        None if *reach == Reach::Nobody => item(
+            Outcome::Failed,
+            "nobody receives alerts, so no stream stores them and they stay queued".to_owned(),
+        )
+        .next(add),
         None if refused => {
             item(Outcome::Note, "this user may not ask whether a stream stores alerts".to_owned())
                 .granting(grant)

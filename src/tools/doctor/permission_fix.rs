@@ -50,18 +50,20 @@ impl PermissionFix<'_> {
         };
         let step = match (users, self.info) {
             (Users::Configured, Some(_)) => {
-                "This block has all that the user may do today, and what it lacks. Put it in place of the \
-                 user's permissions, and run nats-server -t -c FILE before you reload."
+                "This block contains the user's current permissions plus the missing ones. Replace the \
+                 user's permissions with it, and run nats-server -t -c FILE before you reload."
             }
             (Users::Configured, None) => {
-                "The server does not say what the user may do today. Add these subjects to the allow lists \
-                 that it has, and keep every entry. Where it has only a deny list, narrow that instead. Run \
-                 nats-server -t -c FILE before you reload."
+                "The server does not report the user's current permissions. Add these subjects to the \
+                 user's allow lists, and keep every existing entry. Where the user has only a deny list, \
+                 narrow that instead. Run nats-server -t -c FILE before you reload."
             }
-            (Users::Jwt(_), Some(_)) => "These commands only add. Use the new credentials file afterwards.",
+            (Users::Jwt(_), Some(_)) => {
+                "These commands only add permissions. Use the new credentials file afterwards."
+            }
             (Users::Jwt(_), None) => {
-                "Look at nsc describe user first: where the user has only a deny list, narrow that instead, \
-                 because a new allow list forbids all the rest. Use the new credentials file afterwards."
+                "Run nsc describe user first: where the user has only a deny list, narrow that instead, \
+                 because a new allow list denies everything else. Use the new credentials file afterwards."
             }
         };
         let words = format!("Permissions for {whose}. {step}{}", self.denials());

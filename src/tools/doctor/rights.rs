@@ -83,11 +83,11 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
     let announcement = (Trial::Undelivered, others.clone(), format!("{prefix}.watcher.doctor"));
     [
         (Importance::Vital, inbox, "no answer arrives"),
-        (Importance::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch sees nothing"),
+        (Importance::Vital, request(&at("PING.JSZ"), at("PING.JSZ")), "metawatch cannot poll the servers"),
         (
             Importance::Useful,
             request(&at("PING.STATSZ"), at("PING.STATSZ")),
-            "a crash is critical after about 5 s instead of 3 s, the loss of a leader later",
+            "a crash is critical after about 5 s instead of 3 s, and the loss of a leader is noticed later",
         ),
         (
             Importance::Useful,
@@ -97,27 +97,29 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Importance::Useful,
             request(&at("*.HEALTHZ"), own("HEALTHZ")),
-            "a replica that cannot write goes unseen, and after an alert no server is asked for the reason",
+            "a replica that cannot write is not detected, and servers are not asked for the cause of an \
+             alert",
         ),
         (
             Importance::Useful,
             request(&at("PING.RAFTZ"), at("PING.RAFTZ")),
-            "after an alert, members are not asked for the reason; before 2.15, ok-to-stop cannot count voters",
+            "members are not asked for the cause of an alert, and before 2.15, ok-to-stop cannot count \
+             voters",
         ),
         (
             Importance::Useful,
             subscribe("$SYS.SERVER.*.SHUTDOWN".to_owned()),
-            "a stop is noticed at the next epoch instead of at once",
+            "a stop is noticed at the next poll instead of immediately",
         ),
         (
             Importance::Useful,
             subscribe("$SYS.SERVER.*.LAMEDUCK".to_owned()),
-            "a server in lame duck mode is noticed at the next epoch instead of at once",
+            "a server in lame duck mode is noticed at the next poll instead of immediately",
         ),
         (
             Importance::Optional,
             subscribe("$JS.EVENT.ADVISORY.DOMAIN.LEADER_ELECTED".to_owned()),
-            "an election is noticed at the next epoch instead of at once",
+            "an election is noticed at the next poll instead of immediately",
         ),
         (
             Importance::Useful,
@@ -129,7 +131,11 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
             subscribe(others),
             "this watcher does not hear the others, so each of them sends alerts",
         ),
-        (Importance::Useful, announcement, "other watchers do not hear this one, so each of them sends alerts"),
+        (
+            Importance::Useful,
+            announcement,
+            "other watchers do not hear this one, so each of them sends alerts",
+        ),
     ]
     .into_iter()
     .map(|(importance, (trial, subject, tried), without)| {

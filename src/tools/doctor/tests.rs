@@ -229,9 +229,13 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
         (
             judge(&[beat("a", "0.1.0", 3)], &[message("a", "active", v)], true),
             Outcome::Ok,
-            "3 run, a is active",
+            "3 running, a is active",
         ),
-        (judge(&[beat("a", "0.0.9", 2)], &[], true), Outcome::Warning, "2 run, version 0.0.9; this is 0.1.0"),
+        (
+            judge(&[beat("a", "0.0.9", 2)], &[], true),
+            Outcome::Warning,
+            "2 running, version 0.0.9; this is 0.1.0",
+        ),
         (
             judge(&[], &[message("a", "active", v - 1)], true),
             Outcome::Warning,
@@ -282,14 +286,13 @@ fn an_item_stands_in_80_columns_with_the_permission_as_it_is_written() {
                     add         \"$SYS.SERVER.*.SHUTDOWN\" to subscribe\n         next        do this\n";
     assert_eq!(lines(&item, Style::new(false)), expected);
     let report = DoctorReport::new(vec![item, Item::new("state", Outcome::Note, "x")]);
-    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 could be better")));
+    assert_eq!((report.code, report.summary.split("; ").next()), (1, Some("1 with a warning")));
 }
 
 #[test]
 fn the_last_lines_say_what_is_established_and_what_cannot_be_seen() {
-    let (in_order, untested) =
-        ("the setup is in order", "the way to your pager is not tested: add --test-alert");
-    let unseen = "doctor cannot see your pager: look whether the test alert has arrived";
+    let (in_order, untested) = ("the setup is valid", "alert delivery was not tested: add --test-alert");
+    let unseen = "doctor cannot see your receivers: check that the test alert arrived";
     for (topic, outcome, code, last) in [
         ("watchers", Outcome::Ok, 0, &[in_order, untested][..]),
         ("watchers", Outcome::Note, 0, &[in_order, "no watcher is active, so no alert is sent", untested]),

@@ -110,10 +110,10 @@ impl Watchers {
                 .then(|| Item::new("watchers", outcome, format!("{}: {words}", join_some(names))).next(next))
         };
         let blind = "blind: no server answers it, or its connection for alerts is down";
-        let next = "read its log: usually it lacks --inbox-prefix, or its user a permission";
+        let next = "check its log: usually --inbox-prefix is missing, or its user lacks a permission";
         let unfit = "may not publish alerts, or cannot save its state";
         report(WatcherProblem::Blind, Outcome::Failed, blind, next)
-            .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "read its log"))
+            .or_else(|| report(WatcherProblem::Unfit, Outcome::Warning, unfit, "check its log"))
     }
 
     /// Reports what is known about them. `hears`: this user can receive messages of watchers at all.
@@ -135,7 +135,7 @@ impl Watchers {
         if !self.foreign.is_empty() {
             let foreign = names(self.foreign.iter().map(String::as_str).collect());
             return item(Outcome::Warning, format!("{foreign}: version is not compatible with this one"))
-                .next("upgrade all watchers of the system together; until then alerts come twice");
+                .next("upgrade all watchers of the system together; until then, alerts are duplicated");
         }
         if active.len() > 1 {
             let text = format!("{} are active at the same time and do not hear each other", names(active));
@@ -144,8 +144,11 @@ impl Watchers {
         }
         if !others.is_empty() {
             let others = names(others.into_iter().collect());
-            return item(Outcome::Warning, format!("{count} run, version {others}; this is {own_version}"))
-                .next("upgrade all watchers of the system together");
+            return item(
+                Outcome::Warning,
+                format!("{count} running, version {others}; this is {own_version}"),
+            )
+            .next("upgrade all watchers of the system together");
         }
         match (
             active.first().copied().or_else(|| self.beating.values().next().map(|(name, ..)| name.as_str())),
@@ -153,7 +156,7 @@ impl Watchers {
         ) {
             (Some(name), 1) => item(Outcome::Ok, format!("{} runs, version {own_version}", printable(name))),
             (Some(name), count) => {
-                let text = format!("{count} run, {} is active, version {own_version}", printable(name));
+                let text = format!("{count} running, {} is active, version {own_version}", printable(name));
                 item(Outcome::Ok, text)
             }
             (None, 0) if hears => item(Outcome::Note, "no running watcher found".to_owned()),

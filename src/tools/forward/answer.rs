@@ -74,8 +74,8 @@ impl Answer {
                 "use the address that it redirects to",
             ),
             Self::Status { code: code @ (401 | 403 | 407), .. } => (
-                format!("it answers {code}: it does not accept the login"),
-                "check the login in --webhook-header or --alertmanager-header",
+                format!("it answers {code}: authentication failed"),
+                "check the credentials in --webhook-header or --alertmanager-header",
             ),
             Self::Status { code: code @ (404 | 405), .. } => (
                 format!("it answers {code}: nothing accepts alerts at this address"),

@@ -71,8 +71,10 @@ impl Forward {
                 .map(|(incident, _)| incident.clone())
                 .collect();
             if !over.is_empty() {
-                let text =
-                    format!("{} open alerts are ended: nobody has watched them for too long", over.len());
+                let text = format!(
+                    "{} open alerts are resolved because no watcher has reported on them for too long",
+                    over.len()
+                );
                 lines.push(Line::warn(text).hint("--keep sets how long they stay open"));
             }
             for incident in over {

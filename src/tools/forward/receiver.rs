@@ -211,7 +211,7 @@ impl Receiver {
             Meaning::Later(_) | Meaning::Misdirected => {
                 let (why, hint) = answer.in_words();
                 if self.logged.as_deref() != Some(why.as_str()) {
-                    let text = format!("{name} does not accept alerts; they wait: {why}");
+                    let text = format!("{name} does not accept alerts, so they are queued: {why}");
                     lines.push(Line::error(text).hint(hint));
                     self.logged = Some(why);
                 }

@@ -43,7 +43,7 @@ impl BodyTemplate {
             is_empty &= body.map_err(|why| format!("{why} (tried with {kind})"))?.is_none();
         }
         if is_empty {
-            return Err("it writes nothing, not even for a critical alert".to_owned());
+            return Err("it renders nothing, even for a critical alert".to_owned());
         }
         // From now on, a field that some event lacks must not cost a page.
         template.environment.set_undefined_behavior(UndefinedBehavior::Chainable);
@@ -72,7 +72,7 @@ impl BodyTemplate {
         let mut room = buffer.as_mut_slice();
         let written = template.render_captured_to(message, &mut room).map(drop);
         if room.is_empty() {
-            return Err(format!("it writes more than {BYTES_MAX} bytes"));
+            return Err(format!("it renders more than {BYTES_MAX} bytes"));
         }
         written.map_err(|error| in_words(&error))?;
         let length = BYTES_MAX - room.len();
@@ -82,7 +82,7 @@ impl BodyTemplate {
         }
         if self.is_json {
             serde_json::from_str::<IgnoredAny>(&body)
-                .map_err(|error| format!("what it writes is no JSON: {error} of its output"))?;
+                .map_err(|error| format!("it does not render valid JSON: {error} of its output"))?;
         }
         Ok(Some(body.trim().to_owned()))
     }
@@ -136,7 +136,7 @@ fn samples() -> [(&'static str, String); 6] {
         ("a critical alert", event("firing", "critical")),
         ("a warning", event("firing", "warning")),
         ("a suspicion", event("suspected", "warning")),
-        ("the end of an alert", event("resolved", "critical")),
+        ("a resolved alert", event("resolved", "critical")),
         ("missing heartbeats", quiet.body.to_string()),
         ("a test", Notice::of_test(now).body.to_string()),
     ]
@@ -171,8 +171,8 @@ mod tests {
             ("[\n{{ sumary | tojson }}]", "line 2: undefined value"),
             ("[{% if state == 'resolved' %}\n{{ 1 | nope }}{% endif %}]", "line 2: unknown filter"),
             ("[\"{{ event.peer.name }}\"]", "tried with missing heartbeats"),
-            ("[\n{{ summary }}]", "no JSON: expected value at line 2 column 1"),
-            ("", "writes nothing"),
+            ("[\n{{ summary }}]", "not render valid JSON: expected value at line 2 column 1"),
+            ("", "renders nothing"),
             ("{{ 'x' * 300000 }}", "more than"),
             ("{% for a in range(999) %}{% for b in range(999) %}{% endfor %}{% endfor %}", "fuel"),
         ] {

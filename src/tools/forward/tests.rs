@@ -371,13 +371,13 @@ fn a_receiver_that_is_down_for_an_hour_gets_everything_in_order_and_is_told_of_o
     assert!((890..910).contains(&tries), "{tries} tries in an hour");
     let reported = |words: &str| stage.lines.iter().filter(|line| line.contains(words)).count();
     assert_eq!(
-        reported("receiver 0 does not accept alerts; they wait: it cannot be reached"),
+        reported("receiver 0 does not accept alerts, so they are queued: it cannot be reached"),
         1,
         "{:?}",
         stage.lines
     );
     assert_eq!(
-        reported("receiver 2 does not accept alerts; they wait: it answers 503"),
+        reported("receiver 2 does not accept alerts, so they are queued: it answers 503"),
         1,
         "{:?}",
         stage.lines
@@ -410,7 +410,7 @@ fn a_receiver_says_itself_when_it_may_be_asked_again_within_reason() {
 fn a_redirect_and_a_refused_login_are_told_and_nothing_is_posted_elsewhere() {
     for (code, words) in [
         (302, "redirects are not followed"),
-        (401, "it does not accept the login"),
+        (401, "authentication failed"),
         (404, "nothing accepts alerts at this address"),
     ] {
         for kind in [ReceiverKind::Webhook, ReceiverKind::Alertmanager] {

@@ -201,7 +201,7 @@ fn explained(error: &serde_json::Error, line: u64) -> String {
 pub(crate) fn item_of(value: &RawValue, line: u64) -> Result<Item<'_>, InvalidItem> {
     let neither = || {
         InvalidItem::Other(
-            "neither a recorded epoch (`replies`) nor a reply of a server (`server`)".to_owned(),
+            "neither a recorded poll (`replies`) nor a reply of a server (`server`)".to_owned(),
         )
     };
     let kind: Kind<'_> = serde_json::from_str(value.get()).map_err(|_| neither())?;

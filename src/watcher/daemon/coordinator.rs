@@ -181,7 +181,8 @@ impl Coordinator {
         self.other_versions += 1;
         if !std::mem::replace(&mut self.warned_other_version, true) {
             let text = format!(
-                "the watcher {name} has a version that is not compatible with this one: alerts may come twice"
+                "the watcher {name} has a version that is not compatible with this one: alerts may be \
+                 duplicated"
             );
             lines.push(Line::warn(text).hint("upgrade all watchers of the system"));
         }
@@ -190,7 +191,7 @@ impl Coordinator {
     fn warn_isolated(&mut self, hint: &str, lines: &mut Vec<Line>) {
         if !std::mem::replace(&mut self.warned_isolated, true) {
             let text = "cannot hear other watchers: this one sends alerts as if it were alone. If others \
-                        run, alerts come twice";
+                are running, alerts are duplicated";
             lines.push(Line::warn(text).hint(hint));
         }
     }

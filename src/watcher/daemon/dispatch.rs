@@ -243,7 +243,8 @@ impl Dispatcher {
                 let pause = (PAUSE_MIN * 2_u32.pow(doublings)).min(PAUSE_MAX);
                 self.outbox.park(place, now.plus(pause), refused);
                 if self.logged.as_deref() != Some(reason.as_str()) {
-                    let text = format!("alert events are not stored: {reason}; they wait and are sent again");
+                    let text =
+                        format!("alert events are not stored: {reason}; they stay queued and are sent again");
                     lines.push(Line::error(text).hint(hint));
                     self.logged = Some(reason);
                 }

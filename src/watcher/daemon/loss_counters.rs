@@ -103,8 +103,7 @@ impl LossKind {
                 "check who sends them: there are too many, or their answers are too large",
             ),
             Self::Replies => (
-                "too many messages from servers, some were lost: missing answers do not count in these \
-                 epochs",
+                "too many messages from servers, some were lost: missing replies are ignored in those polls",
                 "give this process more CPU, or look for servers that send too many answers",
             ),
             Self::Unreadable => (
@@ -136,7 +135,7 @@ impl LossKind {
                 "check the disk of the state file",
             ),
             Self::Recorded => (
-                "epochs or payloads are missing in the recording",
+                "polls or payloads are missing from the recording",
                 "use --record with a file on a faster disk, or one with more free space",
             ),
         }

@@ -61,7 +61,7 @@ async fn servers_that_join_later_are_learned_and_verified_against_the_configured
     let url = cluster.url("s1").replace("nats://127.0.0.1", "tls://localhost");
     let flags = [&AS_APP[..], &["--tlsca", &cert]].concat();
     let watcher = Sidecar::start(&cluster, Path::new(BINARY), "watcher", &url, &flags).unwrap();
-    says(|| watcher.log(), "alerts: no other address to go to: if s1 fails").await;
+    says(|| watcher.log(), "alerts: no other server to fail over to: if s1 fails").await;
     says(|| watcher.log(), "two or more servers in --server").await;
     let heard = listen(&mut place, &["--server", &url, "--tlsca", &cert]);
     says(&heard, "metawatch.alert.>").await;
@@ -253,7 +253,7 @@ async fn doctor_warns_until_another_server_can_be_reached() {
         let output = doctor.args(["--server", &cluster.url("s1")]).env_clear().output().await.unwrap();
         let said = String::from_utf8(output.stdout).unwrap();
         assert!(said.contains("s1"), "{said}");
-        assert_eq!(said.contains("no other address to go to"), servers == 1, "{said}");
+        assert_eq!(said.contains("no other server to fail over to"), servers == 1, "{said}");
     }
 }
 

@@ -56,7 +56,7 @@ impl Mock {
 #[tokio::test]
 async fn after_every_watcher_was_killed_in_turn_each_incident_is_listed_once() {
     let mut cluster = three().await;
-    assert!(history(&cluster, &[]).await.unwrap_err().contains("no watcher is there"));
+    assert!(history(&cluster, &[]).await.unwrap_err().contains("no watcher is running"));
     let mut watch = cluster.observe(Watching::default()).await.unwrap();
     let start = |cluster: &Cluster, name: &str| {
         let flags = ["--flap-window", "0s"];

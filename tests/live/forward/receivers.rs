@@ -133,7 +133,7 @@ async fn what_is_wrong_is_told_without_secrets() {
         (["--pagerduty-url", &url, "--pagerduty", KEY], "invalid_payload"),
         (["--pagerduty-url", &url, "--pagerduty", SECRET], "12 characters instead of 32"),
         (["--slack", &url, "--slack", &format!("{url}99/{SECRET}")], "invalid port number (address 2)"),
-        (["--slack", &url, "--slack", &format!("{hook} x")], "is a blank"),
+        (["--slack", &url, "--slack", &format!("{hook} x")], "is whitespace"),
         (["--webhook", &url, "--webhook-template", file.path().to_str().unwrap()], "line 2: syntax error"),
         (["--slack", &url, "--webhook-template", "none"], "1 --webhook-template for 0 --webhook"),
     ] {

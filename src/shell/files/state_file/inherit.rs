@@ -51,7 +51,8 @@ impl StateLocation {
             let Some(before) = before.filter(|_| is_same_system) else { return false };
             let shares_a_receiver = before.iter().any(|name| receivers.contains(name));
             if !shares_a_receiver {
-                let hint = "run forward with those receivers to deliver what waits in it, or remove it";
+                let hint =
+                    "run forward with those receivers to deliver the events queued in it, or remove it";
                 tracing::warn!(
                     hint,
                     "the state file {} of {} is not used",

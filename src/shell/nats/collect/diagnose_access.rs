@@ -41,7 +41,7 @@ impl Trouble {
         match self {
             Self::NotSystemAccount => Failure::new(
                 FailureKind::NotSystemAccount,
-                format!("no server listens to {PING_JSZ}: this login is not in the system account"),
+                format!("no responders for {PING_JSZ}: this user is not in the system account"),
                 SYSTEM_LOGIN,
             ),
             Self::MayNotAsk => Failure::new(

@@ -99,8 +99,8 @@ impl Permissions {
             Permission::Shutdown | Permission::Lameduck => tracing::warn!(
                 subject,
                 hint = "allow the user to subscribe to \"$SYS.SERVER.*.SHUTDOWN\" and \"$SYS.SERVER.*.LAMEDUCK\"",
-                "no permission for the events of stopping servers: a stop is noticed at the next epoch \
-                 instead of at once",
+                "no permission for shutdown and lame duck events: a stop is noticed at the next poll \
+                 instead of immediately",
             ),
             Permission::OwnStatsz | Permission::PingStatsz => tracing::info!(
                 subject,

@@ -34,7 +34,11 @@ impl Layers<'_> {
                 ([first, second, ..], _) if is_ours && *second != Setting::Token => {
                     let names = (layer.name_of(*first), layer.name_of(*second));
                     let message = format!("both {} and {} are given", names.0, names.1);
-                    return Err(Failure::new(FailureKind::Config, message, "use only one way to log in"));
+                    return Err(Failure::new(
+                        FailureKind::Config,
+                        message,
+                        "use only one authentication method",
+                    ));
                 }
                 ([key, ..], _) => {
                     let auth = self.login(*key, layer)?;
@@ -117,7 +121,7 @@ impl Layers<'_> {
             },
             token: token.or_else(|| layers().find_map(|layer| self.token(layer))?.ok()),
             how: "with flags, variables and the context taken together",
-            hint: "give the whole login in one of them",
+            hint: "set all of the credentials in one of these places",
         })
     }
 

@@ -17,7 +17,7 @@ const HEADING: &str = "Connection";
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct ConnectFlags {
-    /// Servers to connect to, comma separated; a login in the address is used [default: nats://127.0.0.1:4222]
+    /// Server URLs, separated by commas; they can include credentials [default: nats://127.0.0.1:4222]
     /// [env: METAWATCH_SERVER, NATS_URL]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, short, alias = "servers", value_name = "URLS"))]
     #[cfg_attr(feature = "cli", arg(value_parser = some_server))]
@@ -54,16 +54,16 @@ pub struct ConnectFlags {
     /// [env: METAWATCH_TLSCA, NATS_CA]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tlscacert", value_name = "FILE"))]
     pub tlsca: Option<String>,
-    /// Start TLS before the server's greeting (handshake_first) [env: METAWATCH_TLSFIRST]
+    /// Perform the TLS handshake before the server sends INFO (handshake_first) [env: METAWATCH_TLSFIRST]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, alias = "tls-first"))]
     pub tlsfirst: bool,
-    /// Context of the nats CLI: a name or a path [env: METAWATCH_CONTEXT, NATS_CONTEXT]
+    /// Name or path of a nats CLI context [env: METAWATCH_CONTEXT, NATS_CONTEXT]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "NAME"))]
     pub context: Option<String>,
     /// Ignore the selected context of the nats CLI [env: METAWATCH_NO_CONTEXT]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, conflicts_with = "context"))]
     pub no_context: bool,
-    /// Prefix of the subjects on which replies arrive [default: _INBOX] [env: METAWATCH_INBOX_PREFIX]
+    /// Inbox prefix for replies [default: _INBOX] [env: METAWATCH_INBOX_PREFIX]
     #[cfg_attr(feature = "cli", arg(help_heading = HEADING, long, value_name = "PREFIX"))]
     pub inbox_prefix: Option<String>,
     /// Name of the connection, as the servers list it [default: metawatch] [env: METAWATCH_CONNECTION_NAME]

@@ -34,15 +34,21 @@ pub(super) fn parse(name: &str, list: &str) -> Result<ServerList, Failure> {
                 {
                     parsed
                 }
-                (_, Some(_)) => return Err(broken(name, "seems to have a comma in a login", ESCAPE_HINT)),
+                (_, Some(_)) => {
+                    return Err(broken(
+                        name,
+                        "seems to have a comma in a user name or password",
+                        ESCAPE_HINT,
+                    ));
+                }
             };
         match (&servers.login, login) {
             // A connection has one login; silently choosing one of two would be a guess.
             (Some(first), Some(other)) if *first != other => {
                 return Err(broken(
                     name,
-                    "gives different logins for different servers",
-                    "give one login for all of them, with --user and --password, or --creds",
+                    "has different credentials for different servers",
+                    "use the same credentials for all of them, with --user and --password, or --creds",
                 ));
             }
             (None, login) => servers.login = login,
@@ -74,8 +80,8 @@ pub(super) fn encrypted(address: ServerAddr) -> ServerAddr {
 }
 
 const HINT: &str = "write nats://HOST:4222, or tls://, ws:// or wss://, with commas between several";
-const ESCAPE_HINT: &str = "give the login with --user and --password, or write , / ? # in it as %2C %2F %3F %23; \
-    in a list, begin every address with its scheme";
+const ESCAPE_HINT: &str = "pass the credentials with --user and --password, or encode , / ? # in them as \
+    %2C %2F %3F %23; in a list, begin every address with its scheme";
 
 fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Failure> {
     // The text before the last `@` may be a password, even if the rest cannot be parsed.
@@ -84,16 +90,16 @@ fn parse_one(name: &str, text: &str) -> Result<(ServerAddr, Option<Login>), Fail
     // A URL's host ends at any of these, so a part of the login would be taken for it.
     let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
     if rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['/', '?', '#'])) {
-        return Err(broken(name, &format!("has one of / ? # in the login for {shown:?}"), ESCAPE_HINT));
+        return Err(broken(name, &format!("has one of / ? # in the credentials for {shown:?}"), ESCAPE_HINT));
     }
     let parsed: ServerAddr = text.parse().map_err(|_| bad("which is not a valid address"))?;
     if parsed.host().is_empty() {
         return Err(bad("which has no host"));
     }
     let decode = |part: &str| {
-        let bytes =
-            percent_decode(part).ok_or_else(|| bad("whose login has an invalid %; write it as %25"))?;
-        String::from_utf8(bytes).map(Secret::from).map_err(|_| bad("whose login is not UTF-8"))
+        let bytes = percent_decode(part)
+            .ok_or_else(|| bad("whose credentials contain an invalid %; write it as %25"))?;
+        String::from_utf8(bytes).map(Secret::from).map_err(|_| bad("whose credentials are not UTF-8"))
     };
     let login = match parsed.username() {
         Some(user) => {

@@ -440,11 +440,11 @@ fn what_cannot_be_used_is_named_with_a_hint_and_no_secret() {
         (server("ws://hunter2@h,nats://i"), "--server mixes WebSocket", "for all"),
         (server("http://h"), "--server names the server \"http://h\"", "nats://HOST:4222"),
         (server(" , "), "--server contains no server", "nats://HOST:4222"),
-        (server("u:hunter2@a,v:hunter2@b"), "--server gives different logins", "--user"),
+        (server("u:hunter2@a,v:hunter2@b"), "--server has different credentials", "--user"),
         (
             ConnectFlags { creds: some("/x"), nkey: some("hunter2"), ..flags() },
             "both --creds and --nkey",
-            "one way",
+            "one authentication method",
         ),
         (
             ConnectFlags { password: some("hunter2"), ..flags() },

@@ -107,11 +107,12 @@ pub(super) fn unknown_host(server: &ServerAddr, error: &io::Error) -> Failure {
 /// Returns the failure for a refused login. The server is known only on the first connect.
 pub(super) fn refused(server: Option<&ServerAddr>, auth: &Auth, role: ConnectionRole) -> Failure {
     let login = format!(
-        "give a login of {}: --creds FILE, --user and --password, --nkey FILE, --token, or --context NAME",
+        "authenticate as a user of {}: --creds FILE, --user and --password, --nkey FILE, --token, or \
+         --context NAME",
         role.account()
     );
     let (what, hint) = match auth {
-        Auth::Nothing => ("a connection without a login", login.as_str()),
+        Auth::Nothing => ("a connection without credentials", login.as_str()),
         Auth::Token(_) => (
             "the token",
             "check the token; with a user name, add --password: without it, the name is sent as a token",
@@ -224,7 +225,7 @@ fn tls_failure(server: &ServerAddr, config: &ConnectConfig, error: &TlsError) ->
         }
         error if super::tls_policy::is_authority(error) => (
             "the server uses a CA certificate (CA:TRUE) as its own".into(),
-            "give that very certificate with --tlsca, or create a server certificate with CA:FALSE",
+            "pass that same certificate with --tlsca, or create a server certificate with CA:FALSE",
         ),
         TlsError::AlertReceived(alert) => (
             format!("the server ended the handshake: {alert:?}"),
@@ -309,7 +310,7 @@ fn io_failure(
         None => {
             let why = error.source().map_or_else(String::new, plain);
             let what = if why.ends_with("got nothing") {
-                "sent no greeting".to_owned()
+                "sent no INFO message".to_owned()
             } else {
                 format!("closed the connection: {why}")
             };

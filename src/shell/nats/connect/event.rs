@@ -216,7 +216,7 @@ impl ConnectionMonitor {
             tokio::spawn(async move {
                 let failure =
                     role.word(login_source.explain(diagnose::refused(None, &login_source.auth, role)).await);
-                tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}login refused; retrying");
+                tracing::error!(reason = %failure, hint = failure.hint(), "{prefix}authentication failed; retrying");
             });
         }
         tracing::debug!(?event, "connection");

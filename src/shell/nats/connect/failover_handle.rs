@@ -288,7 +288,8 @@ impl FailoverHandle {
         }
         let (prefix, server) = (config.role.prefix(), printable(&info.server_name));
         let text = format!(
-            "{prefix}no other address to go to: if {server} fails, this connection is down until it is back"
+            "{prefix}no other server to fail over to: if {server} fails, this connection is down until it \
+             is back"
         );
         let flag = if prefix.is_empty() { "--server" } else { "--alert-server" };
         let hint = format!(

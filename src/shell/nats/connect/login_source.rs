@@ -67,7 +67,9 @@ impl LoginSource {
             ];
             if let Some((_, flaw)) = flaws.into_iter().find(|(found, _)| *found) {
                 let message = format!("{refusal}: the {what} file {} {flaw}", path.display());
-                let hint = format!("write only the {what} into the file: all but the last line end is sent");
+                let hint = format!(
+                    "put only the {what} in the file, because everything except the final newline is sent"
+                );
                 return Failure::new(refusal.kind(), message, hint).with_rejection(refusal.rejection);
             }
         }
@@ -125,7 +127,7 @@ impl LoginSource {
                 // The shipped units pass an empty file where the operator has put none.
                 if text.expose().trim().is_empty() {
                     let hint = "give --user and --password, or a credentials file from nsc generate creds";
-                    let message = format!("no login is given: {place} are empty");
+                    let message = format!("no credentials are given: {place} are empty");
                     return Err(Failure::new(FailureKind::Config, message, hint));
                 }
                 let jwt =

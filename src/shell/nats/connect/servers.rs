@@ -51,7 +51,7 @@ impl DisconnectReason {
             Self::LameDuck => "the server is in lame duck mode, about to stop",
             Self::CutOff => "the server is cut off from servers that another one reaches, or frozen",
             Self::Returned => "the first of the given servers works again",
-            Self::Login => "the login has expired, or was changed at the server",
+            Self::Login => "the credentials have expired, or were changed on the server",
         }
     }
 }

@@ -88,7 +88,7 @@ impl Content {
         if self.given != given {
             Err("it was written for other servers")
         } else if self.login.is_some_and(|saved| saved != login) {
-            Err("it was written for another login")
+            Err("it was written for other credentials")
         } else if self.saved_at.as_deref().is_some_and(is_old) {
             Err("it is more than a week old")
         } else {

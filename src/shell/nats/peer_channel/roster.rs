@@ -143,7 +143,7 @@ impl Roster {
         tokio::spawn(timeout(TIMEOUT, async move {
             for reply in waiting {
                 if let Err(error) = client.publish(reply, page.clone()).await {
-                    tracing::debug!(%error, "cannot send the page to a reserve");
+                    tracing::debug!(%error, "cannot send the status page's data to a reserve");
                 }
             }
         }));

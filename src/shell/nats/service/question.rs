@@ -56,7 +56,7 @@ fn read<'a, T: Deserialize<'a>>(body: &'a [u8], example: &str) -> Result<T, Serv
     }
     // A struct can be read from an array, too.
     if !body.trim_ascii().starts_with(b"{") {
-        return Err(malformed("the request is no JSON object", example));
+        return Err(malformed("the request is not a JSON object", example));
     }
     serde_json::from_slice(body).map_err(|error| malformed(&error.to_string(), example))
 }
@@ -113,9 +113,9 @@ mod tests {
     fn a_malformed_request_is_told_what_would_work() {
         let long = format!(r#"{{"servers":["{}"]}}"#, "s".repeat(BODY_MAX));
         for (body, why) in [
-            ("", "no JSON object"),
-            ("s2", "no JSON object"),
-            (r#"[["s2"]]"#, "no JSON object"),
+            ("", "not a JSON object"),
+            ("s2", "not a JSON object"),
+            (r#"[["s2"]]"#, "not a JSON object"),
             ("{}", "a name is missing"),
             (r#"{"servers":["s2"],"any":true}"#, "takes no servers"),
             (r#"{"servers":"s2"}"#, "expected a sequence"),

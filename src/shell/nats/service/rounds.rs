@@ -65,9 +65,10 @@ impl RequestQueue {
             Ok(_) if self.options.every.is_none() => {
                 service_error(501, "this watcher lists no streams (--inventory off): run the command instead")
             }
-            Ok(question) if question.names_assets() && !self.options.names => {
-                service_error(403, "this watcher hides accounts and streams (--no-asset-names): name none")
-            }
+            Ok(question) if question.names_assets() && !self.options.names => service_error(
+                403,
+                "this watcher hides accounts and streams (--no-asset-names): omit them from the request",
+            ),
             Ok(question) => {
                 let Err(full) = self.waiting.try_send((question, asked)) else { return };
                 return full.into_inner().1.respond(service_error(429, BUSY));
