@@ -332,6 +332,11 @@ fn group_words(
             "the meta leader does not answer metawatch",
             "may have lost its leader, which does not answer metawatch",
         ),
+        // The alert outlasts its fault, for example while the watchers merge their alerts after a partition.
+        None if group.answering > 0 && !group.quorum_gone() => (
+            "quorum was lost, recovery not confirmed yet",
+            "lost its quorum; enough members answer again, but its recovery is not confirmed yet",
+        ),
         _ => ("quorum lost, JetStream API down", "has lost its quorum, the JetStream API does not work"),
     }
 }
