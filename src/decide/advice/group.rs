@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::condition::for_condition;
 use super::{Advice, list, raft, run, say};
-use crate::base::name::{Name, join_some, printable};
+use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
+use crate::decide::check::supercluster::clusters::in_words;
 use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};
@@ -77,11 +78,12 @@ pub(super) fn beside_a_cut(group: &GroupView, mut steps: Vec<Advice>) -> Vec<Adv
     let is_unknown = theirs.iter().any(|cluster| cluster.is_empty());
     let (place, step) = match (theirs.is_disjoint(&ours), is_unknown) {
         (true, false) => {
-            let clusters = join_some(theirs.iter().map(|cluster| printable(cluster.as_str()).into_owned()));
+            let gateways = if theirs.len() == 1 { "gateway to it" } else { "gateways to them" };
+            let clusters = in_words(theirs).unwrap_or_default();
             (
                 0,
                 format!(
-                    "this side may be cut off from cluster {clusters}: check the gateway to it, and run `metawatch check` there"
+                    "this side may be cut off from {clusters}: check the {gateways}, and run `metawatch check` there"
                 ),
             )
         }
