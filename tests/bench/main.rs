@@ -85,6 +85,9 @@ commands:
   network [N …] cuts hosts, pairs and single directions by dropping packets, among so many hosts [default: 3 5], and
            counts the pages; needs root, ip, nft and Alertmanager; takes --seed, --fault, and a folder for the logs in
            --record; about 40 minutes a round for each size
+  network LAYOUT …  fails clusters, gateway links and hosts of a supercluster such as 3+3+3 or 3+2, and checks that the
+           first notification names the fault; alternates between nats-server 2.12 and 2.15; needs root, ip and nft;
+           takes --seed, --fault, --jobs, --against, and a folder in --record; about 2 minutes a trial
   impact   kills two of five servers with 740 streams and consumers, and compares the impact with what an application
            finds; about 3 minutes
   rolls    rolling restarts behind `ok-to-stop` with a backlog of a million messages: counts what is lost, and wrong
@@ -111,7 +114,8 @@ options:
   --record FILE  where `churn` lets every epoch be recorded
   --percent N    the size of `impact`, `rolls`, `stops` and `inventory` [default: 100]
   --version V    their nats-server [default: 2.10.25 and 2.15.1]
-  --against PATH another build of metawatch, with which `inventory` compares this one on the same servers
+  --against PATH another build of metawatch, with which `inventory` and `network LAYOUT` compare this one
+  --jobs N       how many trials `network LAYOUT` runs at once [default: 4]
   --seed N       other random choices for `churn`, `network` and `stops` [default: 1]
   --grace TIME   the --planned-grace of `upgrade`, 45s or more [default: the shipped one]
   --seeds N      how many random runs `elections` makes [default: 10]
@@ -137,6 +141,8 @@ struct Arguments {
     grace: Option<Duration>,
     /// The numbers of watchers to measure.
     watchers: Vec<usize>,
+    layouts: Vec<network::supercluster::Layout>,
+    jobs: usize,
 }
 
 fn main() -> io::Result<()> {
@@ -184,6 +190,8 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         seeds: 10,
         grace: None,
         watchers: Vec::new(),
+        layouts: Vec::new(),
+        jobs: 4,
     };
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
@@ -191,6 +199,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         match word.as_str() {
             "--rounds" => arguments.rounds = count(&word, &value()?)?,
             "--percent" => arguments.percent = count(&word, &value()?)?,
+            "--jobs" => arguments.jobs = count(&word, &value()?)?,
             "--busy" => arguments.busy = true,
             "--version" => arguments.version = Some(value()?),
             "--streams" => arguments.churn.streams = count(&word, &value()?)?,
@@ -221,6 +230,9 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             "--fault" => arguments.fault = value()?,
             "--against" => arguments.against = Some(PathBuf::from(value()?)),
             "--nats" => arguments.nats = Some(PathBuf::from(value()?)),
+            layout if arguments.command == "network" && layout.contains('+') => {
+                arguments.layouts.push(layout.parse()?)
+            }
             number if takes_numbers(&arguments.command) && number.parse::<usize>().is_ok() => {
                 arguments.watchers.extend(number.parse::<usize>());
             }
@@ -244,6 +256,7 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
     let usual: &[&str] = match arguments.command.as_str() {
         "stops" if arguments.busy => &stops::busy::VERSIONS,
         "stops" => &stops::VERSIONS,
+        "network" => &network::supercluster::VERSIONS,
         _ => &assets::VERSIONS,
     };
     let versions = arguments.version.as_deref().map_or(usual.to_vec(), |version| vec![version]);
@@ -264,6 +277,24 @@ async fn measure(arguments: &Arguments) -> io::Result<()> {
             } else {
                 stops::run(&versions, &plan).await
             }
+        }
+        "network" if !arguments.layouts.is_empty() => {
+            if !arguments.watchers.is_empty() {
+                return Err(io::Error::other("give `network` either numbers of hosts or layouts, not both"));
+            }
+            let Arguments { layouts, rounds, jobs, fault, against, churn, .. } = arguments;
+            let (rounds, jobs, seed, against) = (*rounds, *jobs, churn.seed, against.as_deref());
+            let plan = network::supercluster::Plan {
+                layouts,
+                versions: &versions,
+                rounds,
+                jobs,
+                seed,
+                fault,
+                against,
+                record,
+            };
+            network::supercluster::run(&plan).await
         }
         "network" => {
             let Arguments { rounds, fault, watchers, churn, version, .. } = arguments;

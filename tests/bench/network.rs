@@ -6,6 +6,7 @@
 mod hosts;
 mod receivers;
 mod site;
+pub(crate) mod supercluster;
 
 use std::collections::BTreeMap;
 use std::io;

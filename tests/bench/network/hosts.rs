@@ -20,6 +20,17 @@ pub(super) fn address(host: usize) -> String {
     format!("10.42.0.{host}")
 }
 
+fn mac_address(host: usize) -> String {
+    format!("02:00:00:00:00:{host:02x}")
+}
+
+/// Returns the `ip` commands that give a host permanent ARP entries for the others. All namespaces share one limit
+/// for dynamic entries, which several superclusters at once would exceed.
+fn neighbours(host: usize, size: usize) -> String {
+    let entry = |other| format!("neighbour add {} lladdr {} dev eth0\n", address(other), mac_address(other));
+    (1..=size).filter(|other| *other != host).map(entry).collect()
+}
+
 fn own_namespace() -> io::Result<PathBuf> {
     fs::read_link("/proc/self/ns/net")
 }
@@ -30,12 +41,17 @@ pub(super) fn is_isolated() -> io::Result<bool> {
     Ok(std::process::id() == 1 && env::var_os(STARTED_IN).is_some_and(|outer| outer != own))
 }
 
-/// Runs this program again, with the same arguments, in new namespaces.
-pub(super) async fn run_isolated() -> io::Result<()> {
+/// Returns a command that runs this program again, with the same arguments, in new namespaces.
+pub(super) fn isolated_command() -> io::Result<Command> {
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(env::current_exe()?);
     command.args(env::args_os().skip(1)).env(STARTED_IN, own_namespace()?).kill_on_drop(true);
-    if command.status().await?.success() {
+    Ok(command)
+}
+
+/// Runs [`isolated_command`], and fails if it does.
+pub(super) async fn run_isolated() -> io::Result<()> {
+    if isolated_command()?.status().await?.success() {
         return Ok(());
     }
     Err(io::Error::other("the run has failed, as said above"))
@@ -77,8 +93,12 @@ impl Hosts {
             hosts.0.push(holder);
             let cable = format!("link add to{id} up master switch type veth peer name eth0 netns {id}\n");
             feed(Command::new("ip").args(["-batch", "-"]), &cable).await?;
-            let own =
-                format!("link set lo up\nlink set eth0 up\naddress add {}/24 dev eth0\n", address(host));
+            let own = format!(
+                "link set lo up\nlink set eth0 address {} up\naddress add {}/24 dev eth0\n{}",
+                mac_address(host),
+                address(host),
+                neighbours(host, size)
+            );
             feed(hosts.command(host, "ip").args(["-batch", "-"]), &own).await?;
         }
         Ok(hosts)

@@ -81,9 +81,7 @@ impl Site {
         let identity = rcgen::generate_simple_self_signed(names).map_err(io::Error::other)?;
         fs::write(self.file("cert.pem"), identity.cert.pem())?;
         fs::write(self.file("key.pem"), identity.signing_key.serialize_pem())?;
-        let accounts = include_str!("../../../examples/deploy/user.conf")
-            .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
-            .replace("password: $", "password: ");
+        let accounts = accounts();
         let routes: Vec<String> = hosts().map(|host| format!("nats://{host}:6222")).collect();
         let tls = "tls { cert_file: cert.pem, key_file: key.pem, ca_file: cert.pem, timeout: 10 }";
         for host in 1..=self.size() {
@@ -241,6 +239,13 @@ impl Site {
             Err(io::Error::other("the system does not recover; use --record to see why"))
         }
     }
+}
+
+/// Returns the shipped accounts, with an added administrator. Each password is the name of its placeholder.
+pub(super) fn accounts() -> String {
+    include_str!("../../../examples/deploy/user.conf")
+        .replacen("users: [", "users: [\n{ user: admin, password: admin }", 1)
+        .replace("password: $", "password: ")
 }
 
 async fn request(client: &Client, subject: &'static str, body: &Value) -> io::Result<Value> {
