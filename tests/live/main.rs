@@ -38,6 +38,7 @@ mod screen;
 mod service;
 mod sidecars;
 mod story;
+mod supercluster;
 mod systemd;
 mod systems;
 mod upgrade;
