@@ -135,10 +135,11 @@ impl Injector<'_, '_> {
         hosts[self.random.below(hosts.len())]
     }
 
-    /// Starts the watcher on any host but these, and returns at a random time between two polls.
-    async fn watch_except(&mut self, excluded: &[usize]) -> io::Result<()> {
+    /// Starts the watcher on any host but these, and returns its host at a random time between two polls.
+    async fn watch_except(&mut self, excluded: &[usize]) -> io::Result<usize> {
         let host = self.pick(&self.layout.hosts_except(excluded));
-        self.system.watch_from(host, Duration::from_millis(self.random.below(2_000) as u64)).await
+        self.system.watch_from(host, Duration::from_millis(self.random.below(2_000) as u64)).await?;
+        Ok(host)
     }
 
     /// Returns the follower in a cluster to which the most gateway connections lead.
@@ -199,11 +200,16 @@ impl Injector<'_, '_> {
 
     async fn lose_host(&mut self, host: usize) -> io::Result<Expected> {
         let senders = self.system.senders_through(host).await?;
-        self.watch_except(&[host]).await?;
+        let watcher = self.watch_except(&[host]).await?;
         self.system.note("gateway connections to the host come from", &senders);
         self.system.power_off(&[host]).await?;
         sleep(LONG).await;
-        Ok(Expected::servers(self.layout.names(&[host])))
+        let mut expected = Expected::servers(self.layout.names(&[host]));
+        // Neither the leader nor the watcher then reaches the host's neighbors, so its whole cluster looks lost.
+        if senders.contains(&self.leader) && senders.contains(&watcher) {
+            expected.causes.push(vec![CLUSTERS[self.layout.cluster_of(host)].to_owned()]);
+        }
+        Ok(expected)
     }
 
     async fn crash_two_of_three(&mut self) -> io::Result<Expected> {

@@ -143,9 +143,7 @@ fn failures_before_repair(history: &History, expected: &Expected) -> Vec<String>
     for name in expected.offline.iter().filter(|_| !expected.loses_quorum) {
         match open.iter().find(|event| event["check"] == "META_001" && event["peer"]["name"] == *name) {
             None => failures.push(format!("{name} is not reported offline at the repair")),
-            Some(event)
-                if expected.are_to_blame && (says(event, "is unreachable") || says(event, "probably")) =>
-            {
+            Some(event) if expected.are_to_blame && (says(event, "cluster ") || says(event, "probably")) => {
                 failures.push(format!("the last alert about {name} blames something else"));
             }
             Some(_) => {}
