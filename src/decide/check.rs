@@ -5,8 +5,10 @@
 //! problem is over.
 
 mod announced;
+pub(crate) mod attribution;
 pub mod cause;
 mod check_result;
+pub(crate) mod clusters;
 mod finding;
 mod headline;
 mod level;
@@ -35,7 +37,7 @@ mod server_002;
 mod server_008;
 mod server_017;
 mod server_019;
-pub(crate) mod supercluster;
+mod supercluster;
 pub(crate) mod unreachable;
 
 use std::cmp::Reverse;

@@ -6,7 +6,7 @@ use super::condition::for_condition;
 use super::{Advice, list, raft, run, say};
 use crate::base::name::{Name, join_some};
 use crate::decide::check::CauseKind;
-use crate::decide::check::supercluster::clusters::in_words;
+use crate::decide::check::clusters::in_words;
 use crate::decide::check::unreachable::{may_work_elsewhere, names, silent};
 use crate::decide::diagnosis::{Diagnosis, DiagnosisKind};
 use crate::observe::view::{Answer, GroupView};

@@ -3,7 +3,8 @@
 use super::{Advice, ask, run, say};
 use crate::base::code;
 use crate::base::name::Name;
-use crate::decide::check::supercluster::{Attribution, clusters};
+use crate::decide::check::attribution::Attribution;
+use crate::decide::check::clusters;
 
 /// Returns the advice for the peer called `name`. The first step is about what has really failed.
 pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {

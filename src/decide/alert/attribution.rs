@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Alert;
 use crate::base::stamp::Stamp;
 use crate::decide::check::CheckResult;
-use crate::decide::check::supercluster::Attribution;
+use crate::decide::check::attribution::Attribution;
 use crate::observe::view::History;
 
 /// A new attribution is announced once it has lasted this long. The servers of a cluster return a few polls apart,

@@ -9,7 +9,7 @@ use super::{ALERTS_MAX, Alert, AlertTable, Identity, State, UPDATES_MAX};
 use crate::base::code;
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;
-use crate::decide::check::supercluster::Attribution;
+use crate::decide::check::attribution::Attribution;
 use crate::decide::check::{self, CauseKind, Grounds, Severity, Verdict};
 use crate::decide::diagnosis::{DIAGNOSES_MAX, Diagnosis};
 use crate::observe::view::Stores;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use super::supercluster::Attribution;
+use super::attribution::Attribution;
 use super::{Cause, Check, Finding, ProbableCause, Verdict};
 use crate::base::name::{Name, PeerId};
 use crate::base::stamp::Stamp;

@@ -5,60 +5,13 @@
 //! host behind a peer that is still running.
 
 mod bystander;
-pub(crate) mod clusters;
 
-use serde::{Deserialize, Serialize};
-
+use super::attribution::{Attribution, NAMED_MAX};
+use super::clusters::{self, has_announced_stop};
 use super::{CauseKind, CheckResult, Context, ProbableCause, Verdict, unreachable};
 use crate::base::code;
 use crate::base::name::Name;
-use crate::observe::view::{Answer, Contact, GroupView, PeerView};
-
-/// An attribution names at most this many clusters or hosts, because it is saved with its alert.
-const NAMED_MAX: usize = 16;
-
-/// What has really failed. Open alerts save it, so the serialized names must not change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Attribution {
-    /// No server of the peer's own cluster answers.
-    #[serde(rename = "own_cluster")]
-    OwnCluster(Name),
-    /// No server of these clusters answers. They are missing from a lost quorum, or probably include a peer whose
-    /// cluster is unknown.
-    #[serde(rename = "clusters")]
-    Clusters(Vec<Name>),
-    /// The peer's cluster is running, but all of it is cut off from the cluster of the leader or of the watcher.
-    #[serde(rename = "link")]
-    Link { cluster: Name, from: Name },
-    /// The peer is running, but a gateway connection that it depends on probably leads to one of these servers.
-    #[serde(rename = "silent_hosts")]
-    SilentHosts(Vec<Name>),
-}
-
-impl Attribution {
-    /// The names of the runbook's sections for attributions.
-    pub(crate) const TOPICS: [&str; 2] = ["cluster_unreachable", "gateway_cut_off"];
-
-    /// Returns the name of its section in the runbook.
-    pub(crate) fn topic(&self) -> &'static str {
-        match self {
-            Self::OwnCluster(_) | Self::Clusters(_) | Self::Link { .. } => Self::TOPICS[0],
-            Self::SilentHosts(_) => Self::TOPICS[1],
-        }
-    }
-
-    /// Returns the clusters or servers that it blames.
-    pub(crate) fn names(&self) -> &[Name] {
-        match self {
-            Self::OwnCluster(cluster) | Self::Link { cluster, .. } => std::slice::from_ref(cluster),
-            Self::Clusters(names) | Self::SilentHosts(names) => names,
-        }
-    }
-
-    pub(crate) fn is_within_bounds(&self) -> bool {
-        self.names().len() <= NAMED_MAX
-    }
-}
+use crate::observe::view::{Answer, GroupView, PeerView};
 
 /// An attribution of a peer's outage, with its text.
 struct Explanation {
@@ -118,22 +71,9 @@ fn is_only_out_of_reach(result: &CheckResult, peer: &PeerView) -> bool {
     result.probable_cause.is_some_and(is_unspecific) && !has_announced_stop(peer)
 }
 
-fn has_announced_stop(peer: &PeerView) -> bool {
-    peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
-}
-
 /// Whether the peer answers us, or the leader or its neighbors still hear from it.
 fn is_alive(peer: &PeerView) -> bool {
     peer.answer != Answer::None || peer.has_other_sign_of_life() || !peer.symptoms.still_receive.is_empty()
-}
-
-/// Whether the leader is out of contact with the peer, or at least has not heard it since it went silent.
-fn is_lost_to_leader(peer: &PeerView) -> bool {
-    match peer.contact {
-        Contact::Away(_) => true,
-        Contact::Fresh => peer.answer == Answer::None && !peer.symptoms.leader_still_hears,
-        Contact::Unknown => false,
-    }
 }
 
 /// Whether the streams of an offline peer may still work for the clients of its cluster.

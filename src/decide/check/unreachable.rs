@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::supercluster::clusters;
+use super::clusters;
 use super::{CauseKind, CheckResult, Context, ProbableCause};
 use crate::base::code;
 use crate::base::name::{Name, join_some};

@@ -15,7 +15,7 @@ use crate::base::stamp::{Stamp, millis};
 use crate::decide::advice::{self, AdviceContext};
 use crate::decide::alert::{Alert, Reason, Transition};
 use crate::decide::catch_up::CatchUpState;
-use crate::decide::check::supercluster::clusters;
+use crate::decide::check::clusters;
 use crate::decide::check::unreachable::may_work_elsewhere;
 use crate::decide::check::{self, Check, CheckResult, Finding, Impact};
 use crate::decide::impact::{AssetImpact, AssetReports, carries_impact};

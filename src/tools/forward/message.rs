@@ -10,7 +10,7 @@ use crate::base::name::{printable, shortened};
 use crate::base::rejection::Rejection;
 use crate::decide::advice::Advice;
 use crate::decide::asset_words::assets_in_words;
-use crate::decide::check::supercluster::Attribution;
+use crate::decide::check::attribution::Attribution;
 use crate::decide::impact::AssetImpact;
 use crate::publish::event::explain_command;
 use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};

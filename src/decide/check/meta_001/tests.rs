@@ -2,7 +2,7 @@ use super::causes::CauseRule;
 use super::facts::{Fact, Fact::*, Facts};
 use super::{causes, table};
 use crate::base::rules::Basis;
-use crate::decide::check::supercluster::Attribution;
+use crate::decide::check::attribution::Attribution;
 use crate::decide::check::{CauseKind, Grounds, Verdict};
 
 /// The facts that the rules depend on, apart from the derived ones and [`SPECIAL`]. The witnesses come first.

@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
-use super::{Attribution, Explanation, NAMED_MAX, clusters, has_announced_stop, is_alive, is_lost_to_leader};
+use super::{Explanation, is_alive};
 use crate::base::name::{Name, join_some};
 use crate::base::stamp::human_duration;
 use crate::decide::check::Context;
+use crate::decide::check::attribution::{Attribution, NAMED_MAX};
+use crate::decide::check::clusters::{self, has_announced_stop, is_lost_to_leader};
 use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
 /// A silent host explains a bystander for this long. With the default pings, the connection timed out after 31 to

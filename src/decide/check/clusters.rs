@@ -5,13 +5,25 @@
 
 use std::collections::BTreeSet;
 
-use super::{has_announced_stop, is_lost_to_leader};
+use super::Context;
 use crate::base::name::{Name, join_some};
-use crate::decide::check::Context;
-use crate::observe::view::{Answer, GroupView, PeerView};
+use crate::observe::view::{Answer, Contact, GroupView, PeerView};
 
 /// A cluster with a single member is called by the name of that server.
 const MEMBERS_MIN: usize = 2;
+
+pub(super) fn has_announced_stop(peer: &PeerView) -> bool {
+    peer.symptoms.announced.is_some() || peer.symptoms.flag_announced
+}
+
+/// Whether the leader is out of contact with the peer, or at least has not heard it since it went silent.
+pub(super) fn is_lost_to_leader(peer: &PeerView) -> bool {
+    match peer.contact {
+        Contact::Away(_) => true,
+        Contact::Fresh => peer.answer == Answer::None && !peer.symptoms.leader_still_hears,
+        Contact::Unknown => false,
+    }
+}
 
 pub(crate) fn members<'a>(group: &'a GroupView, cluster: &'a Name) -> impl Iterator<Item = &'a PeerView> {
     group.peers.iter().filter(move |peer| peer.member && peer.cluster == *cluster)
