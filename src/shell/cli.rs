@@ -207,8 +207,8 @@ pub enum DoctorFormat {
 /// The flags of `metawatch check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckFlags {
-    /// Check the replies in this file (- is stdin) instead of asking the servers: a recording, a capture, or
-    /// bare replies
+    /// Check this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
+    /// output of `nats server report jetstream` or `nats server request jetstream`
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
     pub from: Option<PathBuf>,
     /// Output format [default: text on a terminal, else nagios]
@@ -252,8 +252,8 @@ pub enum CheckFormat {
 /// The flags of `metawatch view`.
 #[derive(Clone, Debug, Args)]
 pub struct ViewFlags {
-    /// Show the replies in this file (- is stdin) instead of asking the servers: a recording, a capture, or
-    /// bare replies
+    /// Show this file (- is stdin) instead of querying the servers: a recording, an audit archive, /jsz, or the
+    /// output of `nats server report jetstream` or `nats server request jetstream`
     #[arg(long, env = "METAWATCH_FROM", hide_env_values = true, value_name = "FILE|-")]
     pub from: Option<PathBuf>,
     /// Show the result of the first poll immediately, even if it is not final

@@ -3,6 +3,7 @@
 #[cfg(unix)]
 mod limits;
 mod operators;
+mod pasted;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
@@ -77,11 +78,17 @@ fn lines_that_cannot_be_read_are_named_and_the_rest_goes_on() {
             check(arguments, &flood, 0, &[], &["line 1:", "stdin, 1995 more lines that cannot be read"]);
         assert!(said.err.lines().count() < 10, "{said:?}");
     }
-    check(&["replay", "-"], "nonsense\n", 1, &[], &["line 1", "error: stdin contains no epoch", "hint: "]);
+    check(
+        &["replay", "-"],
+        "nonsense\n",
+        1,
+        &[],
+        &["line 1", "error: stdin contains no readable poll", "hint: "],
+    );
     check(&["view", "--from", "-"], "nonsense\n", 1, &[], &["line 1", "error: ", "hint: "]);
     // It is not clear when a reply among epochs was sent.
     let mixed = timeline() + &lines(&healthy()[..1]);
-    let words = ["line 16: a bare reply among epochs", "15 epochs, 1 unreadable line, 2 events"];
+    let words = ["line 16: a server reply outside a recorded poll", "15 epochs, 1 unreadable line, 2 events"];
     check(&["replay", "-"], &mixed, 0, &[], &words);
 }
 

@@ -166,7 +166,7 @@ fn a_check_that_cannot_ask_is_unknown_in_every_format() {
         "",
         3,
         &["UNKNOWN"],
-        &["error: stdin contains no epoch", "hint: give a recording"],
+        &["error: stdin contains no readable poll", "hint: pass a recording"],
     );
 }
 

@@ -91,7 +91,7 @@ Options:
       --format <FORMAT>      Print text, nagios, json or prometheus
       --deadline <DURATION>  Stop after this time, and report what is known
       --problems             Show only problems and unknown results
-      --from <FILE|->        Check a recording or saved replies instead
+      --from <FILE|->        Check a recording or saved output instead
 
 Examples:
   metawatch check --context system
@@ -113,7 +113,7 @@ Options:
       --problems         Show only problems and unknown results
       --group <NAME>     Show only the meta group of this domain
       --format <FORMAT>  Print a table or json
-      --from <FILE|->    Show a recording or saved replies instead
+      --from <FILE|->    Show a recording or saved output instead
 
 Examples:
   metawatch view --context system

@@ -10,6 +10,8 @@ mod monitoring_port;
 #[cfg(feature = "cli")]
 pub mod offline;
 #[cfg(feature = "cli")]
+mod pasted;
+#[cfg(feature = "cli")]
 mod reader;
 #[cfg(feature = "cli")]
 pub mod replay;

@@ -81,7 +81,7 @@ impl<'a> Report<'a> {
         let meta = match &self.reply.jetstream {
             JetStream::Member(meta) => meta,
             JetStream::Standalone => return "a server in no meta group".to_owned(),
-            JetStream::Disabled => return "a server whose JetStream is off".to_owned(),
+            JetStream::Disabled => return "a server with JetStream disabled".to_owned(),
         };
         let follows = self
             .leader()
@@ -118,11 +118,11 @@ impl LatestAnswers {
         if leaders.is_empty() {
             let message = match reports.last().map(Report::in_words) {
                 Some(server) => format!(
-                    "{name} cannot show which peers are online: it is the /jsz of {server}, without the leader's list"
+                    "{name} cannot show which peers are online: it is the /jsz of {server}, and only the leader's peer list is reliable"
                 ),
                 None => format!("{name} is from the monitoring port, but not from /jsz"),
             };
-            let hint = "save /jsz of the meta leader, or the output of `nats server request jetstream`";
+            let hint = "pass the /jsz of the meta leader, or the output of `nats server request jetstream`";
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
         let members = latest.values().filter(|report| report.reply.jetstream.meta().is_some());
@@ -151,11 +151,11 @@ impl LatestAnswers {
         });
         (view.epoch.expected, view.epoch.missing) = (view.epoch.heard, Vec::new());
         (heartbeat.epoch.expected, heartbeat.epoch.missing) = (heartbeat.epoch.heard, Vec::new());
-        let limits = "/jsz shows only the leader's view at one moment: not whether the other servers answer, their \
-                      load or their routes";
+        let limits = "this is only the leader's view at one moment, so it doesn't show the other servers' load or \
+                      routes, or whether they respond";
         result.remarks.add(RemarkKind::Caveat, RemarkScope::System, limits.to_owned());
         for (domain, dissenters) in &self.dissenters {
-            let warning = format!("the file also holds the /jsz of {dissenters}");
+            let warning = format!("the file also contains the /jsz of {dissenters}");
             result.remarks.add(RemarkKind::Warning, RemarkScope::Domain(domain.clone()), warning);
         }
         result.remarks.list_in(&mut result.step.view);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use serde_json::value::RawValue;
 
 use super::archive;
 use super::monitoring_port::LatestAnswers;
+use super::pasted::{self, Paste};
 use super::unpack::{self, FileContent, unreadable};
-use super::values::{ReadBuffer, VALUE_BYTES_MAX, without_accounts};
+use super::values::{ReadBuffer, VALUE_BYTES_MAX, is_of_other_endpoint, without_accounts};
 use crate::decide::check::Verdict;
 use crate::observe::view::RemarkKind;
 use crate::pipeline::{EpochResult, Settings};
@@ -32,10 +33,11 @@ const HELD_BYTES_MAX: usize = 128 << 20;
 const AHEAD_BYTES_MAX: usize = 32 << 20;
 /// Reading ends after this many lines or values in a row that are of no use.
 const USELESS_MAX: u64 = 100_000;
-const WHAT_IS_READ: &str = "give a recording of `metawatch run --record`, the output of `nats server request \
-    jetstream` or `curl HOST:8222/jsz`, or an archive of `nats audit gather`";
-const ONE_MOMENT: &str = "the file shows one moment: not how long a state has lasted, and not whether a server \
-    without a reply was down, slow or not asked";
+const WHAT_IS_READ: &str = "pass a recording from `metawatch run --record`, the output of `nats server request \
+    jetstream` or `curl HOST:8222/jsz`, or an archive from `nats audit gather`; `--from` also reads the output of \
+    `nats server report jetstream`";
+const ONE_MOMENT: &str = "the file is a single snapshot, so it doesn't show how long a state has lasted, or \
+    whether a server that didn't reply was down, slow or not asked";
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,14 +131,18 @@ impl<'a> InputReader<'a> {
     }
 
     pub(super) fn read(mut self) -> Result<PlaybackResult, Failure> {
+        let mut remarks = Vec::new();
         match unpack::open(self.path, &self.name)? {
+            FileContent::Text(text) if self.purpose == Purpose::Verdict => {
+                remarks = self.read_paste_or_json(text)?
+            }
             FileContent::Text(text) => self.read_text(text)?,
             FileContent::Zip(zip) => self.play_together(&archive::replies(zip, &self.name)?)?,
         }
         let answers = self.play_port_answers()?;
         self.bad_lines.end(&self.name, &mut |message| self.sink.bad_line(message));
         let Some((mut result, player)) = self.last.take().zip(self.player.take()) else {
-            return Err(self.refused("contains no epoch and no reply that can be read"));
+            return Err(self.refused("contains no readable poll or server reply"));
         };
         let is_open = result
             .step
@@ -150,9 +156,12 @@ impl<'a> InputReader<'a> {
             }
             None => {}
         }
+        for (kind, text) in remarks {
+            result.remark(kind, text);
+        }
         if let Some(line) = self.broken_end {
             let text = format!(
-                "the newest part of the file, from line {line} on, is cut off or damaged: this is the state at {}",
+                "the end of the file, from line {line} on, is cut off or damaged, so this is the state at {}",
                 result.step.view.epoch.closed
             );
             result.remark(RemarkKind::Caveat, text);
@@ -160,6 +169,23 @@ impl<'a> InputReader<'a> {
         let counts =
             Replayed { epochs: player.epochs(), bad_lines: self.bad_lines.count, events: self.events };
         Ok(PlaybackResult { result, player, counts })
+    }
+
+    /// Returns the remarks about a paste.
+    fn read_paste_or_json(&mut self, mut text: Box<dyn Read>) -> Result<Vec<(RemarkKind, String)>, Failure> {
+        let mut head = Vec::new();
+        let mut limited = text.by_ref().take(pasted::BYTES_MAX as u64 + 1);
+        limited.read_to_end(&mut head).map_err(|error| unreadable(&self.name, &error))?;
+        if head.len() > pasted::BYTES_MAX {
+            self.read_text(Box::new(Cursor::new(head).chain(text)))?;
+        } else if let Some(Paste { responses, remarks }) = pasted::read(&head, &self.name)? {
+            self.port_answers = responses;
+            return Ok(remarks);
+        } else {
+            // Reading a terminal again would wait for a second end of input.
+            self.read_text(Box::new(Cursor::new(head)))?;
+        }
+        Ok(Vec::new())
     }
 
     fn read_text(&mut self, text: Box<dyn Read>) -> Result<(), Failure> {
@@ -184,12 +210,25 @@ impl<'a> InputReader<'a> {
             let (at, line) = (items.at, items.line);
             if useless_values.max(line - useful_line) > USELESS_MAX {
                 return Err(self.refused(format_args!(
-                    "contains no epoch and no reply in {USELESS_MAX} lines or values from line {useful_line} on, \
+                    "contains no poll or server reply in the {USELESS_MAX} lines or values after line {useful_line}, \
                      which is the limit"
                 )));
             }
             buffer.advance(at, line);
             self.sink.pause()?;
+        }
+        let has_only_replies = self.purpose == Purpose::Verdict && self.is_recording == Some(false);
+        if has_only_replies
+            && self.player.is_none()
+            && self.held.iter().all(|reply| is_of_other_endpoint(reply))
+        {
+            let message = format!(
+                "{} has server replies with no JetStream information about the meta group's peers, such as the \
+                 output of `nats server list --json`",
+                self.name
+            );
+            let hint = "pass the output of `nats server request jetstream` or `nats server report jetstream`";
+            return Err(Failure::new(FailureKind::Input, message, hint));
         }
         self.play_held()
     }
@@ -207,8 +246,8 @@ impl<'a> InputReader<'a> {
         if self.held_bytes > HELD_BYTES_MAX || self.held.len() + self.port_answers.len() > ENTRIES_MAX {
             let (name, limit) = (&self.name, HELD_BYTES_MAX >> 20);
             let message =
-                format!("{name} has too many bare replies: the limit is {ENTRIES_MAX}, or {limit} MiB");
-            let hint = "give only its last part; a recording of `metawatch run --record` may have any length";
+                format!("{name} has too many server replies: the limit is {ENTRIES_MAX}, or {limit} MiB");
+            let hint = "pass only the end of the file, or use `metawatch run --record`, whose recordings have no size limit";
             return Err(Failure::new(FailureKind::Input, message, hint));
         }
         Ok(bad.inspect(|bad| self.complain(bad)).is_none())
@@ -221,7 +260,8 @@ impl<'a> InputReader<'a> {
             Ok(Item::Jsz(_) | Item::Statsz(_)) => {
                 if *self.is_recording.get_or_insert(false) && self.purpose == Purpose::Events {
                     return Ok(Some(
-                        "a bare reply among epochs; use `metawatch check --from` instead".to_owned(),
+                        "a server reply outside a recorded poll; use `metawatch check --from` instead"
+                            .to_owned(),
                     ));
                 }
                 self.hold(without_accounts(value));
@@ -237,7 +277,7 @@ impl<'a> InputReader<'a> {
                 return Err(Failure::new(
                     FailureKind::Input,
                     message,
-                    "read it with the metawatch that wrote it",
+                    "use the metawatch version that recorded it, or a newer one",
                 ));
             }
             Err(other) => return Ok(Some(other.to_string())),

@@ -1,8 +1,10 @@
 //! Reads the JSON values of a text of any length with bounded memory.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use crate::tools::recording::{Items, items};
@@ -53,6 +55,23 @@ impl ReadBuffer {
         self.text.drain(..bytes);
         self.line = line;
     }
+}
+
+/// Whether a reply is recognizably from an endpoint other than `JSZ`. A damaged `JSZ` reply is not.
+pub(super) fn is_of_other_endpoint(reply: &RawValue) -> bool {
+    /// Fields of `VARZ` and `CONNZ`, `ROUTEZ`, `GATEWAYZ`, `LEAFZ`, `SUBSZ` and `HEALTHZ`.
+    const FIELDS: [&str; 6] =
+        ["connections", "routes", "outbound_gateways", "leafs", "num_subscriptions", "status"];
+    #[derive(Deserialize)]
+    struct Envelope {
+        statsz: Option<IgnoredAny>,
+        #[serde(default)]
+        data: BTreeMap<String, IgnoredAny>,
+    }
+    serde_json::from_str(reply.get()).is_ok_and(|Envelope { statsz, data }| {
+        !data.contains_key("meta_cluster")
+            && (statsz.is_some() || FIELDS.iter().any(|field| data.contains_key(*field)))
+    })
 }
 
 /// Copies a JetStream report without its list of streams and consumers, which may exceed the limit of a reply.

@@ -27,9 +27,9 @@ fn is_refused(input: &[u8], words: &str) {
 #[test]
 fn a_small_file_cannot_take_much_memory_or_time() {
     let bomb = |unit: &str| gzip(&unit.repeat(1 << 20)).repeat(600);
-    is_refused(&bomb("\n"), "no epoch and no reply in 100000 lines");
+    is_refused(&bomb("\n"), "no poll or server reply in the 100000 lines");
     is_refused(&bomb("x"), "more than 250 times its size");
-    is_refused("{\"a\":\n".repeat(40_000).as_bytes(), "contains no epoch");
+    is_refused("{\"a\":\n".repeat(40_000).as_bytes(), "contains no readable poll");
     is_refused(format!("{{\"replies\":[{}0]}}", "0,".repeat(200_000)).as_bytes(), "more than 200000 entries");
     is_refused(format!("{{\"replies\":\"{}\"}}", "x".repeat(100_000)).as_bytes(), "invalid type");
     check(&["check", "--from", "/dev/zero"], "", 3, &[], &["over the limit of 72 MiB, at line 1"]);

@@ -96,6 +96,10 @@ pub(super) fn operator_files() -> Samples {
     vec![cli, curl, utf16, gzip.finish().expect("gzip"), read("files/audit.zip")]
 }
 
+pub(super) fn pasted() -> Samples {
+    files("files/pasted", "").into_iter().map(|file| std::fs::read(file).expect("a sample")).collect()
+}
+
 /// Returns the steps of the recordings that have events, each with the state after it.
 fn eventful() -> impl Iterator<Item = (Step, ReplicatedState)> {
     let mut player = Player::new(settings(), None, 0);

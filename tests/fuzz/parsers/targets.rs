@@ -29,6 +29,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "contexts", samples: samples::contexts, run: context },
     Target { name: "recordings", samples: samples::recordings, run: file },
     Target { name: "files", samples: samples::operator_files, run: file },
+    Target { name: "pasted", samples: samples::pasted, run: file },
     Target { name: "states", samples: samples::states, run: state },
     Target { name: "aux_states", samples: assets::documents, run: assets::document },
     Target { name: "peers", samples: samples::peer_messages, run: peer_messages },

@@ -1,0 +1,80 @@
+//! Finds `meta_cluster` objects that were copied or filtered out of `/jsz`.
+
+use serde_json::Value;
+
+use super::{Snapshot, Unusable};
+use crate::base::name::parser_error;
+
+pub(super) const KEY: &str = "\"meta_cluster\"";
+const COPY_AGAIN: &str = "pass the complete output of `curl HOST:8222/jsz`, from the meta leader";
+
+pub(super) fn parse(text: &str) -> Result<Vec<Snapshot>, Unusable> {
+    let (mut snapshots, mut end) = (Vec::new(), 0);
+    let (mut line, mut counted) = (1, 0);
+    for start in starts(text) {
+        if start < end {
+            continue;
+        }
+        line += text[counted..start].matches('\n').count();
+        counted = start;
+        let unusable = |problem: &str| Unusable {
+            reason: format!("has a `meta_cluster` excerpt that {problem} (line {line})"),
+            hint: COPY_AGAIN,
+        };
+        if text[start..].starts_with("null") {
+            return Err(unusable("is null, so the server is not in a meta group or the URL was not /jsz"));
+        }
+        let (length, json) = object(&text[start..]).ok_or_else(|| unusable("is cut off"))?;
+        let meta_cluster: Value = serde_json::from_str(&json).map_err(|error| {
+            let error = error.to_string();
+            // The position would be relative to the excerpt.
+            let what = error.split(" at line ").next().unwrap_or_default().to_owned();
+            unusable(&format!("is not valid JSON: {}", parser_error(what)))
+        })?;
+        if meta_cluster.get("cluster_size").is_none() {
+            return Err(unusable("has no `cluster_size`, so peers may be missing from it"));
+        }
+        end = start + length;
+        snapshots.push(Snapshot { line, summary_line: None, domain: String::new(), meta_cluster });
+    }
+    Ok(snapshots)
+}
+
+/// Returns the offsets at which the values of `meta_cluster` start.
+fn starts(text: &str) -> Vec<usize> {
+    if !text.contains(KEY) && text.contains("\"cluster_size\"") {
+        // `jq .meta_cluster` prints the object without its key.
+        let starts_line = |at: &usize| *at == 0 || text[..*at].ends_with('\n');
+        return text.match_indices('{').map(|(at, _)| at).filter(starts_line).collect();
+    }
+    let values = text.match_indices(KEY).filter_map(|(at, _)| {
+        let value = text[at + KEY.len()..].trim_start().strip_prefix(':')?.trim_start();
+        // The key can also be part of the `jq` command before the output.
+        (!value.starts_with('.')).then_some(text.len() - value.len())
+    });
+    values.collect()
+}
+
+/// Returns the length of the object at the start of `text`, and a copy of it without trailing commas.
+fn object(text: &str) -> Option<(usize, String)> {
+    let (mut json, mut depth, mut in_string, mut is_escaped) = (String::new(), 0_usize, false, false);
+    for (at, character) in text.char_indices() {
+        match character {
+            _ if is_escaped => is_escaped = false,
+            '\\' if in_string => is_escaped = true,
+            '"' => in_string = !in_string,
+            '{' | '[' if !in_string => depth += 1,
+            '}' | ']' if !in_string => {
+                let kept = json.trim_end();
+                json.truncate(kept.strip_suffix(',').unwrap_or(kept).len());
+                depth = depth.checked_sub(1)?;
+            }
+            _ => {}
+        }
+        json.push(character);
+        if depth == 0 {
+            return (character == '}').then_some((at + 1, json));
+        }
+    }
+    None
+}

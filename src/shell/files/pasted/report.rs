@@ -1,0 +1,182 @@
+//! Finds the reports of `nats server report jetstream` in a text. A report is a summary table, followed by one
+//! meta group table for each leader, or by a warning if there is no leader.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::cells::{cell, cells, is_border};
+use super::table::{self, MetaTable, TITLE};
+use super::{Snapshot, Unusable};
+use crate::base::name::{Name, join_some};
+use crate::observe::view::RemarkKind;
+
+pub(super) const RUN_REPORT: &str = "run `nats server report jetstream` in the system account, without filters, \
+    and pass its complete output";
+const NO_LEADER: &str = "No cluster meta leader found";
+const COMPACTED: &str = "the server names in the table are shortened or edited, so the leader's ID and the names \
+    in suggested commands may be wrong; `nats server report jetstream --no-compact` prints the full names";
+
+/// What the reports in a text show.
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) snapshots: Vec<Snapshot>,
+    pub(super) remarks: Vec<(RemarkKind, String)>,
+    /// The title of the first unrelated table.
+    pub(super) other_table: Option<Name>,
+}
+
+/// The table "JetStream Summary", which has a row for each server that responded.
+#[derive(Default)]
+struct Summary<'a> {
+    line: usize,
+    headers: Vec<&'a str>,
+    rows: Vec<Vec<&'a str>>,
+    /// How many meta group tables have followed it.
+    tables: usize,
+}
+
+pub(super) fn parse(text: &str) -> Result<Reports, Unusable> {
+    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.is_empty());
+    let (mut reports, mut summary, mut no_leader) = (Reports::default(), None::<Summary<'_>>, None);
+    let (mut is_compacted, mut follows_border) = (false, false);
+    while let Some((at, line)) = lines.next() {
+        let row = cells(line);
+        if table::is_title(line) {
+            let table = table::parse((at, line), &mut lines)?;
+            is_compacted |= table.is_compacted;
+            if no_leader.take().is_some() {
+                let caveat = "an earlier report in the input found no meta leader, and was not evaluated";
+                reports.remarks.push((RemarkKind::Caveat, caveat.to_owned()));
+            }
+            reports.snapshots.push(snapshot(at, table, summary.as_mut()));
+        } else if line.trim_start_matches(['#', ' ']).starts_with(TITLE)
+            && is_borderless(lines.clone().next())
+        {
+            let reason = format!(
+                "has a meta group table in Markdown, CSV or TSV format (line {at}), which doesn't show whether \
+                 rows are missing at the end"
+            );
+            return Err(Unusable {
+                reason,
+                hint: "run the report again without NATS_TABLE_FORMAT and LLMFORMAT",
+            });
+        } else if table::is_peer_row(&row) {
+            return Err(table::damaged(at, "is cut off at the top"));
+        } else if line.contains(NO_LEADER) {
+            no_leader = Some(line);
+        } else if row.first().is_some_and(|title| title.starts_with("JetStream Summary")) {
+            summary = Some(Summary { line: at, ..Summary::default() });
+        } else if ["Server", "Cluster", "Streams"].iter().all(|header| row.contains(header)) {
+            summary = Some(Summary { line: at, headers: row, ..Summary::default() });
+        } else if let Some(summary) = summary.as_mut().filter(|summary| summary.continues_with(&row)) {
+            summary.rows.push(row);
+        } else if let ([title], true) = (&row[..], follows_border) {
+            reports.other_table.get_or_insert_with(|| Name::new(title));
+        }
+        follows_border = is_border(line);
+    }
+    if let Some(line) = no_leader {
+        return Err(without_leader(line));
+    }
+    if let Some(summary) = summary {
+        summary.check_complete()?;
+        reports.remarks.extend(summary.leaderless_domains().map(|warning| (RemarkKind::Warning, warning)));
+    }
+    reports.remarks.extend(is_compacted.then(|| (RemarkKind::Caveat, COMPACTED.to_owned())));
+    Ok(reports)
+}
+
+/// Whether the line after a title is a header row rather than a border.
+fn is_borderless(next: Option<(usize, &str)>) -> bool {
+    next.is_some_and(|(_, line)| line.contains("Leader") && line.contains("Current"))
+}
+
+fn without_leader(warning: &str) -> Unusable {
+    let numbers: Vec<u32> =
+        warning.split(NO_LEADER).skip(1).flat_map(str::split_whitespace).flat_map(str::parse).collect();
+    let counts = match numbers[..] {
+        [size, responded, quorum] => {
+            format!(": {responded} of {size} servers responded, and the quorum is {quorum}")
+        }
+        _ => String::new(),
+    };
+    Unusable {
+        reason: format!("reports that the meta group has no leader{counts}"),
+        hint: "start any servers that are down, and run `metawatch check` against the system to tell an election \
+               from a lost quorum",
+    }
+}
+
+/// Adds what only the leader's row in the summary shows.
+fn snapshot(line: usize, table: MetaTable, summary: Option<&mut Summary<'_>>) -> Snapshot {
+    let MetaTable { leader, meta_cluster, .. } = table;
+    let mut snapshot = Snapshot { line, summary_line: None, domain: String::new(), meta_cluster };
+    let Some(summary) = summary else { return snapshot };
+    summary.tables += 1;
+    snapshot.summary_line = Some(summary.line);
+    // The tables are printed in the order of the leaders' rows.
+    let row = summary.leaders().nth(summary.tables - 1);
+    if let Some(row) =
+        row.filter(|row| is_same_server(summary.get(row, "Server").trim_end_matches('*'), &leader))
+    {
+        let number = |header| summary.get(row, header).replace(',', "").parse::<u32>().unwrap_or_default();
+        summary.get(row, "Domain").clone_into(&mut snapshot.domain);
+        snapshot.meta_cluster["name"] = json!(summary.get(row, "Cluster"));
+        snapshot.meta_cluster["pending"] = json!(number("Pending"));
+        snapshot.meta_cluster["quorum_needed"] = json!(number("Quorum Sz"));
+        snapshot.meta_cluster["rescue"] = json!(summary.get(row, "Rescuing") == "true");
+    }
+    snapshot
+}
+
+/// The CLI removes the trailing labels that all names in a table share, so one server can appear under two names.
+pub(super) fn is_same_server(one: &str, other: &str) -> bool {
+    one.split('.').zip(other.split('.')).all(|(one, other)| one == other)
+}
+
+impl<'a> Summary<'a> {
+    fn continues_with(&self, row: &[&str]) -> bool {
+        self.tables == 0 && !row.is_empty() && row.len() == self.headers.len()
+    }
+
+    fn get(&self, row: &[&'a str], header: &str) -> &'a str {
+        cell(&self.headers, row, header).unwrap_or_default()
+    }
+
+    fn leaders(&self) -> impl Iterator<Item = &Vec<&'a str>> {
+        self.rows.iter().filter(|row| self.get(row, "Server").ends_with('*'))
+    }
+
+    fn check_complete(&self) -> Result<(), Unusable> {
+        let (line, leaders, tables) = (self.line, self.leaders().count(), self.tables);
+        let reason = match tables {
+            0 => format!(
+                "has the table \"JetStream Summary\" (line {line}) without the table \"{TITLE}\" after it, and \
+                 the summary omits offline servers"
+            ),
+            _ if tables < leaders => format!(
+                "is cut off: the summary at line {line} marks {leaders} leaders, but only {tables} of their meta \
+                 group tables follow"
+            ),
+            _ => return Ok(()),
+        };
+        Err(Unusable { reason, hint: RUN_REPORT })
+    }
+
+    /// The CLI prints neither a table nor a warning for a domain without a leader if another domain has one.
+    fn leaderless_domains(&self) -> Option<String> {
+        let led: BTreeSet<&str> = self.leaders().map(|row| self.get(row, "Domain")).collect();
+        let is_member = |row: &&Vec<&'a str>| {
+            let [server, cluster, domain, quorum] =
+                ["Server", "Cluster", "Domain", "Quorum Sz"].map(|header| self.get(row, header));
+            // A standalone leaf node uses its own name as the cluster name.
+            let is_clustered = !cluster.is_empty() && !is_same_server(server, cluster);
+            quorum.parse::<u32>().is_ok_and(|quorum| quorum > 1) || (is_clustered && !domain.is_empty())
+        };
+        let members = self.rows.iter().filter(is_member);
+        let leaderless = members.filter(|row| !led.is_empty() && !led.contains(self.get(row, "Domain")));
+        let servers = join_some(leaderless.map(|row| Name::new(self.get(row, "Server")).to_string()));
+        (!servers.is_empty()).then(|| format!("the summary shows no meta leader in the domain of {servers}"))
+    }
+}

@@ -1,0 +1,167 @@
+//! Pasted output. The files in `tests/data/files/pasted` are from nats-server 2.15 and nats CLI 0.5.0, except for
+//! `ascii.txt`, which has the layout of the first CLI with this report.
+
+use super::{feed, utf16};
+use crate::cli::check;
+use crate::support::path;
+
+const CHECK: &[&str] = &["check", "--format", "text", "--from", "-"];
+
+fn sample(name: &str) -> String {
+    std::fs::read_to_string(path(&format!("files/pasted/{name}"))).unwrap()
+}
+
+fn meta_table(name: &str) -> String {
+    sample(name).split_once("\n\n").unwrap().1.to_owned()
+}
+
+fn each_line(text: &str, prefix: &str, ending: &str) -> String {
+    text.lines().flat_map(|line| [prefix, line, ending]).collect()
+}
+
+#[test]
+fn tables_and_excerpts_show_the_leaders_view() {
+    for (name, code, status, view) in [
+        ("healthy.txt", 0, "3 of 3 meta peers online", "domain hub, cluster c, led by n2"),
+        ("supercluster.txt", 0, "4 of 4 meta peers online", "led by w14"),
+        ("down.txt", 2, "n3 is offline", "FrozcP41"),
+        ("ascii.txt", 2, "bus-2 is offline", "led by bus-0"),
+        ("leader.json", 0, "3 of 3 meta peers online", "led by n2.example.test"),
+        ("offline.json", 2, "s3 is offline", "led by s2"),
+    ] {
+        let said = check(CHECK, &sample(name), code, &[status, "only the leader's view"], &[]);
+        assert_eq!(said.err, "", "{name}");
+        assert_eq!(
+            said.out.contains("--no-compact"),
+            ["healthy.txt", "down.txt"].contains(&name),
+            "{said:?}"
+        );
+        check(&["view", "--from", "-"], &sample(name), 0, &[view], &[]);
+    }
+}
+
+#[test]
+fn values_in_a_row_decide_the_status() {
+    let with = |row: &str| sample("ascii.txt").replace("false   | true    | 8.00s  | 7", row);
+    for (row, code) in [
+        ("true | false | 0.00s | 0", 0),
+        ("true | false | 6.00s | 0", 3),
+        ("false | false | 1m2s | 0", 1),
+        ("false | true | never | 0", 2),
+    ] {
+        check(CHECK, &with(row), code, &[], &[]);
+    }
+    let view = ["view", "--format", "json", "--from", "-"];
+    check(
+        &view,
+        &with("false | true | 1d2h3m | 1,234"),
+        0,
+        &["\"active_ns\":93780000000000,\"lag\":1234"],
+        &[],
+    );
+    let unnamed = sample("down.txt").replace("n3 ", "Server name unknown at this time (peerID: FrozcP41) ");
+    check(CHECK, &unnamed, 2, &["FrozcP41 is offline"], &[]);
+}
+
+#[test]
+fn surrounding_text_and_encodings_do_not_change_the_result() {
+    for text in ["down.txt", "ascii.txt", "offline.json"].map(sample) {
+        let expected = feed(CHECK, text.as_bytes());
+        let prompt = "$ curl -s localhost:8222/jsz | jq '{meta_leader, meta_cluster}'";
+        let misdecoded = text.replace('│', "Γöé").replace('─', "ΓöÇ").replace('┴', "Γö┤").replace('╯', "Γò»");
+        for variant in [
+            format!("RAFT Meta Group Information is below:\n```sh\n{prompt}\n{text}$\n```\nAny idea?")
+                .into_bytes(),
+            format!("```{}```", text.trim_end()).into_bytes(),
+            format!("\u{feff}{}", each_line(&text, "> >   ", "\r\n")).into_bytes(),
+            each_line(&text, "\t", "  \n\n").into_bytes(),
+            text.replace("false", "\u{1b}[1mfalse\u{1b}[22m").replace(' ', "\u{a0}").into_bytes(),
+            text.replace('│', "║").replace('─', "═").replace('┴', "╩").replace('╯', "╝").into_bytes(),
+            utf16(&text),
+            utf16(&misdecoded),
+        ] {
+            let said = feed(CHECK, &variant);
+            let shown = String::from_utf8_lossy(&variant);
+            assert_eq!((said.code, &said.out, said.err.as_str()), (Some(2), &expected.out, ""), "{shown}");
+        }
+    }
+}
+
+#[test]
+fn excerpts_need_no_enclosing_object() {
+    let text = sample("offline.json");
+    let bare = &text[text.find("\"meta_cluster\"").unwrap()..text.rfind("\n}").unwrap()];
+    for excerpt in [
+        bare.to_owned(),
+        format!("...\n{bare},\n..."),
+        bare.replace("\"3ahZoO2Q\"\n      }", "\"3ahZoO2Q\",\n},"),
+        bare.replace("\"meta_cluster\": ", ""),
+    ] {
+        assert_eq!(check(CHECK, &excerpt, 2, &["s3 is offline"], &[]).err, "");
+    }
+}
+
+#[test]
+fn the_last_report_of_each_group_is_evaluated() {
+    let [healthy, down, no_leader] = ["healthy.txt", "down.txt", "no-leader.txt"].map(sample);
+    let led_by_n1 =
+        meta_table("healthy.txt").replace("n1 ", "nx ").replace("n2 ", "n1 ").replace("nx ", "n2 ");
+    for (parts, code, words) in [
+        ([&healthy, &down], 2, "only the last occurrence"),
+        ([&down, &healthy], 0, "only the last occurrence"),
+        ([&no_leader, &healthy], 0, "an earlier report in the input found no meta leader"),
+        ([&down, &sample("leader.json")], 0, "only the last occurrence"),
+        ([&format!("{{\"cluster_size\": 3}}\n{}", sample("server-list.json")), &down], 2, "n3 is offline"),
+        ([&each_line(&sample("ascii.txt"), "nats-box  | ", "\n"), &String::new()], 2, "bus-2 is offline"),
+        ([&healthy, &no_leader], 3, "has no leader"),
+        ([&meta_table("healthy.txt"), &led_by_n1], 1, "both n2 and n1 as leader"),
+        ([&down, &sample("supercluster.txt")], 2, "n3 is offline"),
+        ([&sample("ascii.txt"), &meta_table("supercluster.txt")], 2, "bus-2 is offline"),
+        ([&sample("leader.json"), &sample("follower.json")], 0, "3 of 3"),
+    ] {
+        check(CHECK, &parts.map(String::as_str).concat(), code, &[words], &[]);
+    }
+}
+
+#[test]
+fn a_domain_without_a_table_is_not_ok() {
+    let with_row = |start: &str| {
+        let row = format!("│ {start} │ 0 │ 0 │ 0 │ 0 B │ 0 B │ 0 B │ 0 │ 0 │ 0 │ false │\n│ n3     │");
+        sample("healthy.txt").replace("│ n3     │", &row)
+    };
+    check(CHECK, &with_row("l1 │ edge │ leaf"), 1, &["no meta leader in the domain of l1"], &[]);
+    check(CHECK, &with_row("l1* │ edge │ leaf"), 3, &["marks 2 leaders"], &[]);
+    check(CHECK, &with_row("l1 │ l1 │ leaf"), 0, &[], &[]);
+}
+
+#[test]
+fn incomplete_and_unrelated_output_gets_a_specific_error() {
+    let (healthy, leader) = (sample("healthy.txt"), sample("leader.json"));
+    let until = |end: &str| healthy[..healthy.rfind(end).unwrap()].to_owned();
+    let varz = r#"{"server":{"name":"s1","id":"N1"},"data":{"server_id":"N1","connections":1}}"#;
+    for (input, words) in [
+        (until("│ n3"), "before its bottom border (line 19)"),
+        (healthy[healthy.rfind("│ n2").unwrap()..].to_owned(), "cut off at the top"),
+        (sample("narrow.txt"), "before the column Active"),
+        (healthy.replace("│ n3              │", "...\n│ n3 │"), "before its bottom border"),
+        (healthy.replacen("true   │", "tru    │", 1), "invalid value \"tru\" under Online"),
+        (healthy.replace("yes", ""), "exactly one leader"),
+        (until("\n\n"), "the summary omits offline servers"),
+        (sample("no-leader.txt"), "no leader: 1 of 3 servers responded, and the quorum is 2"),
+        (sample("markdown.txt"), "NATS_TABLE_FORMAT"),
+        (sample("healthy.csv"), "NATS_TABLE_FORMAT"),
+        (sample("server-list.txt"), "the table \"Server Overview\""),
+        (sample("server-list.json"), "`nats server list --json`"),
+        (varz.to_owned(), "no JetStream information"),
+        (sample("follower.json"), "names n2.example.test as its leader"),
+        (leader[..200].to_owned(), "is cut off"),
+        (leader.replace("\"cluster_size\": 3,", ""), "no `cluster_size`"),
+        (leader.replace("\"replicas\": [", "\"replicas\": [ ..."), "not valid JSON"),
+        (r#"{"meta_leader": null, "meta_cluster": null}"#.to_owned(), "is null"),
+    ] {
+        let said = check(CHECK, &input, 3, &["UNKNOWN"], &[words, "hint: "]);
+        assert!(!said.err.contains("warning") && !said.out.contains("no server answered"), "{said:?}");
+    }
+    check(&["view", "--from", "-"], &sample("server-list.json"), 1, &[], &["error: "]);
+    check(CHECK, &leader.replace("\"cluster_size\": 3", "\"cluster_size\": 5"), 3, &["not complete"], &[]);
+}
