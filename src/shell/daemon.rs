@@ -172,17 +172,21 @@ pub(crate) async fn watch(
     if shared {
         driver.peers.receive_heartbeats(client);
     }
-    let driven = driver.drive(shutdown).await;
-    stop(driver, task).await;
-    driven
+    run_and_stop(driver, task, shutdown).await
 }
 
-/// Ends the epochs, and waits for what is still being written.
-async fn stop(driver: Driver, task: tokio::task::JoinHandle<EpochTask>) {
+/// Runs the watcher until it is shut down or fails. Then stops polling, and waits for what is still being written.
+async fn run_and_stop(
+    mut driver: Driver,
+    task: tokio::task::JoinHandle<EpochTask>,
+    shutdown: std::pin::Pin<&mut impl Future<Output = ()>>,
+) -> Result<(), Failure> {
+    let outcome = driver.drive(shutdown).await;
     let Driver { daemon, plans, .. } = driver;
     drop(plans);
     close(task).await;
     tracing::info!("stopped; incidents open: {}", daemon.pipeline().alert_table().active().count());
+    outcome
 }
 
 /// Connects for the first time. Returns `None` if `shutdown` is ready before that.
