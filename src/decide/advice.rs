@@ -74,7 +74,7 @@ fn say(action: impl Into<String>) -> Advice {
 
 /// Names the login, because a watcher's own may run hardly any of these commands.
 fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
-    let action = format!("{} (needs a system account admin's login)", action.into());
+    let action = format!("{} (needs a system account admin's credentials)", action.into());
     Advice { action, command: Some(command.into()) }
 }
 
@@ -82,14 +82,14 @@ fn run(action: impl Into<String>, command: impl Into<String>) -> Advice {
 fn restart(condition: &str) -> Advice {
     say(format!(
         "{condition}, restart it at a quiet time, once all others have caught up; that empties its \
-         one-replica memory streams, so first read `metawatch explain restart`"
+         R1 memory streams, so first read `metawatch explain restart`"
     ))
 }
 
 /// Advises how a server that may have been removed from the group can come back.
 fn rejoin(who: &str) -> String {
     format!(
-        "do not restart {who} yet: after a removal, that deletes the last copy of its one-replica streams. Follow \
+        "do not restart {who} yet: after a removal, that deletes the last copy of its R1 streams. Follow \
          `metawatch explain rejoin`"
     )
 }

@@ -109,22 +109,22 @@ config:
         {{- $accounts := $config.accounts | default dict }}
         {{- $shape := toJson (list (keys $config) $auth $accounts $config.tls) }}
         {{- if regexMatch `\$include"|"\$tplYaml|"auth_callout"|"verify_and_map":true` $shape | or $config.operator }}
-          {{- fail "metawatch: cannot add a user beside an operator, an include, a template, an auth callout or verify_and_map. Add it yourself, and set metawatch.addUser=false" }}
+          {{- fail "metawatch: cannot add a user to a configuration with an operator, an include, a template, an auth callout or verify_and_map. Add it yourself, and set metawatch.addUser=false" }}
         {{- else if $auth.token }}
-          {{- fail "metawatch: a server with a token can have no users. Move its clients to authorization.users first, or watch through an extra server" }}
+          {{- fail "metawatch: cannot add a user to a server with a token. Move its clients to authorization.users first, or monitor it through an extra server" }}
         {{- else if or $auth.user $auth.username }}
-          {{- fail "metawatch: a server with a single user can have no second. Write it as authorization.users: [{user: NAME, password: PASSWORD}]" }}
+          {{- fail "metawatch: cannot add a second user to a server with a single user. Write it as authorization.users: [{user: NAME, password: PASSWORD}]" }}
         {{- else if and (or (hasKey $config "authorization") (omit $accounts ($config.system_account | default "$SYS"))) (not (contains `"users":[{` $shape)) }}
-          {{- fail "metawatch: beside authorization or accounts without a login, a first user locks all clients out. Add a no_auth_user for them" }}
+          {{- fail "metawatch: your authorization or accounts block has no users, and adding the first one locks all clients out. Add a no_auth_user for them" }}
         {{- end }}
         {{- range $name, $block := pick $config "mqtt" "websocket" "ws" }}
           {{- $login := $block.authorization | default $block.authentication | default dict }}
           {{- if or $login.user $login.username $login.token (regexMatch `\$include"|"\$tplYaml` (toJson (list (keys $block) $login))) }}
-            {{- fail (printf "metawatch: a server can have no users if its %s block has a login of its own, or includes one. Watch through an extra server" $name) }}
+            {{- fail (printf "metawatch: cannot add a user to a server if its %s block has or includes its own credentials. Monitor it through an extra server" $name) }}
           {{- end }}
         {{- end }}
         {{- if regexMatch `[" ]--?(auth|user|pass)[" =]` (toJson (list .Values.container.merge .Values.container.patch)) }}
-          {{- fail "metawatch: beside a login in the server's flags, a new user switches authentication off. Move that login into config.merge.authorization first" }}
+          {{- fail "metawatch: with credentials in the server's flags, adding a user turns authentication off. Move those credentials into config.merge.authorization first" }}
         {{- end }}
         {{- $user := dict "user" "metawatch" "password" "<< $METAWATCH_PASSWORD >>" }}
         {{- $name := $config.system_account | default $config.system | default "$SYS" }}

@@ -31,7 +31,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             say("if you really need that many, raise --max-assets"),
         ],
         CauseKind::SizeDecreased => vec![
-            say("if the removal was planned, do nothing: this alert ends by itself"),
+            say("if the removal was planned, do nothing: this alert resolves by itself"),
             say(format!("if not, {}", rejoin("the server"))),
         ],
         CauseKind::PendingHigh => vec![
@@ -53,7 +53,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             run("see which server runs which version", "nats server list"),
         ],
         CauseKind::Restarted => vec![
-            say("if the restart was planned, do nothing: this alert ends by itself"),
+            say("if the restart was planned, do nothing: this alert resolves by itself"),
             say(format!(
                 "if not, look for the reason in the log of {shown} and of its host: a panic, out of memory, \
                  a failed liveness probe"
@@ -70,7 +70,7 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
                  `metawatch explain edit` says"),
             say(format!(
                 "or give {shown} more space: install a larger disk and set a higher max_file_store; the restart \
-                 empties its one-replica memory streams, so first read `metawatch explain restart`"
+                 empties its R1 memory streams, so first read `metawatch explain restart`"
             )),
         ],
         _ => return None,

@@ -179,7 +179,7 @@ fn for_a_hidden_leader() -> Vec<Advice> {
             "check the network between metawatch and that leader, such as a gateway or leaf node connection, \
              and whether metawatch's account reaches its cluster",
         ),
-        say("connect metawatch to another server, best to one in the leader's cluster, and check again"),
+        say("connect metawatch to another server, preferably one in the leader's cluster, and check again"),
         raft(),
     ]
 }

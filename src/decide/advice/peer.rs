@@ -97,7 +97,7 @@ impl PeerAdviceInput<'_> {
     fn start(&self) -> Advice {
         match self.name {
             Some(name) => say(format!(
-                "start {} again; if its store is gone, first read `metawatch explain lost-store`",
+                "start {} again; if its store directory is gone, first read `metawatch explain lost-store`",
                 printable(name)
             )),
             None => say(format!(
@@ -109,7 +109,7 @@ impl PeerAdviceInput<'_> {
 
     /// Advises to remove the peer under a condition.
     fn remove(&self, condition: &str) -> Advice {
-        let cost = "its one-replica streams lose their messages and come back empty, and a removed server that \
+        let cost = "its R1 streams lose their messages and come back empty, and a removed server that \
                     is started again cannot rejoin for 5 minutes; first read `metawatch explain remove`";
         if !self.can_agree {
             return say(format!(

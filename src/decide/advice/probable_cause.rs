@@ -73,8 +73,8 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::MessagesLost => for_lost_messages(),
         ProbableCause::AllWereDown => for_total_outage(),
         ProbableCause::StopsBlocked => vec![
-            ask("list what blocks, and mend it", "ok-to-stop --any"),
-            say("if a restart is the cure, restart only the faulty server, by hand"),
+            ask("list what blocks the stop, and repair it", "ok-to-stop --any"),
+            say("if a restart will fix it, restart only the faulty server, by hand"),
         ],
         ProbableCause::CannotWrite => for_write_error(&name),
         ProbableCause::WithoutRoutes => for_lost_routes(&name),
@@ -116,7 +116,7 @@ fn for_write_error(name: &str) -> Vec<Advice> {
     vec![
         say(format!("repair the disk of {name}: it may be full, read-only or failing")),
         say(format!(
-            "then restart {name}, which does not try to write again by itself; that empties its one-replica \
+            "then restart {name}, which does not try to write again by itself; that empties its R1 \
              memory streams"
         )),
         // No public cause leads a reader to this part of the runbook.
@@ -130,7 +130,7 @@ fn for_stopped_replicas() -> Vec<Advice> {
         say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
         say(
             "then restart those servers, one at a time: a replica stays stopped even when there is room again; that \
-             empties their one-replica memory streams",
+             empties their R1 memory streams",
         ),
     ]
 }
@@ -190,7 +190,7 @@ fn for_total_outage() -> Vec<Advice> {
     vec![
         say("find out what stopped them all: read the end of their previous logs, and those of their hosts"),
         say(
-            "check the streams: those in memory are empty, and after a power cut the last writes may be lost",
+            "check the streams: those with memory storage are empty, and after a power failure the last writes may be lost",
         ),
     ]
 }
@@ -202,7 +202,7 @@ fn for_crash_loop() -> Vec<Advice> {
                  memory, or a supervisor that kills the server",
         ),
         say("if it hits whichever server leads, look for a client request that sets it off"),
-        say("do not stop another server until this alert ends, 5 minutes after the last restart"),
+        say("do not stop another server until this alert resolves, 5 minutes after the last restart"),
     ]
 }
 

@@ -89,8 +89,8 @@ fn a_removal_says_its_condition_and_its_cost() {
         let advice = for_peer(cause, &case());
         let removal = advice.iter().find(|advice| advice.command.is_some()).expect("a removal");
         assert!(removal.action.contains(condition) && removal.action.contains("cannot rejoin for 5 minutes"));
-        assert!(removal.action.contains("one-replica streams lose their messages"));
-        assert!(removal.action.ends_with("(needs a system account admin's login)"));
+        assert!(removal.action.contains("R1 streams lose their messages"));
+        assert!(removal.action.ends_with("(needs a system account admin's credentials)"));
     }
 }
 

@@ -127,7 +127,7 @@ pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -
     let name = peer.label();
     let flagged = peer.row.as_ref().is_some_and(|row| row.offline);
     match peer.answer {
-        Answer::None if peer.last_heard.is_some() => format!("{name} did not answer in this epoch"),
+        Answer::None if peer.last_heard.is_some() => format!("{name} did not answer in this poll"),
         Answer::None if was_not_asked(epoch, peer) => format!("{name} was not asked"),
         Answer::None => format!("{name} did not answer"),
         Answer::Unreadable => format!("the answer of {name} cannot be read"),

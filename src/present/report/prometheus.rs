@@ -70,13 +70,16 @@ pub(crate) fn status(page: &mut Exposition, code: u8) {
 /// Writes the numbers of the last epoch.
 pub(crate) fn of_epoch(page: &mut Exposition, epoch: EpochNumbers) {
     let EpochNumbers { heard, expected, seconds, closed_ns } = epoch;
-    page.gauge("metawatch_servers_heard", "Servers that answered the last epoch.").single(heard);
-    page.gauge("metawatch_servers_expected", "Servers that should have answered the last epoch.")
+    page.gauge("metawatch_servers_heard", "Servers that answered the last poll.").single(heard);
+    page.gauge("metawatch_servers_expected", "Servers that should have answered the last poll.")
         .single(number(expected));
     let seconds = number(seconds.map(|seconds| format!("{seconds:.6}")));
-    page.gauge("metawatch_epoch_seconds", "How long the last epoch took.").single(seconds);
-    page.gauge("metawatch_epoch_timestamp_seconds", "When the last epoch ended, in seconds since 1970.")
-        .single(number(closed_ns.map(unix_seconds)));
+    page.gauge("metawatch_epoch_seconds", "Duration of the last poll.").single(seconds);
+    page.gauge(
+        "metawatch_epoch_timestamp_seconds",
+        "End time of the last poll, in seconds since the Unix epoch.",
+    )
+    .single(number(closed_ns.map(unix_seconds)));
 }
 
 /// Converts nanoseconds since 1970 to seconds.

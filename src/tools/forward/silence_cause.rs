@@ -74,7 +74,7 @@ impl SilenceCause {
             }
             Self::WatcherRejected(rejection @ Rejection::BySome) => rejection.headline("the watcher"),
             Self::WatcherDenied => {
-                "the watcher sees nothing: its login has no permission to ask the servers".to_owned()
+                "the watcher sees nothing: its user has no permission to query the servers".to_owned()
             }
             Self::NoAnswers => "the watcher sees nothing: no server answers its requests".to_owned(),
             Self::NoMembers => {
