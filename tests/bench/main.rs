@@ -95,7 +95,7 @@ commands:
   stops    50 stops behind `ok-to-stop --keep-messages` on each of 2.10, 2.12, 2.14 and 2.15, after random crashes, moves,
            scaling, removals and damaged stores: what an application loses, how long it waits, and whether `impact` is
            right; takes --seed, --fault, and a folder for the evidence in --record; about 20 minutes
-  stops --busy  three servers with 35 busy streams of every kind on each of 2.10, 2.12 and 2.15: how often the gate opens in
+  stops --busy  three servers with 42 busy streams and changing limits on each of 2.10, 2.12 and 2.15: how often the gate opens in
            15 minutes, false alerts, and what --rounds rolls by lame duck mode and SIGKILL lose; about 25 minutes
   inventory what it costs with 10,000 streams and consumers, and with 100,000 simulated ones; about 4 minutes
   upgrade  five servers with sidecars, Prometheus and Alertmanager: the pages of a rolling upgrade, of a crash during a

@@ -5,6 +5,8 @@ mod streams;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -58,6 +60,8 @@ struct Tally {
     holes: usize,
     stops: usize,
     lost: usize,
+    /// How often the limit of a stream was raised or lowered.
+    limit_changes: Arc<AtomicUsize>,
     /// The alerts that no stop explains, by check.
     alerts: BTreeMap<String, usize>,
     findings: Vec<String>,
@@ -79,16 +83,16 @@ pub(crate) async fn run(versions: &[&str], plan: &Plan<'_>) -> io::Result<()> {
     let runs = versions.iter().zip(&mut tallies).map(|(version, tally)| run_version(version, plan, tally));
     let ends = join_all(runs).await;
     say(
-        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real hole | other alerts | allowed stops | messages lost |",
+        "| server | single calls OK | after the stops | `--wait 30s` OK | after a restart | slowest | refused for a real hole | other alerts | allowed stops | messages lost | limit changes |",
     )?;
-    say("|---|---|---|---|---|---|---|---|---|---|")?;
+    say("|---|---|---|---|---|---|---|---|---|---|---|")?;
     for (version, tally) in versions.iter().zip(&tallies) {
         let Tally {
             calls: [before, after], waits: [calm, rolling], waited, holes, stops, lost, alerts, ..
         } = tally;
-        let slowest = waited.max();
+        let (slowest, changes) = (waited.max(), tally.limit_changes.load(Ordering::Relaxed));
         say(&format!(
-            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {holes} | {alerts:?} | {stops} | {lost} |"
+            "| {version} | {before} | {after} | {calm} | {rolling} | {slowest:.1} s | {holes} | {alerts:?} | {stops} | {lost} | {changes} |"
         ))?;
     }
     tallies.iter().flat_map(|tally| &tally.findings).try_for_each(|text| say(&format!("- {text}")))?;
@@ -105,6 +109,9 @@ async fn run_version(version: &str, plan: &Plan<'_>, tally: &mut Tally) -> io::R
         streams.extend(clients::start(&connect(&cluster, account).await?, account).await?);
     }
     brief.spawn(clients::come_and_go(streams[0].app.clone()));
+    for changes in streams.iter().filter_map(|it| clients::change_limit(it, tally.limit_changes.clone())) {
+        brief.spawn(changes);
+    }
     let (admin, events) =
         (connect(&cluster, "admin").await?, Events::hear_on(&cluster, "metawatch.alert.>").await?);
     let mut system = System { version, plan, tally, begun: Instant::now(), cluster, admin, streams };

@@ -1,6 +1,8 @@
 //! The application of the busy system: it creates the streams, publishes and works.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use async_nats::HeaderMap;
@@ -57,6 +59,25 @@ pub(crate) async fn start(app: &Application, account: &'static str) -> io::Resul
         started.push(Stream { account, app: app.clone(), spec, ledger, _clients: clients });
     }
     Ok(started)
+}
+
+/// Raises and lowers the limit of a stream in turn, and counts the updates that succeed. The pauses let the stream
+/// reach the lower limit, and give META_107 time to fire under the higher one.
+pub(super) fn change_limit(
+    stream: &Stream,
+    updates: Arc<AtomicUsize>,
+) -> Option<impl Future<Output = ()> + use<>> {
+    let steps = [(35, stream.spec.with_raised_limit()?), (70, stream.spec.config.clone())];
+    let (app, subject) = (stream.app.clone(), format!("$JS.API.STREAM.UPDATE.{}", stream.spec.name));
+    Some(async move {
+        loop {
+            for (pause, config) in &steps {
+                sleep(Duration::from_secs(*pause)).await;
+                let is_updated = app.insist(&subject, config).await.is_ok();
+                updates.fetch_add(usize::from(is_updated), Ordering::Relaxed);
+            }
+        }
+    })
 }
 
 /// Publishes a message that the stream must keep once it has acknowledged it.

@@ -1,4 +1,4 @@
-//! The streams of the busy system: 36 in three accounts, which take 160 messages a second.
+//! The streams of the busy system: 42 in three accounts, which take about 220 messages a second.
 
 use serde_json::{Value, json};
 
@@ -77,6 +77,14 @@ impl Spec {
         Self { name, config, traffic, rate, consumers: Vec::new() }
     }
 
+    /// Returns its configuration with ten times its age, size or count limit; `None` if it has no such limit.
+    pub(super) fn with_raised_limit(&self) -> Option<Value> {
+        let limit = ["max_age", "max_bytes", "max_msgs"].into_iter().find(|it| self.config[it].is_u64())?;
+        let mut config = self.config.clone();
+        config[limit] = json!(10 * self.config[limit].as_u64()?);
+        Some(config)
+    }
+
     fn read_by(mut self, name: &str, worker: Worker, subject: Option<&str>) -> Self {
         let mut config = json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": 2 * SECOND});
         match worker {
@@ -124,6 +132,13 @@ pub(super) fn of(account: &str) -> Vec<Spec> {
         Spec::new("KV_HISTORY", Keys, 6, bucket(5)),
         Spec::new("KV_SESSIONS", Passing, 3, sessions),
         Spec::new("OBJ_FILES", Objects, 2, json!({"allow_rollup_hdrs": true, "discard": "new"})),
+        Spec::new("RECENT", Passing, 10, json!({"max_age": 10 * SECOND})),
+        match account {
+            "app" => Spec::new("RING", Passing, 10, json!({"max_msgs": 100})),
+            "shop" => Spec::new("SIZED", Passing, 10, json!({"max_bytes": 8_000})),
+            _ => Spec::new("UNREAD", Passing, 10, json!({"retention": "interest", "max_age": 10 * SECOND}))
+                .read_by("paused", Absent, None),
+        },
     ];
     streams.extend(match account {
         "app" => [
