@@ -88,12 +88,14 @@ pub(super) fn condition_in_words(
 /// Returns a clause about a stream whose replicas differ, with what that can mean.
 pub(crate) fn difference_in_words(difference: Difference) -> String {
     let (messages, meaning) = match difference {
-        Difference::InQueue(messages) => (messages, "one may keep what no consumer waits for"),
-        Difference::UnderLimits(messages) => (messages, "one may keep what was purged or has expired"),
-        Difference::Unclear => return "its counts change too fast to rule out a small hole".to_owned(),
+        Difference::InQueue(messages) => (messages, "one may have kept messages that no consumer needs"),
+        Difference::UnderLimits(messages) => (messages, "one may have kept deleted or expired messages"),
+        Difference::Unclear => {
+            return "its counts change too fast to rule out a few missing messages".to_owned();
+        }
     };
     format!(
-        "its replicas differ by {}; {meaning}, or another has a hole that the counts cannot prove",
+        "its replicas differ by {}; {meaning}, or another may be missing some",
         counted(messages, "message")
     )
 }

@@ -137,7 +137,7 @@ impl CatchUp {
             CatchUpState::Unknown => None,
         };
         let lacking =
-            self.lacking.map(|streams| format!("has no whole replica of {}", counted(streams, "stream")));
+            self.lacking.map(|streams| format!("has no complete replica of {}", counted(streams, "stream")));
         let own = lacking.into_iter().chain(progress).reduce(|all, part| all + ", and " + &part);
         let parts = self.loss_in_words().into_iter().chain(own.map(|words| format!("{peer} {words}")));
         parts

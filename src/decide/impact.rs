@@ -308,7 +308,7 @@ impl AssetReport {
         let names = if self.names { format!(" ({}{more})", names.join(", ")) } else { String::new() };
         let at_least = if known { "" } else { "at least " };
         format!(
-            "{at_least}{assets} with no other whole replica online would be lost{names}: see `metawatch impact`"
+            "{at_least}{assets} with no other complete replica online would be lost{names}: see `metawatch impact`"
         )
     }
 }

@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use collector::{APART, EvidenceCollector, GateRequest, Polls};
-pub(crate) use decision::{AssetQuorum, EvidenceKind, GateDecision, RemainingQuorum, Safety};
+pub(crate) use decision::{AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety};
 pub(crate) use evidence::{GateEvidence, WatcherAnswer};
 
 use crate::base::name::{Name, PeerId, join_some, printable};
@@ -88,6 +88,8 @@ impl StopRequest {
                     meant().flat_map(|group| &group.peers).map(PeerView::label).collect();
                 return Err(if peers.is_empty() {
                     nobody()
+                } else if let Some(why) = meant().find_map(missing_peer_list) {
+                    format!("{why}, so {name} cannot be looked up; the known peers are {}", join_some(peers))
                 } else {
                     format!("no server named {name} is known; the peers are {}", join_some(peers))
                 });
@@ -95,6 +97,16 @@ impl StopRequest {
             keys.extend(own.into_iter().map(|group| &group.key));
         }
         Ok(meant().filter(|group| keys.contains(&group.key)).collect())
+    }
+}
+
+/// Returns why a group may have peers that no reply names. On older servers, only the leader lists them.
+fn missing_peer_list(group: &GroupView) -> Option<String> {
+    match group.silent_leader {
+        Some(leader) => Some(format!("the meta leader {} does not answer", group.label_of(leader))),
+        None => {
+            group.authority.is_none().then(|| format!("meta group {} has no leader that answers", group.key))
+        }
     }
 }
 

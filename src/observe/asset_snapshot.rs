@@ -47,6 +47,8 @@ pub(crate) struct AssetSnapshot {
     pub(crate) accounts: AccountNames,
     /// The size of each Raft group by `RAFTZ`, for the accounts about which a server has answered.
     pub(crate) voters: BTreeMap<Arc<str>, BTreeMap<Box<str>, usize>>,
+    /// The Raft groups in which each server is an observer, which votes but cannot become leader.
+    pub(crate) observers: BTreeMap<PeerId, BTreeSet<Box<str>>>,
     /// Why `RAFTZ` was asked in vain.
     pub(crate) raftz_failure: Option<String>,
     /// What servers answered to `HEALTHZ` about a stream that they do not list.
@@ -129,8 +131,9 @@ pub(super) struct StreamSettings {
     /// For a consumer: whether its position is in memory, and can be lost without its stream.
     pub(super) in_memory: bool,
     pub(super) is_mirror: bool,
-    /// Whether its oldest messages are about to expire. Each replica removes them by its own clock.
-    pub(super) is_expiring: bool,
+    /// Whether it has an age, size or count limit. Each server enforces it by its own clock, and applies a change
+    /// to it at its own moment, so the replicas can start at different sequences.
+    pub(super) has_limit: bool,
     /// Whether messages can have their own time to live.
     pub(super) has_ttls: bool,
     pub(super) retention: Retention,
@@ -138,8 +141,8 @@ pub(super) struct StreamSettings {
     pub(super) limits_each_subject: bool,
     /// Whether a crash can bring back the messages that a rollup has removed, without a limit for each subject.
     pub(super) may_undo_rollups: bool,
-    /// Whether the servers keep it for their MQTT clients.
-    pub(super) is_mqtt: bool,
+    /// Whether clients may delete a message by its sequence. KV buckets deny that.
+    pub(super) allows_deletes: bool,
 }
 
 /// What one server reports about its own replica.
@@ -196,6 +199,7 @@ impl AssetSnapshot {
             assets,
             accounts,
             voters,
+            observers: BTreeMap::new(),
             raftz_failure: None,
             health,
             faults,

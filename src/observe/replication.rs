@@ -79,6 +79,8 @@ pub(crate) struct JudgedReplica {
     pub(crate) lacks: u64,
     /// Whether it leads or keeps up with the leader, as a replica with holes can.
     pub(crate) keeps_up: bool,
+    /// Whether it votes but cannot become leader, as on a leaf node with `jetstream_cluster_migrate` and no uplink.
+    pub(crate) is_observer: bool,
 }
 
 /// Why an asset cannot be judged yet.
@@ -194,6 +196,15 @@ impl JudgedAsset<'_> {
         self.replicas.iter().filter(move |(_, replica)| is(replica.state)).map(|(peer, _)| *peer)
     }
 
+    /// Whether the replica on this server has fewer messages than another, or the counts cannot rule that out.
+    pub(crate) fn may_be_short(&self, peer: PeerId) -> bool {
+        let is_not_compared =
+            |state| [ReplicaState::Offline, ReplicaState::Missing, ReplicaState::Behind].contains(&state);
+        self.comparison.is_short(peer)
+            || self.comparison.is_unsettled()
+            || self.members(is_not_compared).next().is_some()
+    }
+
     fn is_doubtful(&self) -> bool {
         self.is_stuck
             || self.comparison.is_unsettled()
@@ -269,7 +280,7 @@ impl<'a> Evidence<'a> {
         let Some(own) = self.asset.replica(peer) else {
             let answers = self.latest.servers.contains_key(&peer);
             let state = if answers { ReplicaState::Missing } else { ReplicaState::Offline };
-            return JudgedReplica { state, sequence: 0, lacks: 0, keeps_up: false };
+            return JudgedReplica { state, sequence: 0, lacks: 0, keeps_up: false, is_observer: false };
         };
         let fault = self.fault(peer);
         let keeps_up = leader.is_some_and(|leader| {
@@ -291,11 +302,13 @@ impl<'a> Evidence<'a> {
         };
         // Holes outlast a full server, so they stay in sight.
         let is_full = state.votes() && state != ReplicaState::Holes && self.is_full(peer);
+        let observed = self.earlier.observers.get(&peer).zip(self.before.raft_group.as_ref());
         JudgedReplica {
             state: if is_full { ReplicaState::Full } else { state },
             sequence: own.sequence,
             lacks,
             keeps_up: keeps_up && !self.is_full(peer),
+            is_observer: observed.is_some_and(|(groups, name)| groups.contains(name)),
         }
     }
 

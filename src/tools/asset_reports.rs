@@ -13,9 +13,9 @@ use crate::decide::watcher_report::UnheardGroups;
 use crate::observe::view::{ClusterView, PeerView};
 
 const VOTERS_UNCHECKED: &str = "\
-The voters of the streams could not be checked: that needs RAFTZ (nats-server
-2.10.26 or later, and the permission). A stream from which a peer was removed,
-or that was scaled down, may need more votes than it shows.";
+Stream voters could not be checked, which requires nats-server 2.10.26 or later
+and permission for RAFTZ. A stream that was scaled down or had a peer removed
+may need more votes than its replica count suggests.";
 
 /// A stream can refuse messages for reasons that no replica shows, so an empty list must not read as "all is well".
 const WHAT_IS_CHECKED: &str = "\
@@ -113,8 +113,8 @@ impl ImpactList {
         }
         if !self.sums.complete {
             lines.push(
-                "More may be affected: what only a silent server holds is known only to a\n\
-                 `metawatch run` that took an inventory after it was created."
+                "More may be affected: a stream or consumer whose servers are all offline is\n\
+                 listed only if a watcher (`metawatch run`) saw it before they went offline."
                     .to_owned(),
             );
         }

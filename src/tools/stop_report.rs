@@ -10,11 +10,13 @@ use crate::base::name::{join_some, printable, thousands};
 use crate::base::stamp::human_duration;
 use crate::decide::asset_words::assets_in_words;
 use crate::decide::stop_gate::{
-    AssetQuorum, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
+    AssetQuorum, DivergedStream, EvidenceKind, GateDecision, RemainingQuorum, Safety, StopRequest,
 };
 
 /// How many assets of each list are named in text.
 const NAMED_MAX: usize = 20;
+/// How many streams the one-line note about differing replicas names.
+const DIFFERING_MAX: usize = 5;
 
 /// The answer to whether servers may stop.
 #[derive(Debug, Serialize)]
@@ -49,7 +51,13 @@ impl<'a> StopReport<'a> {
             Safety::Unsafe => {
                 let meta =
                     (!decision.meta.iter().all(RemainingQuorum::holds)).then(|| "the meta group".to_owned());
-                let short = count(decision.blocking.iter().filter(|it| !it.loses_messages));
+                let at_risk = || decision.blocking.iter().filter(|it| !it.loses_messages);
+                let short = count(at_risk().filter(|it| !it.quorum.holds()));
+                let with_quorum =
+                    |has_gap| count(at_risk().filter(|it| it.quorum.holds() && it.has_gap == has_gap));
+                let gap =
+                    with_quorum(true).map(|assets| assets + " could elect a replica that lacks messages");
+                let observers = with_quorum(false).map(|assets| assets + " could not elect a leader");
                 let lacking = meta.into_iter().chain(short).reduce(|meta, assets| meta + ", " + &assets);
                 let quorum = lacking.map(|lacking| lacking + " would lack a quorum in sync");
                 let loss = losses(&decision.blocking, "would");
@@ -58,12 +66,13 @@ impl<'a> StopReport<'a> {
                     .first()
                     .map(|alert| format!("a critical alert is open ({})", printable(&alert.check)));
                 let route = decision.broken_routes.first().map(|route| route.words());
-                let reasons: Vec<String> = [route, quorum, loss, alert].into_iter().flatten().collect();
+                let reasons: Vec<String> =
+                    [route, quorum, gap, observers, loss, alert].into_iter().flatten().collect();
                 (2, format!("NOT OK to stop {servers}: {}", reasons.join("; ")))
             }
             Safety::Unknown => {
                 let changing =
-                    || count(&decision.changing).map(|assets| format!("{assets} cannot be judged"));
+                    || count(&decision.changing).map(|assets| format!("{assets} cannot be evaluated"));
                 let why = decision.unknown.first().cloned().or_else(changing).unwrap_or_default();
                 (3, format!("CANNOT TELL whether {servers} may stop: {why}"))
             }
@@ -118,27 +127,14 @@ impl<'a> StopReport<'a> {
                 lines.push(format!("  and {more} more; --format json lists all"));
             }
         }
-        if self.verdict == Safety::Unsafe && blocking.iter().any(|entry| entry.broken) {
-            let way_on = "Waiting may not mend this: see `metawatch explain META_107`. To go on without\n\
-                          a stream, which may then fail, add --ignore ACCOUNT[/STREAM].";
-            lines.push(format!("\n{way_on}"));
-        } else if self.verdict == Safety::Unsafe
-            && blocking.iter().any(|it| it.loses_messages && it.quorum.because.is_empty())
-        {
-            let way_on = "Give these three replicas as `metawatch explain scale` says, or accept the loss:\n\
-                          --ignore ACCOUNT/STREAM.";
-            lines.push(format!("\n{way_on}"));
-        } else if changing.iter().any(|entry| entry.may_have_holes) {
-            let way_on = "Before you discard the replica that has the most messages, see\n\
-                          `metawatch explain differing`.";
-            lines.push(format!("\n{way_on}"));
-        }
+        lines.extend(self.next_step().map(|step| format!("\n{step}")));
         lines.extend(self.checked());
         for (title, entries) in self.caveats() {
             lines.extend((!entries.is_empty()).then(|| format!("\n{title}:\n  {}", entries.join("\n  "))));
         }
         if self.verdict == Safety::Safe {
-            lines.push("\nThis is no lock: it holds for now, and only if no other server stops.".to_owned());
+            lines
+                .push("\nThis answer is not a lock. Act on it now, and let no other server stop.".to_owned());
         }
         lines.join("\n") + "\n"
     }
@@ -157,28 +153,59 @@ impl<'a> StopReport<'a> {
     fn caveats(&self) -> [(&str, Vec<String>); 2] {
         let GateDecision { not_checked, diverged, notes, .. } = self.decision;
         let not_checked = not_checked.iter().map(|it| format!("{}: {}", topic(it.what), it.why));
-        let differences = diverged.iter().take(NAMED_MAX).map(|it| {
-            let name = labelled(&it.asset, (self.decision.meta.len() > 1).then_some(&it.group));
-            format!("{name}: {}", it.asset.reason.as_deref().unwrap_or_default())
-        });
-        let more = (diverged.len() > NAMED_MAX).then(|| {
+        let name = |it: &DivergedStream| match self.decision.meta.len() {
+            0 | 1 => it.asset.to_string(),
+            _ => format!("{} in {}", it.asset, it.group),
+        };
+        let differing = (!diverged.is_empty()).then(|| {
+            let mut names = diverged.iter().take(DIFFERING_MAX).map(name).collect::<Vec<_>>().join(", ");
+            if diverged.len() > DIFFERING_MAX {
+                let more = thousands((diverged.len() - DIFFERING_MAX) as u64);
+                names = format!("{names} and {more} more (--format json lists all)");
+            }
             format!(
-                "and {} more streams whose replicas differ; --format json lists all",
-                thousands((diverged.len() - NAMED_MAX) as u64)
+                "the replicas differ in {names}; this blocks nothing, but read `metawatch explain differing` \
+                 before you discard a replica"
             )
         });
-        [
-            ("Not checked", not_checked.collect()),
-            ("Notes", notes.iter().cloned().chain(differences).chain(more).collect()),
-        ]
+        [("Not checked", not_checked.collect()), ("Notes", notes.iter().cloned().chain(differing).collect())]
+    }
+
+    /// Returns what the operator can do if waiting is unlikely to help.
+    fn next_step(&self) -> Option<&'static str> {
+        let blocks = |is: fn(&AssetQuorum) -> bool| {
+            self.verdict == Safety::Unsafe && self.decision.blocking.iter().any(is)
+        };
+        if blocks(|it| it.has_gap) {
+            Some(
+                "The servers never repair a replica that lacks messages: see\n\
+                 `metawatch explain rebuild`. If you skip the stream with --ignore ACCOUNT/STREAM,\n\
+                 those MESSAGES CAN BE LOST, and consumers can skip them.",
+            )
+        } else if blocks(|it| it.broken) {
+            Some(
+                "Waiting may not fix this: see `metawatch explain META_107`. You can skip a stream\n\
+                 with --ignore ACCOUNT[/STREAM], but it may then lose its quorum or its messages.",
+            )
+        } else if blocks(|it| it.loses_messages && it.quorum.because.is_empty()) {
+            Some(
+                "Scale these up to three replicas (see `metawatch explain scale`), or accept the\n\
+                 loss with --ignore ACCOUNT/STREAM.",
+            )
+        } else {
+            self.decision.changing.iter().any(|it| it.may_have_holes).then_some(
+                "Before you discard the replica that has the most messages, see\n\
+                 `metawatch explain differing`.",
+            )
+        }
     }
 
     fn line(&self, AssetQuorum { asset, quorum, loses_messages, .. }: &AssetQuorum) -> String {
         let name = labelled(asset, (self.decision.meta.len() > 1).then_some(&quorum.group));
         let loss = match (loses_messages, &asset.consumer) {
             (false, _) => "",
-            (true, None) => "; it is in memory and LOSES ITS MESSAGES",
-            (true, Some(_)) => "; it is in memory and LOSES ITS POSITION",
+            (true, None) => "; it uses memory storage and LOSES ITS MESSAGES",
+            (true, Some(_)) => "; it uses memory storage and LOSES ITS POSITION",
         };
         match asset.replicas {
             1 if quorum.because.is_empty() => format!("{name}: it has only one replica{loss}"),
@@ -192,13 +219,13 @@ impl<'a> StopReport<'a> {
 
 fn topic(kind: EvidenceKind) -> &'static str {
     match kind {
-        EvidenceKind::Servers => "which servers run",
-        EvidenceKind::Routes => "whether those that stay hear each other",
-        EvidenceKind::Replicas => "the replicas, and their room to store messages",
+        EvidenceKind::Servers => "running servers",
+        EvidenceKind::Routes => "routes between the remaining servers",
+        EvidenceKind::Replicas => "replicas and storage limits",
         EvidenceKind::NewStreams => "new streams",
-        EvidenceKind::Voters => "the voters of the streams",
+        EvidenceKind::Voters => "stream voters",
         EvidenceKind::WriteErrors => "write errors",
-        EvidenceKind::Watcher => "the alerts of a watcher",
+        EvidenceKind::Watcher => "watcher alerts",
     }
 }
 

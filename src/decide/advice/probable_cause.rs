@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::group::{beside_a_cut, check_own_routes};
 use super::store::{
-    for_broken_assets, for_full_memory, for_lost_messages, for_lost_streams, for_stuck_election,
-    for_unassigned_replicas,
+    for_broken_assets, for_full_memory, for_incomplete_replicas, for_lost_messages, for_lost_streams,
+    for_stuck_election, for_unassigned_replicas,
 };
 use super::{
     Advice, GroupCase, PeerCase, ask, for_disagreement, for_group, list, peer, raft, run, say, supercluster,
@@ -65,6 +65,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::StreamsLost => for_lost_streams(),
         ProbableCause::AssetsBroken => for_broken_assets(),
         ProbableCause::ReplicasUnassigned => for_unassigned_replicas(),
+        ProbableCause::ReplicasIncomplete => for_incomplete_replicas(),
         ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
         ProbableCause::WatcherImpaired => vec![
             say("run `metawatch doctor` on the host of the watcher, with the same flags"),

@@ -29,8 +29,23 @@ pub(super) fn for_broken_assets() -> Vec<Advice> {
             "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
         ),
         say(
-            "do not stop a server that holds a whole replica of these streams, and rebuild a replica only as \
+            "do not stop a server that holds a complete replica of these streams, and rebuild a replica only as \
              `metawatch explain META_107` says",
+        ),
+    ]
+}
+
+/// Returns the advice for replicas that are missing messages.
+pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
+    vec![
+        ask("list the replicas that are missing messages", "impact"),
+        ask(
+            "rebuild each of them from a complete replica, because the servers never repair this",
+            "explain rebuild",
+        ),
+        say(
+            "until then, do not stop a server that holds a complete replica: if an incomplete one becomes leader, \
+             consumers skip the missing messages",
         ),
     ]
 }

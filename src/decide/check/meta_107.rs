@@ -190,6 +190,8 @@ impl<'a> GroupInventory<'a> {
             });
             let probable_cause = if lacks_only_servers {
                 ProbableCause::ReplicasUnassigned
+            } else if broken.iter().all(|it| it.condition.has_gap()) {
+                ProbableCause::ReplicasIncomplete
             } else {
                 ProbableCause::AssetsBroken
             };

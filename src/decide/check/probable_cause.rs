@@ -47,6 +47,8 @@ pub(crate) enum ProbableCause {
     AssetsBroken,
     /// Group: streams or consumers have replicas that are assigned to no server, and nothing else is wrong with them.
     ReplicasUnassigned,
+    /// Group: every affected stream has a replica that is missing messages.
+    ReplicasIncomplete,
     /// Group: a failed write has ended replicas on servers that are online.
     ReplicasCannotWrite,
     /// Group: the watcher keeps failing to open a connection, or to take its inventory.
@@ -74,6 +76,7 @@ impl ProbableCause {
             | Self::LeaderDisputed
             | Self::AssetsBroken
             | Self::ReplicasUnassigned
+            | Self::ReplicasIncomplete
             | Self::ReplicasCannotWrite
             | Self::WatcherImpaired
             | Self::MessagesLost

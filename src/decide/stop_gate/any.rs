@@ -25,7 +25,7 @@ pub(super) fn report(stop: &StopRequest, group: &Name, decision: &GateDecision) 
     };
     let blocking = decision.blocking.iter().map(|it| (it.asset.to_string(), why(it)));
     let changing =
-        decision.changing.iter().map(|it| (it.asset.to_string(), "it cannot be judged yet".to_owned()));
+        decision.changing.iter().map(|it| (it.asset.to_string(), "it cannot be evaluated yet".to_owned()));
     GateReport {
         groups: vec![group.clone()],
         flags_hash: Name::new(&base62(&asked).take(16).map(char::from).collect::<String>()),

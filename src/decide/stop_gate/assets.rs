@@ -57,9 +57,8 @@ impl AssetDecision {
             let counts = remaining.is_touched && !is_ignored;
             new_streams += u64::from(counts && asset.change == Some(Change::Created));
             let list = remaining.list(stop);
-            let hole = || remaining.hole_that_stays(evidence).filter(|_| list.is_none());
-            let difference = || hole().or_else(|| asset.comparison.difference.map(difference_in_words));
-            if let Some(difference) = counts.then(difference).flatten() {
+            if let Some(difference) = asset.comparison.difference.filter(|_| counts).map(difference_in_words)
+            {
                 let AssetQuorum { mut asset, quorum, .. } = remaining.describe(evidence);
                 asset.reason = Some(difference);
                 decision.diverged.push(DivergedStream { asset, group: quorum.group });
@@ -80,8 +79,7 @@ impl AssetDecision {
         let failure = snapshots.failures().next();
         decision.record(EvidenceKind::Replicas, failure.map_or(Ok(listed), |why| Err(why.clone())));
         if new_streams > 0 {
-            let why =
-                format!("{} came into being while the servers were asked", counted(new_streams, "stream"));
+            let why = format!("{} appeared while this command was running", counted(new_streams, "stream"));
             decision.record(EvidenceKind::NewStreams, Err(why));
         }
         let raftz_failure = snapshots.earlier.raftz_failure.as_deref();
@@ -201,7 +199,9 @@ impl<'a> RemainingReplicas<'a> {
         };
         if size >= REPLICATED && !is_changing {
             let may_go = self.is_a_repair && !self.loses_messages && !stop.strict;
-            return (self.in_sync < self.needed && !self.stops_only_holes).then_some(if may_go {
+            let lacks_quorum = self.in_sync < self.needed && !self.stops_only_holes;
+            let is_at_risk = lacks_quorum || self.keeps_a_gap() || self.leaves_only_observers();
+            return is_at_risk.then_some(if may_go {
                 DecisionList::Interrupted
             } else {
                 DecisionList::Blocking
@@ -222,10 +222,17 @@ impl<'a> RemainingReplicas<'a> {
         })
     }
 
-    /// Returns a sentence about a replica with a hole that stays while a whole one stops, as five replicas allow.
-    fn hole_that_stays(&self, evidence: AssetEvidence<'_>) -> Option<String> {
-        let (peer, own) = self.staying.iter().find(|(_, own)| own.state == ReplicaState::Holes)?;
-        (!self.stops_only_holes).then(|| self.why(evidence, *peer, own))
+    /// Whether a replica that is missing messages stays, and could be elected when another one stops.
+    fn keeps_a_gap(&self) -> bool {
+        self.is_touched
+            && !self.stops_only_holes
+            && self.staying.iter().any(|(_, own)| own.state == ReplicaState::Holes)
+    }
+
+    /// Whether the stop leaves replicas in sync, but none that can become leader.
+    fn leaves_only_observers(&self) -> bool {
+        let mut in_sync = self.staying.iter().filter(|(_, own)| own.state == ReplicaState::InSync);
+        self.is_touched && self.in_sync > 0 && in_sync.all(|(_, own)| own.is_observer)
     }
 
     fn is_being_filled(&self) -> bool {
@@ -236,10 +243,9 @@ impl<'a> RemainingReplicas<'a> {
     fn describe(&self, evidence: AssetEvidence<'_>) -> AssetQuorum {
         let Self { asset, size, in_sync, needed, loses_messages, .. } = *self;
         let members = asset.replicas.len();
-        let flawed = self
-            .staying
-            .iter()
-            .filter(|(_, own)| own.state != ReplicaState::InSync || self.fullest.is_some());
+        let flawed = self.staying.iter().filter(|(_, own)| {
+            own.state != ReplicaState::InSync || own.is_observer || self.fullest.is_some()
+        });
         let because: BTreeSet<String> = flawed.map(|(peer, own)| self.why(evidence, *peer, own)).collect();
         let membership = membership_in_words(members, size - members, asset.voters - members);
         let because = because.into_iter().chain(membership).collect();
@@ -248,6 +254,7 @@ impl<'a> RemainingReplicas<'a> {
             asset: AffectedAsset::new(asset.key, &evidence.snapshots.earlier.accounts, size, online),
             quorum: RemainingQuorum { group: evidence.group.key.clone(), in_sync, needed, because },
             loses_messages,
+            has_gap: asset.members(|state| state == ReplicaState::Holes).next().is_some(),
             may_have_holes: self.fullest.is_some(),
             broken: replication::AssetCondition::of(asset).is_broken()
                 || asset.members(|state| state == ReplicaState::Full).next().is_some(),
@@ -265,6 +272,9 @@ impl<'a> RemainingReplicas<'a> {
                 .cannot_write(peer)
                 .or_else(|| evidence.group.peer(peer).map(absence))
                 .unwrap_or(words),
+            (ReplicaState::InSync, _) if own.is_observer => {
+                format!("{name} is an observer and cannot become leader")
+            }
             (ReplicaState::InSync, _) => self.fullest.map_or(words, |other| {
                 let fewer = self.asset.comparison.shortfall(peer, other).unwrap_or(0);
                 format!(

@@ -80,6 +80,9 @@ pub(crate) struct AssetQuorum {
     pub(crate) loses_messages: bool,
     /// Whether it has a fault that waiting is unlikely to mend.
     pub(crate) broken: bool,
+    /// Whether one of its replicas is missing messages.
+    #[serde(skip)]
+    pub(crate) has_gap: bool,
     /// Whether every replica that stays in sync has fewer messages than a stopping one, and may or may not need them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_have_holes: bool,
@@ -146,7 +149,7 @@ impl RemainingQuorum {
 
 impl BrokenRoute {
     pub(crate) fn words(&self) -> String {
-        format!("{} and {} do not hear each other", self.between[0], self.between[1])
+        format!("{} and {} cannot reach each other", self.between[0], self.between[1])
     }
 }
 

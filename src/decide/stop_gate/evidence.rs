@@ -72,9 +72,9 @@ impl GateEvidence {
             .unwrap_or_default()
             .into_iter()
             .filter(|it| self.first.group(&it.key).is_none());
-        decision
-            .unknown
-            .extend(late.map(|group| format!("the meta group {} began to answer meanwhile", group.key)));
+        decision.unknown.extend(late.map(|group| {
+            format!("the meta group {} first answered while this command was running", group.key)
+        }));
         let snapshots: Vec<&GroupSnapshots> =
             groups.iter().filter_map(|group| self.snapshots.get(&group.key)).collect();
         let is_unmatched =
@@ -165,7 +165,7 @@ impl GroupStop<'_> {
         for peer in self.stopping {
             let Some(words) = self.snapshots.earlier.faults.quote(*peer) else { continue };
             decision.notes.push(format!(
-                "the health check of {} fails, and a startup probe fails too unless the restart mends that: {words}",
+                "the health check of {} fails, and a startup probe will also fail unless the restart fixes the cause: {words}",
                 self.last.label_of(*peer)
             ));
         }
@@ -211,7 +211,7 @@ impl GroupStop<'_> {
             }
             WatcherAnswer::Absent(subject) => Err(format!("no watcher listens on {subject}")),
             WatcherAnswer::Forbidden(subject) => {
-                Err(format!("this login may not ask a watcher on {subject}"))
+                Err(format!("this user may not query a watcher on {subject}"))
             }
             WatcherAnswer::Silent => {
                 let why = "a watcher, or another subscriber to its subjects, is there but does not answer";
@@ -239,7 +239,7 @@ impl GroupStop<'_> {
         let is_steady =
             has_listed(&snapshots.earlier) && has_listed(&snapshots.later) && !answering.iter().any(has_left);
         if spots.is_empty() && !is_steady {
-            spots.insert("a server stopped or began to answer meanwhile".to_owned());
+            spots.insert("a server stopped or started while this command was running".to_owned());
         }
         if evidence.last.epoch.counts.conflicting > 0 {
             spots.insert("servers give contradicting answers under one name".to_owned());
@@ -252,8 +252,10 @@ impl GroupStop<'_> {
             if contact.is_some_and(|ago| ago < watched) || peer.answer == Answer::Unreadable {
                 spots.insert(format!("{} is running, but gives no usable answer", peer.label()));
             } else if strict && stopping.contains(&peer.id) {
-                spots
-                    .insert(format!("{} does not answer, so what it alone holds is not known", peer.label()));
+                spots.insert(format!(
+                    "{} does not answer, so it may hold data that no other server has",
+                    peer.label()
+                ));
             }
         }
         let meta = meta_quorum(last, stopping);

@@ -272,6 +272,40 @@ fn a_meta_leader_that_cannot_write_lets_only_itself_stop() {
 }
 
 #[test]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the fixture answers all other requests")]
+fn the_last_replica_that_is_no_observer_must_not_stop() {
+    let ask = |server, observers: &[&str]| {
+        let evidence = fixture::gather(&mut orders(), &stop(&[server]), |cluster, request| match request {
+            GateRequest::Lists(snapshot, targets, _) => {
+                *snapshot = cluster.snapshot(snapshot.clone(), targets);
+                for target in targets.iter().filter(|target| observers.contains(&target.name.as_str())) {
+                    let groups = json!({"AKEY": {"ORDERS": {"size": 3, "observer": true}}});
+                    let reply = json!({"server": {"id": target.run}, "data": groups}).to_string();
+                    let replies = ApiReply::read(reply.as_bytes()).map(|it| vec![it]);
+                    snapshot.add_voters(target, ["AKEY".into()], replies);
+                }
+            }
+            other => fixture::answer(cluster, other),
+        });
+        evidence.decision(&stop(&[server]))
+    };
+    let refusal = ask(1, &["s2", "s3"]);
+    assert_eq!(
+        [refusal.safety(), ask(2, &["s2", "s3"]).safety(), ask(1, &["s2"]).safety()],
+        [Unsafe, Safe, Safe]
+    );
+    assert_eq!(refusal.blocking[0].quorum.because[0], "s2 is an observer and cannot become leader");
+}
+
+#[test]
+fn a_name_is_not_called_unknown_while_no_leader_lists_the_peers() {
+    let frozen = ask(&FakeCluster { mute: [1].into(), ..orders() }, &stop(&[9]));
+    assert!(frozen.unknown[0].starts_with("the meta leader s1 does not answer, so s9"), "{frozen:?}");
+    let leaderless = ask(&FakeCluster { leaderless: true, ..orders() }, &stop(&[9]));
+    assert!(leaderless.unknown[0].contains("has no leader that answers, so s9"), "{leaderless:?}");
+}
+
+#[test]
 fn streams_that_come_and_go_do_not_block() {
     let deleted_in_steps = |cluster: &mut FakeCluster, snapshot| match snapshot {
         0 => cluster.change(3, "ORDERS", "", Value::Null),

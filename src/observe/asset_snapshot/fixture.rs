@@ -151,7 +151,8 @@ impl FakeCluster {
                 "state": {"first_seq": 1, "first_ts": self.ago(600), "last_seq": 1000, "messages": 1000,
                     "num_subjects": 1},
                 "config": {"num_replicas": members.len(), "storage": "memory", "retention": "limits",
-                    "max_age": 0, "mirror": null, "sources": null, "allow_msg_ttl": false,
+                    "max_age": 0, "max_bytes": -1, "max_msgs": -1, "deny_delete": false,
+                    "mirror": null, "sources": null, "allow_msg_ttl": false,
                     "allow_rollup_hdrs": false, "max_msgs_per_subject": -1}});
             for (.., pointer, value) in self.changes.iter().filter(|it| it.0 == server && it.1 == *name) {
                 *stream.pointer_mut(pointer).unwrap() = value.clone();

@@ -21,8 +21,6 @@ use crate::observe::wire::version::undoes_rollups;
 
 /// The largest reply after decompression: some 200,000 replicas with their configurations.
 const BYTES_MAX: u64 = 256 << 20;
-/// A message this near to its `max_age` may be gone on a server whose clock is ahead.
-const EXPIRY_MARGIN_NS: i64 = 60_000_000_000;
 /// A consumer that may be idle for longer is meant to last. Ordered consumers and KV watches have minutes at most.
 const EPHEMERAL_MAX_NS: i64 = 3_600_000_000_000;
 
@@ -106,6 +104,12 @@ struct StreamConfig {
     #[serde(default)]
     max_age: i64,
     #[serde(default)]
+    max_bytes: i64,
+    #[serde(default)]
+    max_msgs: i64,
+    #[serde(default)]
+    deny_delete: bool,
+    #[serde(default)]
     allow_msg_ttl: bool,
     #[serde(default)]
     allow_rollup_hdrs: bool,
@@ -126,7 +130,6 @@ struct Origin {
 struct State {
     #[serde(default)]
     first_seq: u64,
-    first_ts: Option<Box<str>>,
     last_seq: u64,
     messages: u64,
     #[serde(default)]
@@ -184,6 +187,8 @@ struct Cluster {
 #[derive(Deserialize)]
 pub(crate) struct RaftGroup {
     size: usize,
+    #[serde(default)]
+    observer: bool,
     pub(super) leader: Option<IgnoredAny>,
     pub(super) wal_error: Option<serde_json::Value>,
     pub(super) peers: Option<BTreeMap<Box<str>, IgnoredAny>>,
@@ -383,15 +388,13 @@ impl AssetSnapshot {
                 delivered.consumer_seq.saturating_add(ack_floor.consumer_seq),
             );
         }
-        let is_mqtt = key.stream.starts_with("$MQTT_");
         let asset = self.assets.entry(key).or_default();
         let work = state.last_seq.saturating_mul(2).saturating_sub(state.messages);
         asset.add(server, cluster, &state, work);
         asset.created_ns = asset.created_ns.max(wall_ns(created.as_deref()));
         asset.listed_ns = asset.listed_ns.max(now_ns);
         if let Some(config) = config {
-            asset.settings.add(&config, &state, now_ns);
-            asset.settings.is_mqtt = is_mqtt;
+            asset.settings.add(&config);
             asset.settings.may_undo_rollups |= config.allow_rollup_hdrs
                 && !asset.settings.limits_each_subject
                 && undoes_rollups(target.version.as_str());
@@ -411,7 +414,10 @@ impl AssetSnapshot {
                 let nodes = groups.iter().map(|(name, group)| (&**name, group.wal_error.as_ref()));
                 self.faults.add_nodes(target.peer, account.clone(), nodes);
                 let known = self.voters.entry(account).or_default();
-                for (name, RaftGroup { size, .. }) in groups {
+                for (name, RaftGroup { size, observer, .. }) in groups {
+                    if observer {
+                        self.observers.entry(target.peer).or_default().insert(name.clone());
+                    }
                     known.entry(name).and_modify(|known| *known = size.max(*known)).or_insert(size);
                 }
             }
@@ -440,13 +446,12 @@ fn wall_ns(text: Option<&str>) -> i64 {
 }
 
 impl StreamSettings {
-    fn add(&mut self, config: &StreamConfig, state: &State, now_ns: i64) {
-        let age_ns = || now_ns.saturating_sub(wall_ns(state.first_ts.as_deref()));
+    fn add(&mut self, config: &StreamConfig) {
         self.replicas = self.replicas.max(config.num_replicas);
         self.in_memory |= config.storage.as_str() == "memory";
         self.is_mirror |= config.mirror.is_some();
-        self.is_expiring |= config.allow_msg_ttl
-            || (config.max_age > 0 && state.messages > 0 && age_ns() > config.max_age - EXPIRY_MARGIN_NS);
+        self.has_limit |= config.max_age > 0 || config.max_bytes > 0 || config.max_msgs > 0;
+        self.allows_deletes |= !config.deny_delete;
         self.has_ttls |= config.allow_msg_ttl;
         self.retention = config.retention();
         self.limits_each_subject = config.max_msgs_per_subject > 0;

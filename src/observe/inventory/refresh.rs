@@ -151,7 +151,8 @@ struct InventoryBuilder<'a> {
     refresh: &'a InventoryRefresh,
     snapshot: &'a AssetSnapshot,
     now_ns: i64,
-    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this.
+    /// Since when each unhealthy asset has been so, and whether it is broken. A server that returns resets this,
+    /// unless the asset has a lasting gap.
     unhealthy: BTreeMap<AssetKey, (i64, bool)>,
     /// The earlier condition of each asset that had a replica which could not write, or a lasting hole.
     failed: BTreeMap<AssetKey, &'a AssetCondition>,
@@ -175,16 +176,14 @@ impl<'a> InventoryBuilder<'a> {
     fn new(refresh: &'a InventoryRefresh, snapshot: &'a AssetSnapshot) -> Self {
         let now_ns = snapshot.began.wall_ns();
         let is_calm = snapshot.servers.iter().all(|(peer, server)| refresh.has_stayed(*peer, &server.run));
-        let lasting =
-            refresh.before.placements.iter().filter_map(|it| Some((it, it.since_ns.filter(|_| is_calm)?)));
+        let has_lasting_gap =
+            |it: &Placement| it.condition.has_gap() && refresh.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
+        let lasting = refresh.before.placements.iter().filter(|it| is_calm || has_lasting_gap(it));
+        let lasting = lasting.filter_map(|it| Some((it, it.since_ns?)));
         let unhealthy = lasting
             .flat_map(|(it, since_ns)| it.keys().map(move |key| (key, (since_ns, it.condition.is_broken()))));
         let has_failed = |it: &&Placement| {
-            let has_lasted = is_calm && refresh.before.unhealthy_for(it) >= Some(BROKEN_AFTER);
-            it.condition
-                .flaws
-                .values()
-                .any(|state| state.cannot_write() || (has_lasted && *state == ReplicaState::Holes))
+            has_lasting_gap(it) || it.condition.flaws.values().any(|state| state.cannot_write())
         };
         let failed = refresh.before.placements.iter().filter(has_failed);
         Self {
@@ -229,11 +228,16 @@ impl<'a> InventoryBuilder<'a> {
     fn condition(&self, asset: &JudgedAsset<'_>) -> AssetCondition {
         let mut condition = AssetCondition::of(asset);
         let Some(earlier) = self.failed.get(asset.key) else { return condition };
-        // Lists that show nothing either way do not show that a hole is gone.
+        // A gap stops being provable when a consumer's leader moves to the incomplete replica, so it counts for as long
+        // as that replica is short. A restart of its server may have been a rebuild, and calls for new proof.
         let holed = earlier.flaws.iter().filter(|(_, state)| **state == ReplicaState::Holes);
-        for (peer, state) in holed.filter(|_| asset.comparison.is_unsettled()) {
-            if asset.replicas.contains_key(peer) {
-                condition.flaws.entry(*peer).or_insert(*state);
+        for (peer, state) in holed.filter(|(peer, _)| asset.may_be_short(**peer)) {
+            let has_stayed =
+                self.snapshot.servers.get(peer).is_some_and(|it| self.refresh.has_stayed(*peer, &it.run));
+            if has_stayed && asset.replicas.contains_key(peer) {
+                let flaw = condition.flaws.entry(*peer).or_insert(*state);
+                // Otherwise a moment of lag would erase the record of the gap.
+                *flaw = if flaw.is_broken() { *flaw } else { *state };
             }
         }
         let failed = earlier

@@ -59,6 +59,11 @@ impl AssetCondition {
         *self == Self::default()
     }
 
+    /// Whether a replica is missing messages that the stream needs.
+    pub(crate) fn has_gap(&self) -> bool {
+        self.flaws.values().any(|state| *state == ReplicaState::Holes)
+    }
+
     /// Whether more is wrong than replicas that catch up.
     pub(crate) fn is_broken(&self) -> bool {
         self.leaderless

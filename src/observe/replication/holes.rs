@@ -105,6 +105,11 @@ impl Comparison {
         self.shortfalls.get(&(peer, other)).map(|it| it.messages)
     }
 
+    /// Whether the replica on this server persistently has fewer messages than another, needed or not.
+    pub(crate) fn is_short(&self, peer: PeerId) -> bool {
+        self.shortfalls.keys().any(|(own, _)| *own == peer)
+    }
+
     /// Whether more samples could still show a hole, or that there is none.
     pub(crate) fn is_unsettled(&self) -> bool {
         self.next_sample.is_some()
@@ -222,13 +227,14 @@ impl<'a> Pair<'a> {
     fn vote(&self, votes: &mut Votes, samples: [&StreamSample; 2]) {
         let [Some((own, other)), Some((_, next))] = samples.map(|sample| self.counts(sample)) else { return };
         let in_front = own.front().saturating_sub(other.front());
-        let expired = |at_front| self.expired_in_a_step().saturating_add(if at_front { in_front } else { 0 });
-        let passing = expired(self.front_is_expiring());
+        let expired = |at_front: u64| self.expired_in_a_step().saturating_add(at_front);
+        let passing = expired(in_front.min(self.about_to_be_removed()));
         let fewer = due(own, [other, next].map(|it| (it.messages, it.last))).saturating_sub(own.messages);
         votes.samples += 1;
         if fewer > passing {
             votes.fewer.push(fewer - passing);
-            let is_beyond_expiry = fewer > expired(self.before.settings.is_expiring);
+            let is_beyond_expiry =
+                fewer > expired(if self.limits_explain_front(own, fewer) { in_front } else { 0 });
             match need::is_below_need(self.before, self.peer, self.other, samples) {
                 Some(true) if is_beyond_expiry => votes.below_need += 1,
                 Some(_) => votes.enough += 1,
@@ -246,7 +252,29 @@ impl<'a> Pair<'a> {
     /// time to live is over.
     fn front_is_expiring(&self) -> bool {
         let (settings, [(_, then), (_, now)]) = (self.before.settings, self.listed);
-        settings.is_expiring && !(settings.has_ttls && self.apart > TTL_STEP && then.front() == now.front())
+        settings.has_ttls && !(self.apart > TTL_STEP && then.front() == now.front())
+    }
+
+    /// Returns how many sequences at the front the other replica is about to remove. A difference of that size is
+    /// normal while a limit is being enforced, and isn't worth a note.
+    fn about_to_be_removed(&self) -> u64 {
+        let [(_, then), (_, now)] = self.listed;
+        if self.front_is_expiring() {
+            u64::MAX
+        } else if self.before.settings.has_limit && self.before.settings.retention == Retention::Limits {
+            now.front().saturating_sub(then.front())
+        } else {
+            0
+        }
+    }
+
+    /// Whether the stream's limits can explain why a replica with `fewer` messages starts at a later sequence.
+    fn limits_explain_front(&self, own: ReplicaCounts, fewer: u64) -> bool {
+        let settings = self.before.settings;
+        // A restart can drop the entire backlog of a queue, which is also a difference at the front. A changed limit
+        // accounts for only a few messages.
+        let has_lost_backlog = settings.retention != Retention::Limits && fewer > own.messages;
+        settings.has_ttls || (settings.has_limit && !has_lost_backlog)
     }
 
     /// Returns how many messages with their own time to live one server may have removed before the other.

@@ -51,11 +51,12 @@ fn a_replica_has_holes_only_if_another_keeps_what_it_lacks() {
     let stores = |cluster: &mut FakeCluster, all: [[u64; 3]; 3]| {
         (1..).zip(all).for_each(|(at, it)| cluster.store(at, "S", it))
     };
-    let cases: [(&str, Edit, _, Edit, _); 11] = [
+    let cases: [(&str, Edit, _, Edit, _); 12] = [
         ("a block is lost", plain, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),
         ("on the leader", plain, [[1, 1000, 700], whole, whole], plain, [Holes, InSync, InSync]),
         ("on two", plain, [whole, [1, 1000, 700], [1, 1000, 700]], plain, [InSync, Holes, Holes]),
-        ("the first block", for_a_day, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("the first block", plain, [whole, whole, [301, 1000, 700]], plain, [InSync, InSync, Holes]),
+        ("max_age was raised", for_a_day, [whole, whole, [301, 1000, 700]], plain, [InSync; 3]),
         ("a clock is ahead", expiring, [whole, whole, [301, 1000, 700]], plain, [InSync; 3]),
         ("a block, during expiry", expiring, [whole, whole, [11, 1000, 690]], plain, [InSync, InSync, Holes]),
         ("a block of a queue", queue, [whole, whole, [1, 1000, 700]], plain, [InSync, InSync, Holes]),

@@ -37,7 +37,7 @@ fn a_cut_forbids_the_stop_of_the_third_server_but_not_of_its_ends() {
         let mut cut = System { may_ask_statsz, knows_addresses, ..system(1) };
         cut.domains[0].cut = Some(Cut { ends: [0, 1], since: ASKED + 500, drops_packets });
         let answer = ask(&mut cut.clone(), &stop("s3"));
-        assert_eq!(answer["summary"], "NOT OK to stop s3: s1 and s2 do not hear each other", "{answer:#}");
+        assert_eq!(answer["summary"], "NOT OK to stop s3: s1 and s2 cannot reach each other", "{answer:#}");
         assert_eq!(answer["cut"], json!([{"group": "d0", "between": ["s1", "s2"]}]));
         assert_eq!(ask(&mut cut.clone(), &stop("s1"))["code"], 0);
         assert_eq!(

@@ -36,10 +36,11 @@ pub(super) fn is_below_need(
     let lacks = due(own, of_other).saturating_sub(count(&own).min(own.messages));
 
     // In these streams a crash can bring back whole subjects, but hardly the same ones on two servers.
-    let others_must_agree = settings.is_mqtt || settings.has_ttls || settings.may_undo_rollups;
+    let may_undo_deletes = settings.limits_each_subject && settings.allows_deletes;
+    let others_must_agree = may_undo_deletes || settings.has_ttls || settings.may_undo_rollups;
     let others = || sample.replicas.iter().filter(|(server, _)| **server != peer).map(|(_, it)| count(it));
     let spread = others().max()? - others().min()?;
-    let others_agree = others().count() > 1 && spread <= if settings.is_mqtt { 0 } else { lacks / 4 };
+    let others_agree = others().count() > 1 && spread <= if may_undo_deletes { 0 } else { lacks / 4 };
     Some(lacks > 0 && (others_agree || !others_must_agree))
 }
 

@@ -1,3 +1,4 @@
+mod limits;
 mod recorded;
 
 use serde_json::json;
@@ -12,6 +13,7 @@ use crate::observe::inventory::{BROKEN_AFTER, InventoryRefresh};
 use crate::observe::replication::{ReplicaState, doubts, judge};
 use crate::observe::view::{self, History};
 use crate::support::{Random, tries};
+use crate::tools::stop_report::StopReport;
 
 type Edit = fn(&mut FakeCluster);
 /// The first and the last sequence and the number of messages on s1, s2 and s3.
@@ -97,6 +99,7 @@ fn ttls(cluster: &mut FakeCluster) {
 fn bucket(cluster: &mut FakeCluster) {
     cluster.change_all("S", "/config/allow_rollup_hdrs", true);
     cluster.change_all("S", "/config/max_msgs_per_subject", 5);
+    cluster.change_all("S", "/config/deny_delete", true);
     cluster.change_all("S", "/state/num_subjects", 300);
 }
 
@@ -364,14 +367,73 @@ fn a_replica_with_a_hole_may_stop_if_a_whole_one_and_a_voting_quorum_stay() {
 }
 
 #[test]
-fn a_hole_beside_a_quorum_of_whole_replicas_is_named() {
-    let mut cluster = FakeCluster::new(5, &[("S", &[1, 2, 3, 4, 5])]);
+fn a_gap_in_one_of_five_replicas_blocks_every_stop_but_its_own() {
+    let mut cluster = FakeCluster::new(6, &[("S", &[1, 2, 3, 4, 5])]);
     cluster.store(2, "S", [1, 1_000, 917]);
-    let decision = ask(&cluster, &StopRequest { servers: vec!["s5".to_owned()], ..StopRequest::default() });
-    assert_eq!(
-        (decision.safety(), decision.diverged[0].asset.reason.as_deref()),
-        (Safety::Safe, Some("s2 lacks 83 messages that another replica has"))
+    let stop = |server: u8| StopRequest { servers: vec![format!("s{server}")], ..StopRequest::default() };
+    let allowed: Vec<u8> = (1..=6).filter(|it| ask(&cluster, &stop(*it)).safety() == Safety::Safe).collect();
+    assert_eq!(allowed, [2, 6]);
+    let text = StopReport::new(&stop(5), &ask(&cluster, &stop(5))).text();
+    for part in [
+        "NOT OK to stop s5: 1 stream could elect a replica that lacks messages\n",
+        "(s2 lacks 83 messages that another replica has)",
+        "explain rebuild",
+        "MESSAGES CAN BE LOST",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn differing_replicas_take_one_line() {
+    let names = ["A", "B", "C", "D", "E", "F", "G"];
+    let mut cluster = FakeCluster::new(3, &names.map(|name| (name, &[1, 2, 3][..])));
+    for name in names {
+        cluster.change_all(name, "/config/retention", "interest");
+        cluster.store(2, name, [1, 1_000, 990]);
+    }
+    let stop = StopRequest { servers: vec!["s1".to_owned()], ..StopRequest::default() };
+    let text = StopReport::new(&stop, &ask(&cluster, &stop)).text();
+    let lines: Vec<&str> = text.lines().filter(|line| line.contains("differ")).collect();
+    assert!(
+        lines.len() == 1 && lines[0].contains("APP/E and 2 more") && lines[0].contains("blocks nothing"),
+        "{text}"
     );
+}
+
+#[test]
+fn a_lasting_gap_stays_until_the_replica_is_no_longer_short_or_restarts() {
+    let endings: [(&str, Edit); 2] = [
+        ("equal counts", |cluster| cluster.store(3, "S", [1, 900, 700])),
+        ("a rebuild beside leftovers", |cluster| cluster.restarts.push(3)),
+    ];
+    for (what, end) in endings {
+        let mut cluster = FakeCluster::new(3, &[("S", &[1, 2, 3]), ("S/c", &[1, 2, 3])]);
+        interest(&mut cluster);
+        store(&mut cluster, [[1, 900, 700], [1, 900, 700], [1, 900, 692]]);
+        let (mut history, mut inventory) = (History::default(), None);
+        let mut has_gap_after = |edit: Edit| {
+            edit(&mut cluster);
+            cluster.now = cluster.now.plus(BROKEN_AFTER);
+            let gathered = cluster.epoch(|number, now, timeout| history.plan(number, now, timeout));
+            let view = view::merge(&gathered, &mut history, &Rules::default());
+            let refresh = InventoryRefresh::new(&view.groups[0], inventory.as_ref());
+            let [earlier, later] = take(&cluster, &refresh.targets, |_, _| {});
+            let placements = &inventory.insert(refresh.finish(&earlier, &later).inventory).placements;
+            placements.iter().any(|placement| placement.condition.has_gap())
+        };
+        // The consumer's backlog shrinks when its leader moves to the incomplete replica.
+        let steps: [Edit; 7] = [
+            |_| {},
+            |_| {},
+            |cluster| waits_for(cluster, 692),
+            |cluster| cluster.restarts.push(2),
+            |_| {},
+            |_| {},
+            end,
+        ];
+        assert_eq!(steps.map(&mut has_gap_after), [true, true, true, true, true, true, false], "{what}");
+    }
 }
 
 #[test]

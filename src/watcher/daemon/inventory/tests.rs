@@ -152,11 +152,9 @@ fn the_first_event_tells_what_is_hurt_and_a_second_failure_updates_it() {
     let worst = json!({"account": "AKEY", "account_name": "APP", "stream": "R2", "replicas": 2, "online": 1,
         "state": "unavailable"});
     assert_eq!((&events[0]["impact"]["worst"][0], &events[0]["impact"]["complete"]), (&worst, &json!(true)));
-    assert!(
-        watcher.removal().starts_with(
-            "1 stream and 2 consumers with no other whole replica online would be lost (APP/R1,"
-        )
-    );
+    assert!(watcher.removal().starts_with(
+        "1 stream and 2 consumers with no other complete replica online would be lost (APP/R1,"
+    ));
     watcher.run(40);
     watcher.cluster.dead.insert(4);
     let events = watcher.run(3);

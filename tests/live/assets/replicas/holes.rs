@@ -27,6 +27,12 @@ const BUCKET: &str = "KV_PRICES";
 const SESSIONS: &str = "$MQTT_sess";
 /// A log of which s2 and s3 lose the same block.
 const TRACKS: &str = "TRACKS";
+/// A log without limits, of which s2 loses the first block.
+const LEDGER: &str = "LEDGER";
+/// A stream with one message per subject, in which a crash brings deleted tasks back.
+const TASKS: &str = "TASKS";
+/// A busy stream whose `max_age` was raised, which each server applied at its own moment.
+const RAISED: &str = "RAISED";
 /// For how many messages the durable consumer of an interest stream waits.
 const BACKLOG: u64 = 50;
 
@@ -39,15 +45,17 @@ async fn holes_block_and_alert_and_leftovers_are_only_named() {
     let mut clients = site.busy_interest_stream(NOTICES, "file").await;
     clients.spawn(come_and_go(site.app.clone()));
     site.leave_leftovers_on_s2().await;
+    let _readings = site.raise_max_age().await;
 
     join_all(SERVERS.map(|server| site.expect_open(server))).await;
     site.expect_impact(&[], &[]).await;
     site.expect_strict_doubts().await;
 
-    // Below 128 kB, a block file has 32 kB.
-    site.stream(TRACKS, json!({"num_replicas": 3, "max_bytes": 120_000}), 800).await;
-    site.lose_block("s3").await;
-    site.lose_block("s2").await;
+    site.stream_with_small_blocks(TRACKS, 3).await;
+    site.stream_with_small_blocks(LEDGER, 3).await;
+    site.api(&format!("STREAM.UPDATE.{LEDGER}"), json!({"name": LEDGER, "num_replicas": 3})).await;
+    site.lose_blocks("s3", &[(TRACKS, 2)]).await;
+    site.lose_blocks("s2", &[(TRACKS, 2), (LEDGER, 1)]).await;
     let (orders, _publisher) = site.empty_a_replica_on_s2().await;
     let orders = orders.as_str();
     let [whole, second, third] = site.counts(TRACKS).await;
@@ -56,28 +64,42 @@ async fn holes_block_and_alert_and_leftovers_are_only_named() {
     // The watcher sees leftovers and holes for equally long, so a false alert would come no later than the right one.
     let (_watcher, mut events) = site.watch("s1", orders).await;
     site.expect_blocking("s1", TRACKS, &format!("s3 lacks {} messages", whole - third)).await;
-    site.expect_holes("s1", &[orders, TRACKS]).await;
-    site.expect_holes("s3", &[orders]).await;
-    let impact = site.expect_impact(&[], &[orders, TRACKS]).await;
+    site.expect_holes("s1", &[orders, TRACKS, LEDGER]).await;
+    site.expect_holes("s3", &[orders, LEDGER]).await;
+    let impact = site.expect_impact(&[], &[orders, TRACKS, LEDGER]).await;
     let on_s2 = names_where(&impact["no_margin"], |it| it["reason"].to_string().contains("s2"));
-    assert_eq!(on_s2, set(&[orders, TRACKS]), "{impact:#}");
-    allowed(&site.urls, ADMIN, &format!("s1 --ignore APP/{orders} --ignore APP/{TRACKS}")).await;
+    assert_eq!(on_s2, set(&[orders, TRACKS, LEDGER]), "{impact:#}");
+    let ignored = [orders, TRACKS, LEDGER].map(|stream| format!("--ignore APP/{stream}")).join(" ");
+    allowed(&site.urls, ADMIN, &format!("s1 {ignored}")).await;
     next_event(&mut events, |event| {
         let blames = |stream| event["check"] == "META_107" && event.to_string().contains(stream);
-        assert!(![NOTICES, BUCKET, SESSIONS].into_iter().any(blames), "{event:#}");
-        [orders, TRACKS].into_iter().all(blames)
+        assert!(![NOTICES, BUCKET, SESSIONS, TASKS, RAISED].into_iter().any(blames), "{event:#}");
+        // The advice must lead to the repair.
+        [orders, TRACKS, LEDGER, "explain rebuild"].into_iter().all(blames)
     })
     .await;
     // A rebuild needs this stop: s1 is whole, and s3 still votes.
     site.expect_open("s2").await;
 }
 
+#[tokio::test]
+async fn a_gap_in_one_of_five_replicas_blocks_every_stop_but_its_own() {
+    let mut site = Site::start(Layout::cluster(5), "2.12.8").await;
+    site.app = Application(connect(&site.cluster.url("s1"), "app").await);
+    site.stream_with_small_blocks(TRACKS, 5).await;
+    allowed(&site.urls, ADMIN, "s5").await;
+    site.lose_blocks("s2", &[(TRACKS, 2)]).await;
+    allowed(&site.urls, ADMIN, "s2").await;
+    site.expect_blocking("s5", TRACKS, "s2 lacks").await;
+}
+
 /// What metawatch must answer.
 impl Site {
     async fn expect_open(&self, server: &str) {
         let answer = allowed(&self.urls, ADMIN, server).await;
-        // Both streams differ at first. After further restarts, only the servers can tell whether they still do.
-        for stream in [BUCKET, SESSIONS] {
+        assert!(names(&answer["differing"]).contains(RAISED), "{answer:#}");
+        // These streams differ at first. After further restarts, only the servers can tell whether they still do.
+        for stream in [BUCKET, SESSIONS, TASKS] {
             let counts = self.counts(stream).await;
             let differs = counts.iter().any(|count| *count != counts[0]);
             assert_eq!(
@@ -94,10 +116,11 @@ impl Site {
             let (code, answer) = ask(&self.urls, ADMIN, "ok-to-stop s2 --strict").await;
             assert_ne!(code, 0, "{answer:#}");
             let doubted = names_where(&answer["changing"], |it| it["may_have_holes"] == true);
-            (code == 3 && doubted.is_superset(&set(&[BUCKET, SESSIONS])), answer)
+            (code == 3 && doubted.is_superset(&set(&[BUCKET, SESSIONS, TASKS])), answer)
         })
         .await;
-        allowed(&self.urls, ADMIN, &format!("s3 --strict --ignore APP/{NOTICES}")).await;
+        allowed(&self.urls, ADMIN, &format!("s3 --strict --ignore APP/{NOTICES} --ignore APP/{RAISED}"))
+            .await;
     }
 
     /// Waits until exactly these streams block a stop, each for a hole on s2.
@@ -135,10 +158,14 @@ impl Site {
         for number in 0..BACKLOG {
             self.app.insist(&wanted, &json!(number)).await.unwrap();
         }
-        let (client, other, mut clients) = (self.app.0.clone(), format!("{name}.other"), JoinSet::new());
+        self.keep_publishing(format!("{name}.other"))
+    }
+
+    fn keep_publishing(&self, subject: String) -> JoinSet<()> {
+        let (client, mut clients) = (self.app.0.clone(), JoinSet::new());
         clients.spawn(async move {
             loop {
-                client.publish(other.clone(), "x".into()).await.unwrap();
+                client.publish(subject.clone(), "x".into()).await.unwrap();
                 sleep(Duration::from_millis(16)).await;
             }
         });
@@ -150,22 +177,57 @@ impl Site {
             "discard": "new", "allow_rollup_hdrs": true, "deny_delete": true});
         self.stream(BUCKET, config, 0).await;
         self.app.insist("$KV.PRICES.kept", &json!(0)).await.unwrap();
+        let config = json!({"num_replicas": 3, "subjects": ["task.*"], "max_msgs_per_subject": 1});
+        self.stream(TASKS, config, 0).await;
+        self.app.insist("task.open", &json!(0)).await.unwrap();
         eventually(async || (self.mqtt_session("kept", false).await, json!("no MQTT session"))).await;
         eventually(async || {
             for number in 0..6 {
                 self.mqtt_session(&format!("brief{number}"), true).await;
                 self.write_and_purge(&format!("$KV.PRICES.{number}")).await;
+                self.update_and_delete(&format!("task.{number}")).await;
             }
-            join_all([BUCKET, SESSIONS].map(|stream| self.counts(stream))).await;
+            join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
             // The end of a session takes no sequence, so the counts do not wait for it.
             sleep(Duration::from_secs(1)).await;
             self.cluster.kill("s2").unwrap();
             self.cluster.boot("s2").unwrap();
             self.cluster.wait_until_well().await.unwrap();
-            let counts = [self.counts(BUCKET).await, self.counts(SESSIONS).await];
+            let counts = join_all([BUCKET, SESSIONS, TASKS].map(|stream| self.counts(stream))).await;
             (counts.iter().all(|[s1, s2, s3]| s2 > s1 && s1 == s3), json!({"no leftovers": counts}))
         })
         .await;
+    }
+
+    /// Raises `max_age` on a busy stream until its replicas start at different sequences. Returns the publisher.
+    async fn raise_max_age(&self) -> JoinSet<()> {
+        let config =
+            |seconds: u64| json!({"name": RAISED, "num_replicas": 3, "max_age": seconds * 1_000_000_000});
+        self.stream(RAISED, config(1), 0).await;
+        let (publisher, update) =
+            (self.keep_publishing(RAISED.to_owned()), format!("STREAM.UPDATE.{RAISED}"));
+        eventually(async || {
+            self.api(&update, config(1)).await;
+            sleep(Duration::from_millis(1_500)).await;
+            self.api(&update, config(3_600)).await;
+            sleep(Duration::from_millis(500)).await;
+            let states = self.states(RAISED).await;
+            (states.iter().any(|state| state["first_seq"] != states[0]["first_seq"]), json!(states))
+        })
+        .await;
+        publisher
+    }
+
+    /// Below a `max_bytes` of 128 kB, a block file has 32 kB.
+    async fn stream_with_small_blocks(&self, name: &str, replicas: usize) {
+        self.stream(name, json!({"num_replicas": replicas, "max_bytes": 120_000}), 800).await;
+    }
+
+    /// It is the first revision that a crash brings back, because the one that replaced it is gone.
+    async fn update_and_delete(&self, task: &str) {
+        self.app.insist(task, &json!("queued")).await.unwrap();
+        let ack = self.app.insist(task, &json!("running")).await.unwrap();
+        self.api(&format!("STREAM.MSG.DELETE.{TASKS}"), json!({"seq": ack["seq"], "no_erase": true})).await;
     }
 
     async fn write_and_purge(&self, key: &str) {
@@ -201,10 +263,13 @@ impl Site {
             && socket.read_to_end(&mut Vec::new()).await.is_ok()
     }
 
-    async fn lose_block(&mut self, server: &str) {
-        self.counts(TRACKS).await;
+    async fn lose_blocks(&mut self, server: &str, blocks: &[(&str, u32)]) {
+        join_all(blocks.iter().map(|(stream, _)| self.counts(stream))).await;
         self.cluster.stop(server).await.unwrap();
-        fs::remove_file(self.cluster.stream_folder(server, TRACKS).join("msgs/2.blk")).unwrap();
+        for (stream, block) in blocks {
+            fs::remove_file(self.cluster.stream_folder(server, stream).join(format!("msgs/{block}.blk")))
+                .unwrap();
+        }
         self.cluster.boot(server).unwrap();
         self.cluster.wait_until_well().await.unwrap();
     }

@@ -195,7 +195,7 @@ fn the_page_for_a_write_error_ends_although_a_hole_stays_and_the_next_one_pages_
         watcher.errors.clear();
         watcher.cluster.restarts.push(3);
         let wanted = [
-            "META_107 resolved critical c: no longer critical: NATS Streams Without Leader or Replica in meta group default.",
+            "META_107 resolved critical c: no longer critical: APP/R3 degraded with all peers online.",
             "META_107 firing warning c: APP/R3 degraded with all peers online.",
         ];
         assert_eq!(pages(&watcher.run(60)), wanted);
