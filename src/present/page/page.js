@@ -170,7 +170,7 @@
       more > 0 && el('p', { class: 'soft' }, `and ${plural(more, 'more incident')}`)];
   };
 
-  const harms = ({ streams, consumers }, side) => [
+  const harms = ({ streams, consumers }, side = '') => [
     [`Streams unavailable${side}`, streams.unavailable, 'bad'], [`Consumers unavailable${side}`, consumers.unavailable, 'bad'],
     ['Streams degraded', streams.no_margin, 'warn'], ['Consumers degraded', consumers.no_margin, 'warn'],
   ];

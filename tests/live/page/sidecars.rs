@@ -146,6 +146,8 @@ async fn a_reserve_shows_the_outage_its_impact_its_history_and_all_watchers() {
         browser
             .wait("document.title.startsWith('OK') && /lasted .*degraded: 4/.test(document.body.innerText)")
             .await;
+        let history = browser.text().await;
+        assert!(!history.contains("undefined"), "{history}");
         let tracks = "[...document.querySelectorAll('.track:has(.fg-critical)')].map(track => track.previousSibling.innerText)";
         assert_eq!(browser.helper.tell(json!(["tell", tracks])).await, json!([lost]));
         assert_eq!(browser.helper.tell(json!(["violations"])).await, json!([]));
