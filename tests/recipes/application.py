@@ -69,9 +69,10 @@ async def connect(servers: Servers, user: str) -> Client:
     async def ignore(_: Exception) -> None:
         pass
 
-    return await nats.connect(
-        servers.urls, user=user, password=user, max_reconnect_attempts=-1, reconnect_time_wait=1, error_cb=ignore
-    )
+    login: dict[str, Any] = {"user": user, "password": user}
+    if servers.has_operator:
+        login = {"user_credentials": servers.environment(user)["NATS_CREDS"]}
+    return await nats.connect(servers.urls, max_reconnect_attempts=-1, reconnect_time_wait=1, error_cb=ignore, **login)
 
 
 class Application:

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import csv
 import json
 import os
+import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -121,6 +123,14 @@ class Operator:
         for stream in streams:
             await self.edit_one(stream.name, change)
 
+    async def switch_to_limits(self, stream: Stream) -> None:
+        async def has_switched() -> bool:
+            # Without a quorum, the edit takes effect but gets no reply.
+            await self.servers.attempt(f"nats stream edit {stream.name} --force --retention limits", "app")
+            return "Retention: Limits" in (await self.servers.attempt(f"nats stream info {stream.name}", "app"))[1]
+
+        await until(f"{stream.name} has limits retention", has_switched)
+
     async def edit_one(self, name: str, change: str) -> None:
         command = f"kv edit {name[3:]}" if name.startswith("KV_") else f"stream edit {name} --force"
         if (await self.application.insist(f"STREAM.INFO.{name}"))["config"].get("no_ack"):
@@ -207,7 +217,8 @@ class Operator:
     async def protecting_interest_streams(self) -> AsyncIterator[None]:
         for stream in self.streams("PAUSED"):
             stream.is_paused = True
-        await self.edit(self.streams("SWITCHED"), "--retention limits")
+        for stream in self.streams("SWITCHED"):
+            await self.switch_to_limits(stream)
         # Until the next snapshot of the meta group, a server that replays its log creates them with interest retention.
         await asyncio.sleep(65)
         yield
@@ -219,6 +230,33 @@ class Operator:
         await self.servers.start("s4")
         await self.gate("s4")
         self.servers.reload_routes((*ALL, "s4"))
+
+    async def crash_two(self) -> list[str]:
+        """Kills two servers that hold the same interest stream, so that an R3 stream loses its quorum."""
+        stream = self.streams("SWITCHED")[0]
+        cluster = (await self.application.insist(f"STREAM.INFO.{stream.name}"))["cluster"]
+        dead = [cluster["leader"], cluster["replicas"][0]["name"]]
+        # No procedure can save a message that had reached only these two.
+        for stream in self.streams():
+            stream.is_paused = True
+        await asyncio.sleep(3)
+        await asyncio.gather(*(self.servers.stop(name, signal.SIGKILL) for name in dead))
+        for stream in self.streams():
+            stream.is_paused = False
+        await asyncio.sleep(25)
+        return dead
+
+    async def await_new_replicas(self) -> None:
+        async def none_is_behind() -> bool:
+            lines = (await self.servers.run("metawatch impact")).splitlines()
+            return not any("is behind" in line and "no leader" not in line for line in lines)
+
+        await asyncio.sleep(60)
+        await until("no replica of a stream with a leader is behind", none_is_behind)
+
+    async def account_directory(self, stream: Stream) -> str:
+        table = await self.servers.run(f"nats server stream-check --stream {stream.name} --csv")
+        return next(csv.DictReader(line for line in table.splitlines() if "," in line))["Account ID"]
 
     async def stop_all(self) -> None:
         await asyncio.gather(*(self.servers.stop(name, signal.SIGTERM) for name in ALL))
@@ -270,14 +308,23 @@ async def start_with_an_empty_store(operator: Operator) -> None:
         await operator.gate("--any")
 
 
+async def start_with_two_empty_stores(operator: Operator) -> None:
+    dead = await operator.crash_two()
+    async with operator.protecting_interest_streams():
+        for name in dead:
+            shutil.rmtree(operator.servers.store(name))
+            await operator.servers.start(name)
+        await operator.gate("--any")
+
+
 async def rebuild_a_replica(operator: Operator) -> None:
     async with operator.protecting_interest_streams(), operator.protecting_consumers():
+        account = await operator.account_directory(operator.streams()[0])
         await operator.gate("s3 --keep-messages")
         await operator.servers.stop("s3")
         for stream in operator.streams():
             if stream.storage == "file":
-                folder = operator.servers.store("s3") / "jetstream/APP/streams" / stream.name
-                folder.rename(operator.servers.folder / stream.name)
+                await operator.servers.run(f"mv s3/jetstream/{account}/streams/{stream.name} .")
         await operator.servers.start("s3")
         await operator.gate("--any")
 
@@ -353,6 +400,21 @@ async def remove_a_dead_peer(operator: Operator) -> None:
         await operator.gate("--any")
 
 
+async def remove_two_dead_peers(operator: Operator) -> None:
+    first, second = await operator.crash_two()
+    async with operator.protecting_interest_streams():
+        await operator.servers.insist(f"nats server cluster peer-remove {first} --force", "admin")
+        await operator.await_new_replicas()
+        if (await operator.servers.attempt("metawatch ok-to-stop --any"))[0]:
+            raise Failed("ok-to-stop allows a stop with three of four peers online")
+        await operator.servers.insist(f"nats server cluster peer-remove {second} --force", "admin")
+        await operator.application.writes_again()
+        if operator.streams(replicas=5):
+            await operator.lower_to_three(holders=3)
+        await operator.gate("--any")
+        await operator.restore_consumers()
+
+
 async def retire(operator: Operator) -> None:
     await operator.application.fill_archives()
     await operator.add_server()
@@ -399,6 +461,8 @@ async def rejoin_after_a_removal(operator: Operator) -> None:
         await servers.start("s3")
         await operator.gate("--any", 300 + TIMEOUT)
     shutil.copytree(saved, servers.store("single") / "jetstream")
+    if servers.has_operator:
+        shutil.copytree(servers.resolver("s3"), servers.resolver("single"))
     await operator.expect_archives(f"--server {await servers.start_alone('single')}")
 
 
@@ -448,7 +512,7 @@ async def recreate_consumers(operator: Operator) -> None:
     await operator.edit(operator.streams("SWITCHED"), "--retention interest")
 
 
-async def give_the_names_back(operator: Operator) -> None:
+async def rename_all_at_once(operator: Operator) -> None:
     await operator.stop_all()
     for name in ALL:
         await operator.servers.start(name, f"new-{name}")
@@ -457,9 +521,29 @@ async def give_the_names_back(operator: Operator) -> None:
         return not any(operator.servers.folder.glob("s?/jetstream/APP/streams/*/msgs/*.blk"))
 
     await until("the renamed servers delete their streams", have_deleted_their_streams)
+    await give_the_names_back(operator)
+
+
+async def rename_one_by_one(operator: Operator) -> None:
+    """While the group has a quorum, it admits the new names as further peers."""
+    for name in ALL:
+        await operator.servers.stop(name, signal.SIGTERM)
+        await operator.servers.start(name, f"new-{name}")
+        await asyncio.sleep(20)
+    if not await give_the_names_back(operator):
+        raise Failed("no new name was left as a dead peer")
+
+
+async def give_the_names_back(operator: Operator) -> list[str]:
+    """Returns the IDs of the peers that had to be removed."""
     await operator.stop_all()
     await operator.start_all()
     await operator.application.insist("INFO")
+    await asyncio.sleep(10)
+    _, view = await operator.servers.attempt("metawatch view")
+    dead: list[str] = re.findall(r" (\w{8})  +\S+  +offline, ", view)
+    for peer in dead:
+        await operator.servers.insist(f"nats server cluster peer-remove {peer} --force", "admin")
     for stream in operator.streams():
         stream.is_paused = True
         # A stream without a leader may be deleted without a reply.
@@ -468,6 +552,8 @@ async def give_the_names_back(operator: Operator) -> None:
     operator.application.forget()
     for stream in operator.streams():
         stream.is_paused = False
+    await operator.gate("--any")
+    return dead
 
 
 async def put_the_old_stores_back(operator: Operator) -> None:
@@ -495,6 +581,7 @@ class Recipe:
     servers_left: int = 3
     # The servers that everybody's `routes` name at first.
     routes: tuple[str, ...] = ALL
+    has_operator: bool = False
 
 
 RECIPES = {
@@ -502,9 +589,15 @@ RECIPES = {
     "crashed": Recipe(start_after_a_crash),
     "stopped": Recipe(continue_a_stopped_process),
     "empty-store": Recipe(start_with_an_empty_store),
+    "two-empty-stores": Recipe(
+        start_with_two_empty_stores, since=(2, 12), servers=FIVE, servers_left=5, routes=FIVE, has_operator=True
+    ),
     "rebuild-replica": Recipe(rebuild_a_replica),
+    "rebuild-operator": Recipe(rebuild_a_replica, has_operator=True),
     "stale-voters": Recipe(drop_stale_voters),
     "dead-peer": Recipe(remove_a_dead_peer),
+    "two-dead-peers": Recipe(remove_two_dead_peers, servers=FIVE, routes=FIVE),
+    "two-dead-peers-r5": Recipe(remove_two_dead_peers, replicas=(5,), servers=FIVE, routes=FIVE),
     "retire": Recipe(retire, replicas=(1, 3), routes=("s3",)),
     "evacuate": Recipe(evacuate, replicas=(1, 3), routes=("s3",), since=(2, 15)),
     "shrink": Recipe(shrink, replicas=(5,), servers=FIVE, servers_left=4),
@@ -514,9 +607,11 @@ RECIPES = {
     "purge": Recipe(partial(retire_with_leftovers, repair=Operator.purge_leftovers), since=(2, 11)),
     "step-down": Recipe(step_down),
     "rejoin": Recipe(rejoin_after_a_removal),
+    "rejoin-operator": Recipe(rejoin_after_a_removal, has_operator=True),
     "quorum": Recipe(bring_back_a_quorum, gives_up="SWITCHED_memory"),
     "rescue": Recipe(rescue, since=(2, 15), servers_left=1),
     "consumer-ahead": Recipe(recreate_consumers, replicas=(1,), gives_up="memory"),
-    "renamed": Recipe(give_the_names_back),
+    "renamed": Recipe(rename_all_at_once),
+    "renamed-rolling": Recipe(rename_one_by_one),
     "old-stores": Recipe(put_the_old_stores_back, gives_up="memory"),
 }

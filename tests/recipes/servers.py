@@ -22,11 +22,22 @@ lame_duck_grace_period: 1s
 lame_duck_duration: 30s
 jetstream {{ store_dir: "{folder}/{name}", max_memory_store: 256M, max_file_store: 1G }}
 {cluster}
+{accounts}
+"""
+ACCOUNTS = f"""
 accounts {{
-  APP {{ jetstream {{ max_file: {max_file} }}, users: [ {{ user: app, password: app }} ] }}
+  APP {{ jetstream {{ max_file: {MAX_FILE} }}, users: [ {{ user: app, password: app }} ] }}
   SYS {{ users: [ {{ user: admin, password: admin }} ] }}
 }}
 system_account: SYS
+"""
+OPERATOR_SETUP = f"""
+nsc add operator --sys --name trial &&
+nsc add account APP &&
+nsc edit account APP --js-disk-storage {MAX_FILE} --js-mem-storage -1 &&
+nsc add user --account APP app && nsc generate creds --account APP --name app --output-file app.creds &&
+nsc add user --account SYS admin && nsc generate creds --account SYS --name admin --output-file admin.creds &&
+nsc generate config --nats-resolver --sys-account SYS --config-file operator.conf
 """
 
 
@@ -56,6 +67,21 @@ class Servers:
         self.ports = {name: (free_port(), free_port()) for name in ("s1", "s2", "s3", "s4", "s5")}
         self.urls = [f"nats://{HOST}:{port}" for port, _ in self.ports.values()]
         self.processes: dict[str, asyncio.subprocess.Process] = {}
+        self.accounts = ACCOUNTS
+        self.has_operator = False
+
+    async def create_operator(self) -> None:
+        """Switches to operator mode. Only SYS is preloaded, so APP exists once it has been pushed."""
+        await self.run(OPERATOR_SETUP)
+        self.accounts = (self.folder / "operator.conf").read_text()
+        self.has_operator = True
+
+    async def push_accounts(self) -> None:
+        await self.insist(f"nsc push --all --account-jwt-server-url {self.urls[0]}")
+
+    def resolver(self, name: str) -> Path:
+        """The account JWTs share a volume with the store, so a server that loses one loses both."""
+        return self.store(name) / "jwt"
 
     def store(self, name: str) -> Path:
         return self.folder / name
@@ -64,7 +90,7 @@ class Servers:
         port = self.ports[name][0]
         return CONFIGURATION.format(
             name=name, server_name=server_name, folder=self.folder, host=HOST, port=port, cluster=cluster,
-            max_file=MAX_FILE,
+            accounts=self.accounts.replace("./jwt", str(self.resolver(name))),
         )
 
     async def start_alone(self, name: str) -> str:
@@ -117,8 +143,10 @@ class Servers:
             await self.stop(name, signal.SIGKILL)
 
     def environment(self, user: str) -> dict[str, str]:
-        login = {"NATS_URL": ",".join(self.urls), "NATS_USER": user, "NATS_PASSWORD": user}
-        return {"PATH": os.environ["PATH"], "HOME": str(self.folder), **login}
+        login = {"NATS_USER": user, "NATS_PASSWORD": user}
+        if self.has_operator:
+            login = {"NATS_CREDS": str(self.folder / f"{user}.creds")}
+        return {"PATH": os.environ["PATH"], "HOME": str(self.folder), "NATS_URL": ",".join(self.urls), **login}
 
     async def attempt(self, command: str, user: str = "admin") -> tuple[bool, str]:
         """Runs a shell command, and returns whether it succeeded and what it printed."""

@@ -104,8 +104,12 @@ async def attempt(servers: Servers, recipe: Recipe) -> tuple[bool, list[str]]:
     async def note(message: Msg) -> None:
         alerts.add(f"META_109: {json.loads(message.data)['summary']}")
 
+    if recipe.has_operator:
+        await servers.create_operator()
     for name in recipe.servers:
         await servers.start(name)
+    if recipe.has_operator:
+        await servers.push_accounts()
     admin = await connect(servers, "admin")
     application = Application(await connect(servers, "app"), recipe.replicas)
     try:
