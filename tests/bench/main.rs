@@ -204,11 +204,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
             "--version" => arguments.version = Some(value()?),
             "--streams" => arguments.churn.streams = count(&word, &value()?)?,
             "--sidecars" => arguments.churn.sidecars = count(&word, &value()?)?,
-            "--for" => {
-                let length = value()?;
-                arguments.churn.length =
-                    humantime::parse_duration(&length).map_err(|_| format!("--for {length} is no time"))?;
-            }
+            "--for" => arguments.churn.length = duration(&word, &value()?)?,
             "--stress" => {
                 let name = value()?;
                 arguments.churn.stress =
@@ -219,10 +215,7 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
                 let seed = value()?;
                 arguments.churn.seed = seed.parse().map_err(|_| format!("--seed {seed} is no number"))?;
             }
-            "--grace" => {
-                let grace = humantime::parse_duration(&value()?);
-                arguments.grace = Some(grace.map_err(|error| format!("--grace: {error}"))?);
-            }
+            "--grace" => arguments.grace = Some(duration(&word, &value()?)?),
             "--seeds" => {
                 let seeds = value()?;
                 arguments.seeds = seeds.parse().map_err(|_| format!("--seeds {seeds} is no count"))?;
@@ -241,6 +234,10 @@ fn parse(words: Vec<String>) -> Result<Arguments, String> {
         }
     }
     if arguments.command.is_empty() { Err("which figures?".to_owned()) } else { Ok(arguments) }
+}
+
+fn duration(option: &str, value: &str) -> Result<Duration, String> {
+    humantime::parse_duration(value).map_err(|error| format!("{option} {value}: {error}"))
 }
 
 fn count(option: &str, value: &str) -> Result<usize, String> {

@@ -144,13 +144,17 @@ impl Message {
             message.advice.extend((message.state != "resolved").then(|| advice.to_owned()));
         }
         if message.state != "resolved" && message.event["type"] != TEST_TYPE {
-            // Some sections of the runbook have no public cause, so only the event's own command names them.
-            let own = message.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
-            let topic = own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&message.cause);
-            message.explain = explain_command(&message.check, Some(topic));
+            message.explain = explain_command(&message.check, Some(message.topic()));
         }
         message.details = message.lines(is_over);
         message
+    }
+
+    /// Returns the name of its section in the runbook. Some sections have no public cause, so only the event's own
+    /// command names them.
+    fn topic(&self) -> &str {
+        let own = self.event["explain"].as_str().and_then(|command| command.rsplit(' ').next());
+        own.filter(|topic| Attribution::TOPICS.contains(topic)).unwrap_or(&self.cause)
     }
 
     /// The advice comes last, because it can be so long that a chat cuts it.

@@ -87,7 +87,7 @@ impl Script {
             *age += step;
             let contact = (age.as_secs() < 10, i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
             self.world.groups[0]
-                .say(reporter, peer, &|said: &mut Said| (said.current, said.active_ms) = contact);
+                .say(reporter, peer, |said: &mut Said| (said.current, said.active_ms) = contact);
         }
     }
 
