@@ -139,8 +139,10 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
                 "then keep those names: to change one, add a new server, and retire the old one as the manual says",
             ),
             remove_nobody(),
-            say("once the group has a leader, remove any new name that is left as an offline peer, and don't start \
-                 it again: see `metawatch explain META_001 renamed`"),
+            say(
+                "once the group has a leader, remove any new name that is left as an offline peer, and don't start \
+                 it again: see `metawatch explain META_001 renamed`",
+            ),
         ],
         CauseKind::RemovalNotAgreed => {
             let start = |who: &str| {
