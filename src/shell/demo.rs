@@ -111,8 +111,7 @@ impl<'a> Demo<'a> {
             "{}\n\nStarting s1, s2, s3 and metawatch …\n",
             style.paint(
                 Tone::Strong,
-                "This demo runs three NATS servers on this machine and shows what metawatch reports when \
-                 they fail."
+                "This demo shows what metawatch reports when three local NATS servers fail."
             )
         ))?;
         out.flush()?;

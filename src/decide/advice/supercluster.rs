@@ -11,7 +11,7 @@ pub(super) fn for_peer(attribution: &Attribution, name: &str) -> Vec<Advice> {
     let mut steps = match attribution {
         Attribution::OwnCluster(_) | Attribution::Clusters(_) => {
             let mut steps = for_clusters(attribution.names());
-            steps.push(say("do not remove its peers: they rejoin by themselves when the cluster is back"));
+            steps.push(say("do not remove these peers: they rejoin by themselves when the cluster is back"));
             steps
         }
         Attribution::Link { cluster, from } => vec![
