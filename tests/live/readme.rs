@@ -161,6 +161,7 @@ fn commands_are_found_in_blocks_inside_list_items() {
 async fn every_command_in_the_readmes_works_as_it_stands_there() {
     let cluster = three().await;
     let folder = tempfile::tempdir().unwrap();
+    fs::copy(root().join("tests/data/files/pasted/healthy.txt"), folder.path().join("ticket.txt")).unwrap();
     let pages = ["docs", "docs/internals"].into_iter().flat_map(|folder| {
         let pages = fs::read_dir(root().join(folder)).unwrap();
         pages.map(move |page| format!("{folder}/{}", page.unwrap().file_name().display()))
@@ -181,7 +182,15 @@ async fn every_command_in_the_readmes_works_as_it_stands_there() {
             if command == "echo $?" || ELSEWHERE.iter().any(|(start, _)| command.starts_with(start)) {
                 continue;
             }
-            assert!(command.starts_with("metawatch "), "{file}: run `{command}`, or say why not");
+            let needs_nats = command.starts_with("nats --context system server report ");
+            if needs_nats && Command::new("nats").arg("--version").output().is_err() {
+                crate::support::skipped("the manual's command for a piped report, which needs nats");
+                continue;
+            }
+            assert!(
+                needs_nats || command.starts_with("metawatch "),
+                "{file}: run `{command}`, or say why not"
+            );
             // Waiting up to five minutes for an alert is covered by the tests of `listen`.
             let command = command.replace("--for 5m", "--for 1s --state resolved || test $? = 1");
             check(&cluster, folder.path(), &command).await;
