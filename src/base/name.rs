@@ -229,7 +229,7 @@ fn is_hidden(character: char) -> bool {
 }
 
 /// At most this many names are listed in one sentence.
-const FEW: usize = 4;
+pub(crate) const FEW: usize = 4;
 
 /// Returns the error of a parser as a short line. It may quote any part of the input.
 pub(crate) fn parser_error(error: impl fmt::Display) -> String {

@@ -2,7 +2,7 @@
 
 use super::style::{Style, Tone};
 use super::{FINDINGS_MAX, FindingReport, Report};
-use crate::base::name::{join_some, printable};
+use crate::base::name::{FEW, join_some, printable};
 pub use crate::compat::present::text_page as page;
 use crate::decide::advice::Advice;
 use crate::publish::event::runbook_command;
@@ -55,8 +55,11 @@ pub(crate) fn render(Report { check: report, assets }: Report<'_>, style: Style)
 fn reasons(finding: &FindingReport, parts: &[&FindingReport]) -> String {
     let mut lines = Vec::new();
     if finding.is_lost_quorum() {
-        let own = parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
-        lines.extend(Some(join_some(own)).filter(|parts| !parts.is_empty()).map(|parts| ("because", parts)));
+        let mut own =
+            parts.iter().filter(|part| part.group == finding.group).map(|part| part.summary.clone());
+        // Two lines are enough for all the peers that a supercluster of nine can be missing.
+        let listed = [join_some(own.by_ref().take(FEW)), join_some(own)];
+        lines.extend(listed.into_iter().filter(|parts| !parts.is_empty()).map(|parts| ("because", parts)));
     } else {
         lines.extend(finding.cause.iter().flat_map(|cause| &cause.because).map(|it| ("because", it.clone())));
     }
