@@ -193,6 +193,7 @@ impl Domain {
             "state": {"first_seq": last.min(1), "first_ts": wall(created), "last_seq": last, "messages": messages},
             "config": {"num_replicas": stream.members.len(), "retention": "limits",
                 "storage": if stream.in_memory { "memory" } else { "file" },
+                "deny_delete": stream.is_bucket,
                 "max_msgs_per_subject": if stream.is_bucket { 1 } else { -1 }}})
     }
 
