@@ -89,6 +89,21 @@ async fn what_is_stored_is_told_at_its_limits_and_once_more_where_it_is_critical
     watch.stop().await;
 }
 
+/// Repeats the step-down until another server leads, because the old leader can win the election again.
+async fn change_leader(cluster: &Cluster) {
+    let before = cluster.leader().await.unwrap();
+    for _ in 0..5 {
+        cluster.step_down().await.unwrap();
+        for _ in 0..100 {
+            if cluster.leader().await.unwrap() != before {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    panic!("{before} is still the leader");
+}
+
 #[tokio::test]
 async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_default_is_not() {
     let mut cluster = three().await;
@@ -109,11 +124,7 @@ async fn changes_of_leader_run_and_size_are_told_and_a_rolling_restart_by_defaul
     let mut watch = cluster.watch(all(Limits::default())).await.unwrap();
     watch.expect_status(Status::Ok).await;
     for _ in 0..2 {
-        let before = cluster.leader().await.unwrap();
-        cluster.step_down().await.unwrap();
-        while cluster.leader().await.unwrap() == before {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        change_leader(&cluster).await;
         // The watcher must see each leader.
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
