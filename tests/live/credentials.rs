@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods, reason = "a JWT expires in real time")]
 
 use std::net::SocketAddr;
-use std::process::Stdio;
 use std::time::Duration;
 
 use metawatch::shell::demo::process::free_port;
@@ -21,11 +20,12 @@ use crate::support::unix_seconds;
 const BY_ALL: &str = "the servers answer, but reject the credentials of";
 const BY_SOME: &str = "some servers do not answer, and the others reject the credentials of";
 
-/// Starts metawatch in the background. Its output goes to a file in the server's directory.
+/// Starts metawatch in the background. Its output and its log go to files in the server's directory.
 fn start(server: &Server, arguments: &str) -> Child {
     let arguments: Vec<&str> = arguments.split(' ').collect();
     let out = std::fs::File::create(server.home.path().join(arguments[0])).unwrap();
-    Command::from(metawatch(&arguments)).stdout(out).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+    let log = std::fs::File::create(server.home.path().join(format!("{}.log", arguments[0]))).unwrap();
+    Command::from(metawatch(&arguments)).stdout(out).stderr(log).kill_on_drop(true).spawn().unwrap()
 }
 
 async fn get(address: SocketAddr, path: &str) -> String {
@@ -98,6 +98,8 @@ async fn changed_password_is_reported_and_hides_no_outage() {
         text.lines().last().unwrap_or_default().to_owned()
     };
     wait_for(" OK ", view).await;
+    // A forwarder that has never connected doesn't know the advertised servers, so it cannot miss them later.
+    wait_for("forwarding to", async || std::fs::read_to_string(homes[0].join("forward.log")).unwrap()).await;
 
     for (number, server) in servers.iter().enumerate() {
         server.configure(&config(number, "new"));
