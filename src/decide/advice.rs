@@ -99,7 +99,7 @@ fn list() -> Advice {
 }
 
 fn raft() -> Advice {
-    run("see how the group's members see each other", "nats server request raft --group _meta_")
+    run("compare the Raft state of the peers", "nats server request raft --group _meta_")
 }
 
 /// Returns `text` as one word of a shell command.

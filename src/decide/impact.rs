@@ -297,8 +297,11 @@ impl AssetReport {
         let lost = || self.inventory.placements.iter().filter(stranded);
         let (streams, consumers) = lost().map(Placement::totals).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
         let Some(assets) = assets_in_words(streams, consumers) else {
-            let words =
-                if known { "all that it holds has a replica online" } else { "what it holds is not known" };
+            let words = if known {
+                "everything that it holds has another replica online"
+            } else {
+                "what it holds is not known"
+            };
             return words.to_owned();
         };
         let (count, bytes) = LOSSES_NAMED;

@@ -38,7 +38,7 @@ pub(crate) fn stream_in_words(stream: &LostStream) -> String {
             format!("its last sequence fell from at least {} to {}", thousands(before), thousands(after))
         }
         None if stream.in_full_restart => {
-            "it was gone after all servers had restarted, and none was seen to delete it".to_owned()
+            "it was missing after all servers restarted, and no deletion was seen".to_owned()
         }
         None => "its server has not listed it since it returned, and gave no reason".to_owned(),
     }

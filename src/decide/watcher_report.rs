@@ -78,7 +78,7 @@ impl UnheardGroups {
     pub(crate) fn words(&self) -> String {
         let groups = if self.names.len() == 1 { "group" } else { "groups" };
         let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
-        format!("no answer came from the meta {groups} {}, which a watcher knows", join_some(names))
+        format!("no answer came from the meta {groups} {}, which a watcher has seen", join_some(names))
     }
 }
 

@@ -67,7 +67,7 @@ pub struct Monitor {
 /// One step in the life of an alert. Subject: `<prefix>.alert.<check>.<group>.<peer>.<state>`; where the
 /// severity is critical, a copy has `critical` in the place of `alert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(title = "metawatch alert event", description = "One step in the life of an alert (version 1).")]
+#[schemars(title = "metawatch alert event", description = "A change to an alert (version 1).")]
 pub struct AlertEvent {
     /// `io.metawatch.meta.alert.v1.` followed by the event name of the check: `offline_replica`,
     /// `quorum_lost`, `leader_disagreement` …

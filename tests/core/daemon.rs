@@ -285,7 +285,7 @@ fn a_disk_that_never_answers_holds_an_alert_up_once_and_for_a_second() {
     });
     alone.pass(2 * STEP);
     assert_eq!(alone.arrived(State::Resolved), 1, "at once");
-    assert_eq!(alone.said("the disk does not answer"), 1);
+    assert_eq!(alone.said("the disk is not responding"), 1);
     assert!(alone.heartbeats.last().is_some_and(|(_, beat)| beat.unsaved));
     assert!(alone.longest_quiet() <= 1_000);
     alone.disk = true;
@@ -337,7 +337,7 @@ fn an_alert_waits_for_the_first_state_that_contains_it_and_not_until_the_state_s
             alone.wake(if disk { Wake::SentToPeers(true) } else { Wake::Saved(Ok(())) });
             assert_eq!(alone.arrived.len(), replicated, "all that it contains, and nothing else");
         }
-        assert_eq!(alone.said("the disk does not answer"), 0);
+        assert_eq!(alone.said("the disk is not responding"), 0);
     }
 }
 

@@ -55,7 +55,7 @@ async fn a_disk_that_hangs_costs_the_persistence_and_nothing_else() {
     cluster.boot(&follower).unwrap();
     let resolved = watch.expect_peer(&follower, State::Resolved).await;
     assert_eq!(resolved.event.incident, firing.event.incident);
-    assert_eq!(sidecar.log().matches("the disk does not answer").count(), 1, "{}", sidecar.log());
+    assert_eq!(sidecar.log().matches("the disk is not responding").count(), 1, "{}", sidecar.log());
     // When the disk answers again, the missing state is saved.
     assert!(disk.set_frozen(false));
     watch.expect_heartbeat("one that tells that all is saved", |beat| !beat.unsaved).await;

@@ -47,7 +47,7 @@ async fn freezes(mut cluster: Cluster, servers: &str) {
     watch.expect_status(Status::Ok).await;
     assert!(accused(watch.seen()).iter().all(|name| name == "s1"), "{}", watch.story());
     let is_home = async {
-        while !watcher.log().contains("the first of the given servers works again") {
+        while !watcher.log().contains("the first configured server is healthy again") {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };

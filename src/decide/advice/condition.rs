@@ -15,19 +15,20 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
     Some(match cause {
         CauseKind::LeaderFlapping => vec![
             say("check the load and the disks of the servers that were leader, and the network between them"),
-            say("their logs say why each election started"),
+            say("read their logs to see why each election started"),
             raft(),
         ],
         CauseKind::SnapshotSlow => vec![
             say(format!(
-                "check the CPU and the memory of {shown}, and their limits: the time went into encoding"
+                "check the CPU and the memory of {shown}, and their limits, because the time was spent \
+                 encoding the snapshot"
             )),
             say("delete streams and consumers that are not needed: a snapshot contains all of them"),
         ],
         CauseKind::StateGrowth => vec![
             run("see how many streams and consumers each server has", "nats server report jetstream"),
-            say("look for clients that create a consumer at every connect; let unused ones expire \
-                 (--inactive-threshold)"),
+            say("look for clients that create a consumer each time they connect, and let unused consumers \
+                 expire (--inactive-threshold)"),
             say("if you really need that many, raise --max-assets"),
         ],
         CauseKind::SizeDecreased => vec![
@@ -35,10 +36,10 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
             say(format!("if not, {}", rejoin("the server"))),
         ],
         CauseKind::PendingHigh => vec![
-            say("look for clients that request stream or consumer info all the time, or create and delete \
+            say("look for clients that request stream or consumer info constantly, or create and delete \
                  many of them"),
-            say("check the load and the disk of the leader; another member may be faster"),
-            run("make another member the leader", "nats server cluster step-down"),
+            say("check the load and the disk of the leader; another peer may be faster"),
+            run("make the leader step down", "nats server cluster step-down"),
         ],
         CauseKind::Behind => vec![
             say(format!("do not stop another server until {shown} has caught up")),
@@ -47,8 +48,8 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::VersionMismatch => vec![
             say(format!(
-                "if an upgrade is in progress, finish it; if not, install the version of the others on \
-                 {shown}"
+                "if an upgrade is in progress, finish it; if not, install the same version as the other \
+                 servers on {shown}"
             )),
             run("see which server runs which version", "nats server list"),
         ],
@@ -61,13 +62,13 @@ pub(super) fn for_condition(cause: CauseKind, name: Option<&str>) -> Option<Vec<
         ],
         CauseKind::ReservationFilling => vec![
             storage(),
-            say("raise the limits of the streams that are nearly full, or let them keep less data, as \
-                 `metawatch explain edit` says"),
+            say("raise the limits of the streams that are nearly full, or reduce their retention; see \
+                 `metawatch explain edit`"),
         ],
         CauseKind::StorageFilling => vec![
             storage(),
-            say("delete data that is not needed, or let streams keep less (max_bytes, max_age), as \
-                 `metawatch explain edit` says"),
+            say("delete data that is not needed, or lower the streams' limits (max_bytes, max_age); see \
+                 `metawatch explain edit`"),
             say(format!(
                 "or give {shown} more space: install a larger disk and set a higher max_file_store; the restart \
                  empties its R1 memory streams, so first read `metawatch explain restart`"

@@ -56,10 +56,10 @@ impl GroupCase<'_> {
 /// side that metawatch sees has no quorum.
 fn for_missing_members(case: &GroupCase<'_>) -> Vec<Advice> {
     let how = if case.together.is_empty() {
-        "JetStream recovers by itself once enough members run"
+        "JetStream recovers by itself once a quorum is running"
     } else {
-        "start them if they are down, or repair the network. They fell silent together, so this side may be the one \
-         that is cut off"
+        "start them if they are down, or repair the network. They went silent at the same time, so this \
+         side may be the one that is cut off"
     };
     let back = case.bring_back("the missing servers", |who| format!("bring back {who}: {how}"));
     back.into_iter().chain([list(), remove_nobody(), rescue()]).collect()
@@ -112,8 +112,9 @@ fn remove_nobody() -> Advice {
 /// The last resort (nats-server, `server/raft.go`, `RescueQuorum`).
 fn rescue() -> Advice {
     run(
-        "only if those servers are lost for good, on nats-server 2.15 or later: lower the quorum for 5 minutes. \
-         Changes that only they stored are lost, and if they still run, the group can split in two",
+        "only if those servers are lost for good, on nats-server 2.15 or later: lower the quorum for 5 \
+         minutes. Changes that only they stored are lost, and if they are still running, the group can \
+         split in two",
         "nats server cluster rescue",
     )
 }
@@ -135,9 +136,7 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::Renamed => vec![
             say("if the servers were renamed, give all of them their old names back: the meta group then \
                  recovers, but a server deletes its streams when it starts under a new name, so restore those"),
-            say(
-                "then keep those names: to change one, add a new server, and retire the old one as the manual says",
-            ),
+            say("then keep those names: to change one, add a new server, and retire the old one"),
             remove_nobody(),
             say(
                 "once the group has a leader, remove any new name that is left as an offline peer, and don't start \
@@ -147,7 +146,8 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::RemovalNotAgreed => {
             let start = |who: &str| {
                 format!(
-                    "copy the stores of {who}, in case a removal still takes effect; then start them again"
+                    "copy the store directories of {who}, in case a removal still takes effect; then start \
+                     them again"
                 )
             };
             let back = case.bring_back("the servers that were removed", start);
@@ -166,8 +166,8 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
             vec![say("wait: an election takes up to 10 s, or longer on a busy system"), raft()]
         }
         CauseKind::GroupUnheard => vec![
-            say("check whether its servers run"),
-            say("if they do, check the network to them, such as a gateway or leaf node connection, and \
+            say("check whether its servers are running"),
+            say("if they are, check the network to them, such as a gateway or leaf node connection, and \
                  whether metawatch's account reaches them"),
             list(),
         ],
@@ -204,27 +204,27 @@ fn for_a_lone_leader() -> Vec<Advice> {
 
 /// Returns the advice for a group without a leader although enough members answer, based on what they say.
 fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
-    let first_start = say(
-        "if this is the first start of the group, start all its servers: each must come up once; a server \
-         that should run alone needs no `cluster` in its configuration; if one has streams from running \
-         alone, back them up first: a new group deletes them",
-    );
+    let first_start =
+        say("if the group is new, start all its servers, because each must have started once; a standalone \
+             server needs no `cluster` block; if a server has streams from running standalone, back them up \
+             first, because a new group deletes them");
     if case.is_diagnosed(DiagnosisKind::Observer) {
         return vec![say(
-            "reconnect them to their hub: they are observers of its meta group, and wait for it",
+            "reconnect them to their hub: they are observers of its meta group, and are waiting for it",
         )];
     }
     if case.is_diagnosed(DiagnosisKind::NeverHadLeader) {
-        let start = case.bring_back("", |who| format!("start {who}: the group waits for it"));
-        let alone =
-            say("if only one server runs, start another one of its cluster: a single server cannot elect a \
-                 leader");
+        let start = case.bring_back("", |who| format!("start {who}: the group is waiting for it"));
+        let alone = say(
+            "if only one server is running, start another in its cluster: a single server cannot elect a \
+             leader",
+        );
         return start.into_iter().chain([first_start, alone]).collect();
     }
     vec![
         run(
-            "ask the members why: `observer` means that they wait for their hub, `ever_had_leader` false \
-             that the group was never complete",
+            "check the peers' Raft state: `observer` means that they are waiting for their hub, and \
+             `ever_had_leader: false` that the group has never been complete",
             "nats server request raft --group _meta_",
         ),
         say("if they are leaf nodes that extend a hub, check their connection to the hub"),
@@ -235,8 +235,8 @@ fn without_a_leader(case: &GroupCase<'_>) -> Vec<Advice> {
 /// Returns the advice for members that name different leaders.
 pub fn for_disagreement() -> Vec<Advice> {
     vec![
-        run("see which leader each member follows", "nats server request raft --group _meta_"),
-        say("look for a network partition between the members"),
+        run("see which leader each peer follows", "nats server request raft --group _meta_"),
+        say("look for a network partition between the peers"),
         say("do not change any stream until they agree"),
     ]
 }
@@ -244,10 +244,8 @@ pub fn for_disagreement() -> Vec<Advice> {
 /// Returns the advice for a watcher whose own server has no routes.
 pub(super) fn check_own_routes() -> [Advice; 2] {
     [
-        say("run `metawatch check` at another server first: the others may work"),
-        say(
-            "if they do, look in the log of the server without routes: check its `routes`, its cluster name and \
-             certificates, and its network",
-        ),
+        say("run `metawatch check` against another server first, because the others may be working"),
+        say("if they are, read the log of the server that has no routes, and check its `routes`, cluster \
+             name, certificates and network"),
     ]
 }

@@ -58,7 +58,7 @@ impl PeerAdviceInput<'_> {
     }
 
     fn remove_if_on_purpose(&self) -> Advice {
-        self.remove("if JetStream is off there on purpose")
+        self.remove("if JetStream is disabled there on purpose")
     }
 
     fn start_otherwise(&self) -> Advice {
@@ -72,7 +72,7 @@ impl PeerAdviceInput<'_> {
 
     fn restart_after_removal(&self) -> Advice {
         let shown = self.shown();
-        say(format!("the removal of {shown} has switched its JetStream off; {}", rejoin("it")))
+        say(format!("the removal of {shown} has disabled its JetStream; {}", rejoin("it")))
     }
 
     fn configure(&self) -> Advice {
@@ -84,7 +84,7 @@ impl PeerAdviceInput<'_> {
         let shown = self.shown();
         [
             say(format!(
-                "look for the reason in the log of {shown}: a full or failing disk switches JetStream off"
+                "look for the reason in the log of {shown}: a full or failing disk disables JetStream"
             )),
             say(format!(
                 "free disk space or fix the configuration, then restart {shown}: JetStream does not come \
@@ -113,7 +113,7 @@ impl PeerAdviceInput<'_> {
                     is started again cannot rejoin for 5 minutes; first read `metawatch explain remove`";
         if !self.can_agree {
             return say(format!(
-                "{condition}, its peer can be removed later: a removal needs a majority of the members, so \
+                "{condition}, its peer can be removed later: a removal needs a majority of the peers, so \
                  bring the others back first; {cost}"
             ));
         }
@@ -179,12 +179,14 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
         CauseKind::CrashedOrUnreachable if input.name.is_none() => vec![list(), input.start()],
         CauseKind::CrashedOrUnreachable => vec![
             list(),
-            say(format!("check on its host whether {shown} runs; if not, its log says why: start it again")),
-            say(format!("if it runs, check the network between {shown} and the other servers")),
+            say(format!(
+                "check on its host whether {shown} is running; if not, read its log and start it again"
+            )),
+            say(format!("if it is running, check the network between {shown} and the other servers")),
         ],
         CauseKind::DownBeforeTerm => vec![
             input.start(),
-            say("its log says when and why it went down; the other servers no longer know"),
+            say("read its log to see when and why it went down, because the other servers no longer know"),
             list(),
         ],
         CauseKind::Ghost => for_ghost(input),
@@ -193,7 +195,7 @@ pub(super) fn advise(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advic
         }
         CauseKind::DamagedId => vec![
             input.remove("if none of your servers is missing (no server can have this id)"),
-            say("find the server whose disk damaged its list of peers, before it restarts"),
+            say("find the server whose disk corrupted its peer list, before it restarts"),
         ],
         _ => while_it_may_run(cause, input),
     }
@@ -214,23 +216,31 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
     match cause {
         CauseKind::JetstreamDisabled => for_disabled(input),
         CauseKind::FrozenOrPartitioned if input.answers => vec![
-            say(format!("{shown} runs and answers metawatch: check the network between it and the leader")),
+            say(format!(
+                "{shown} is running and answers metawatch, so check the network between it and the leader"
+            )),
             raft(),
         ],
         CauseKind::FrozenOrPartitioned => vec![
-            say(format!("check on its host whether {shown} runs, is stopped, or is waiting for its disk")),
-            say(format!("if it runs normally, check the network between {shown} and the other servers")),
+            say(format!("check on its host whether {shown} is running, suspended, or waiting for its disk")),
+            say(format!(
+                "if it is running normally, check the network between {shown} and the other servers"
+            )),
             raft(),
         ],
         CauseKind::PartlyCutOff => vec![
             say(format!(
-                "check the network between {shown} and the leader: other servers of its cluster reach it"
+                "check the network between {shown} and the leader, because other servers in its cluster can \
+                 reach it"
             )),
             say(format!("if the network is fine, check on its host whether {shown} is waiting for its disk")),
             raft(),
         ],
         CauseKind::FlagContradicted => vec![
-            say(format!("{shown} runs: find out who else sends in its name, and who announced its stop")),
+            say(format!(
+                "{shown} is running, so find out who else is publishing under its name, and who announced \
+                 its shutdown"
+            )),
             run("check whether two servers have this name", "nats server list"),
         ],
         CauseKind::HiddenFromUs => vec![
@@ -243,8 +253,8 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
         ],
         CauseKind::MonitoringStuck => vec![
             say(format!(
-                "{shown} takes part in the group, but its monitoring does not answer: check its load and its \
-                 log"
+                "{shown} takes part in the group, but does not answer monitoring requests: check its load \
+                 and its log"
             )),
             restart("if this does not change"),
         ],
@@ -254,7 +264,7 @@ fn while_it_may_run(cause: CauseKind, input: &PeerAdviceInput<'_>) -> Vec<Advice
                  after that (before nats-server 2.10.28 and 2.11.2, once all others have been restarted)"
             )),
             run(
-                "otherwise make another member the leader: a new leader lists every member that votes",
+                "otherwise make the leader step down, because a new leader lists every peer that votes",
                 "nats server cluster step-down",
             ),
             raft(),

@@ -69,7 +69,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
         ProbableCause::ReplicasCannotWrite => for_stopped_replicas(),
         ProbableCause::WatcherImpaired => vec![
             say("run `metawatch doctor` on the host of the watcher, with the same flags"),
-            say("do not restart the watcher before that works: it may be unable to connect again"),
+            say("do not restart the watcher until that succeeds, because it may be unable to reconnect"),
         ],
         ProbableCause::MessagesLost => for_lost_messages(),
         ProbableCause::AllWereDown => for_total_outage(),
@@ -102,7 +102,7 @@ fn on_any_version(check_result: &CheckResult, context: AdviceContext<'_>) -> Vec
             say(format!("if it is idle, check the network between {name} and metawatch's server")),
         ],
         ProbableCause::ListDisputed => {
-            vec![say("find out who else answers under the name of the leader"), list()]
+            vec![say("find out who else is replying under the leader's name"), list()]
         }
         ProbableCause::Plain(_)
         | ProbableCause::CutOffFromLeader
@@ -117,8 +117,7 @@ fn for_write_error(name: &str) -> Vec<Advice> {
     vec![
         say(format!("repair the disk of {name}: it may be full, read-only or failing")),
         say(format!(
-            "then restart {name}, which does not try to write again by itself; that empties its R1 \
-             memory streams"
+            "then restart {name}, because it never retries the write; that empties its R1 memory streams"
         )),
         // No public cause leads a reader to this part of the runbook.
         ask("read the runbook", &format!("explain {} {}", code::META_001, ProbableCause::CANNOT_WRITE)),
@@ -128,10 +127,11 @@ fn for_write_error(name: &str) -> Vec<Advice> {
 fn for_stopped_replicas() -> Vec<Advice> {
     vec![
         ask("list the streams, with the error of each server", "impact"),
-        say("make room on the disks of those servers, or repair them; delete nothing inside a store"),
+        say("free space on the disks of those servers, or repair them; do not delete files inside a store \
+             directory"),
         say(
-            "then restart those servers, one at a time: a replica stays stopped even when there is room again; that \
-             empties their R1 memory streams",
+            "then restart those servers, one at a time, because a replica stays stopped even after you free \
+             space; that empties their R1 memory streams",
         ),
     ]
 }
@@ -139,8 +139,8 @@ fn for_stopped_replicas() -> Vec<Advice> {
 fn for_lost_routes(name: &str) -> Vec<Advice> {
     vec![
         say(format!(
-            "read in the log of {name} why its routes fail: the password or the certificate of the cluster \
-                 port, the name of the cluster, a firewall"
+            "check the log of {name} for the reason that its routes fail, such as a wrong route password, \
+             certificate or cluster name, or a firewall"
         )),
         say(format!("correct that and reload {name}; until then, its clients have no JetStream")),
     ]
@@ -160,10 +160,11 @@ fn for_lost_contact(name: &str) -> Vec<Advice> {
 fn for_lame_duck(name: &str) -> Vec<Advice> {
     vec![
         say(format!(
-            "{name} exits when its clients have left: wait for its restart before you stop another server"
+            "{name} exits once its clients have disconnected: wait for its restart before you stop another \
+             server"
         )),
         say(format!(
-            "if nobody meant to stop {name}, look at its supervisor: it must bring the server back after the exit"
+            "if the stop was not planned, make sure that the supervisor of {name} restarts it after it exits"
         )),
     ]
 }
@@ -202,7 +203,7 @@ fn for_crash_loop() -> Vec<Advice> {
             "read the end of the log of the previous run, and the log of its host: look for a panic, out of \
                  memory, or a supervisor that kills the server",
         ),
-        say("if it hits whichever server leads, look for a client request that sets it off"),
+        say("if the crash always hits the current leader, look for a client request that triggers it"),
         say("do not stop another server until this alert resolves, 5 minutes after the last restart"),
     ]
 }

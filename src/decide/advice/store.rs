@@ -10,28 +10,23 @@ use crate::observe::view::{GroupView, StoreUsage};
 pub(super) fn for_lost_streams() -> Vec<Advice> {
     vec![
         say("check that `store_dir` of each server is on the persistent volume that it had before"),
-        say(
-            "if the old stores still exist, copy them first; then stop all servers and start all with their old \
-             stores: a single one that joins the empty group deletes its streams",
-        ),
-        say(
-            "if they are gone, restore the streams from a backup or create them again; this alert ends when the \
-             group has streams",
-        ),
+        say("if the old store directories still exist, copy them first; then stop all servers and start \
+             them all with their old stores, because a single server that joins the empty group deletes its \
+             streams"),
+        say("if they are gone, restore the streams from a backup or create them again; this alert resolves \
+             when the group has streams"),
     ]
 }
 
 /// Returns the advice for streams that stay without a leader or a replica on running servers.
 pub(super) fn for_broken_assets() -> Vec<Advice> {
     vec![
-        ask("list them, with what is wrong", "impact"),
+        ask("list the affected streams and their problems", "impact"),
         say(
             "read the log of the server that lacks the replica: look for storage limits, a full disk, or an account without JetStream",
         ),
-        say(
-            "do not stop a server that holds a complete replica of these streams, and rebuild a replica only as \
-             `metawatch explain META_107` says",
-        ),
+        say("do not stop a server that holds a complete replica of these streams, and read \
+             `metawatch explain META_107` before you rebuild a replica"),
     ]
 }
 
@@ -54,11 +49,9 @@ pub(super) fn for_incomplete_replicas() -> Vec<Advice> {
 pub(super) fn for_unassigned_replicas() -> Vec<Advice> {
     vec![
         ask("list the streams that have fewer servers than replicas", "impact"),
-        say(
-            "if the cluster was shrunk on purpose, lower their replicas, as with `--replicas 3`; their consumers \
-             can lose messages that way, so follow `metawatch explain scale-down`",
-        ),
-        say("otherwise add a server that has room for them, and the tags that their placement asks for"),
+        say("if the cluster was shrunk on purpose, lower their replica count; their consumers can lose \
+             messages that way, so follow `metawatch explain scale-down`"),
+        say("otherwise add a server that has enough space and the tags that their placement requires"),
     ]
 }
 
@@ -68,15 +61,13 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
         say(
             "tell the owners of these streams: new messages reuse the lost sequences, and consumers may skip them",
         ),
-        say("create a consumer that is ahead of its stream again, as `metawatch explain META_109` shows"),
+        say("recreate any consumer that is ahead of its stream; see `metawatch explain META_109`"),
         say(
-            "if a stream is on disk, check `store_dir` and the log of its server; restoring a backup means deleting \
-             the stream first, so back up its new messages before that",
+            "if a stream uses file storage, check `store_dir` and the log of its server; restoring a backup \
+             means deleting the stream first, so back up its new messages before that",
         ),
-        say(
-            "give streams that must survive a server three replicas; that triples their size in the account, so \
-             first read `metawatch explain scale`",
-        ),
+        say("use R3 for streams that must survive the loss of a server; that triples their size in the \
+             account, so first read `metawatch explain scale`"),
     ]
 }
 
@@ -84,11 +75,11 @@ pub(super) fn for_lost_messages() -> Vec<Advice> {
 pub(super) fn for_full_memory(name: &str) -> Vec<Advice> {
     vec![
         run("see how much memory each server uses", "nats server report jetstream --sort mem"),
-        say("delete data that is not needed, or let memory streams keep less (max_bytes, max_age), as \
-             `metawatch explain edit` says"),
+        say("delete data that is not needed, or lower the limits of memory streams (max_bytes, max_age); \
+             see `metawatch explain edit`"),
         say(format!(
-            "or set a higher max_memory_store on {name}; a restart empties its memory streams of one replica, so \
-             first read `metawatch explain restart`"
+            "or set a higher max_memory_store on {name}; a restart empties its R1 memory streams, so first \
+             read `metawatch explain restart`"
         )),
     ]
 }
@@ -112,16 +103,19 @@ pub(super) fn for_stuck_election(
         // From 2.12 on, the vote of a server with an empty log counts only if all vote (`server/raft.go`).
         advice = case.bring_back("the missing servers", |who| {
             format!(
-                "start {who} with the old store: if a member has lost its own, the election waits for all"
+                "start {who} with the old store directory: if a peer has lost its store, the election waits \
+                 for all peers"
             )
         });
     }
     let names = join_some(group.named_leaders.keys().map(ToString::to_string));
     advice.extend([
         say(format!(
-            "look at the logs and disks of {names}: a member cannot vote if its store was deleted, is full or is read-only"
+            "look at the logs and disks of {names}: a peer cannot vote if its store directory was deleted, \
+             or is full or read-only"
         )),
-        say("do not empty a store or remove a peer now: it may hold the last copy of the streams"),
+        say("do not empty a store directory or remove a peer now, because it may hold the last copy of the \
+             streams"),
         raft(),
     ]);
     Some(advice)

@@ -57,7 +57,7 @@ pub enum CauseKind {
     Renamed,
     /// Group: a leader without a majority removed peers from its own list; the removal has no effect.
     RemovalNotAgreed,
-    /// Group: only its leader is left, and its version cannot decide anything alone.
+    /// Group: only its leader is left, and its version cannot commit changes on its own.
     LeaderAlone,
     /// Group: no member answers, but other servers do.
     GroupUnheard,

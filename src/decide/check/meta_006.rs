@@ -299,8 +299,10 @@ fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
         let leader = group.authority.as_ref()?;
         let version = group.peer(leader.peer)?.load.as_ref().map(|load| &load.version);
         let version = version.map_or_else(String::new, |version| format!(" of nats-server {version}"));
-        let because =
-            format!("{} is the only member, and a leader{version} cannot decide anything alone", leader.name);
+        let because = format!(
+            "{} is the only member, and a leader{version} cannot commit changes on its own",
+            leader.name
+        );
         return Some((CauseKind::LeaderAlone.into(), vec![because]));
     }
     let mut because = vec![format!("the leader's list has {online} online, the quorum is {quorum}")];
@@ -311,7 +313,7 @@ fn too_few_online(group: &GroupView) -> Option<ExplainedCause> {
     let mut lacks: Vec<String> = held.lacks.iter().map(|id| group.label_of(*id)).collect();
     lacks.sort();
     because.push(format!(
-        "its list no longer has {}: too few members could agree on the removal, so it had no effect",
+        "its list no longer has {}: too few peers were online to commit the removal, so it had no effect",
         join_some(lacks)
     ));
     Some((CauseKind::RemovalNotAgreed.into(), because))

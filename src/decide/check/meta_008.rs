@@ -68,7 +68,7 @@ fn too_busy_to_answer(check: &Check, group: &GroupView, context: &Context<'_>) -
     let load = match group.pending_over {
         Some(_) if runs => "its last answer had more waiting requests than the limit",
         _ if context.history.is_flooding(group, leader) => {
-            "it has sent hundreds of messages a second meanwhile"
+            "it is still sending hundreds of messages a second"
         }
         _ => return None,
     };

@@ -68,7 +68,7 @@ fn explain(mut result: CheckResult, group: &GroupView, restarts: &Restarts, foun
         ));
     }
     if latest().any(|crash| crash.cost_margin) {
-        costs.push("the group could not have lost another member meanwhile".to_owned());
+        costs.push("one more failure at that time would have cost the group its quorum".to_owned());
     }
     result.severity = if costs.is_empty() { Severity::Warning } else { Severity::Critical };
     result.rules_out_critical = costs.is_empty() && last.since(found.since) > LOOP_WINDOW;

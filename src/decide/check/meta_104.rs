@@ -61,7 +61,8 @@ fn describe_routes(mesh: &RouteMesh, group: &GroupView) -> Option<(String, Strin
         format!("between {}", names.join(" and "))
     };
     let ends: BTreeSet<_> = mesh.missing().map(between).collect();
-    let because = "both ends were running with routes to other servers, but none to each other, or one that delivers nothing";
+    let because = "both servers were running and had routes to others, but the route between them was \
+        missing or stalled";
     (!ends.is_empty()).then(|| (format!("a route is missing {}", join_some(ends)), because.to_owned()))
 }
 

@@ -50,13 +50,13 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
 
 fn reasons(loss: &LostStores, group: &GroupView) -> Vec<String> {
     let Some((members, before)) = &loss.emptied else {
-        let before = loss.bytes.map(|lost| format!("before it they held {} on disk", bytes(lost)));
+        let before = loss.bytes.map(|lost| format!("before that they held {} on disk", bytes(lost)));
         return ["they had no stream after a restart".to_owned()].into_iter().chain(before).collect();
     };
     let names = join_some(members.iter().map(|id| group.label_of(*id)).collect::<BTreeSet<_>>());
     vec![
         format!("{names} had no stream after a restart"),
-        format!("before it they held {}", in_words(*before)),
+        format!("before that they held {}", in_words(*before)),
     ]
 }
 

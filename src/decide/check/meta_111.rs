@@ -31,7 +31,7 @@ pub(super) fn run(check: &Check, group: &GroupView, context: &Context<'_>, resul
     };
     let (what, cost) = match task {
         RecurringTask::Connect => {
-            ("open a new connection", "it could not reconnect either, and sees no change of streams")
+            ("open a new connection", "it would be unable to reconnect, and cannot see changes to streams")
         }
         RecurringTask::TakeInventory => {
             ("list the streams", "alerts may not name the streams that are affected")

@@ -31,7 +31,7 @@ pub(super) const CHECK: Check = Check {
 
 /// The default `max_payload`. The server needs room for a message before a full stream drops an old one.
 const MESSAGE_BYTES: u64 = 1 << 20;
-const OF_MEMORY: &str = "at max_memory_store, its memory streams refuse every publish";
+const OF_MEMORY: &str = "at max_memory_store, its memory streams reject every publish";
 
 /// The space that the usage is compared with.
 pub(super) struct StorageLimit {

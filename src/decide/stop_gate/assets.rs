@@ -292,7 +292,7 @@ impl<'a> RemainingReplicas<'a> {
             (ReplicaState::Missing, health) => {
                 let is_off = accounts.is_some_and(|accounts| !accounts.contains(&key.account));
                 let off = is_off
-                    .then(|| format!(", and runs no JetStream for account {}", printable(&key.account)));
+                    .then(|| format!(", and has JetStream disabled for account {}", printable(&key.account)));
                 let said = match health {
                     Some(UnlistedStreamHealth::Assigned(Some(error))) => format!(" (HEALTHZ: {error})"),
                     _ => String::new(),

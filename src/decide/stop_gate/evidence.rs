@@ -214,7 +214,8 @@ impl GroupStop<'_> {
                 Err(format!("this user may not query a watcher on {subject}"))
             }
             WatcherAnswer::Silent => {
-                let why = "a watcher, or another subscriber to its subjects, is there but does not answer";
+                let why =
+                    "a watcher, or another subscriber to its subjects, is connected but does not answer";
                 decision.unknown.extend((!decision.is_refused()).then(|| why.to_owned()));
                 Err(why.to_owned())
             }
@@ -242,7 +243,7 @@ impl GroupStop<'_> {
             spots.insert("a server stopped or started while this command was running".to_owned());
         }
         if evidence.last.epoch.counts.conflicting > 0 {
-            spots.insert("servers give contradicting answers under one name".to_owned());
+            spots.insert("several servers reply under the same name".to_owned());
         }
         let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
         let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();

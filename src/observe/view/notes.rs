@@ -75,6 +75,6 @@ pub(super) fn overfull(peer: &PeerView) -> Option<String> {
     let (stored, limit) = (usage.storage.get()?, usage.max_storage.get().filter(|limit| *limit > 0)?);
     (stored > limit.max(STORAGE_BELIEVED_MAX)).then(|| {
         let (name, stored, limit) = (peer.label(), bytes(stored), bytes(limit));
-        format!("{name} reports that it stores {stored} although its limit is {limit}: this is not judged")
+        format!("{name} reports that it stores {stored} although its limit is {limit}: this value is ignored")
     })
 }

@@ -68,7 +68,7 @@ pub(crate) struct Crash {
     /// The run that ended.
     run: Name,
     pub(crate) cost_leader: bool,
-    /// Whether the group could not have lost another member meanwhile.
+    /// Whether one more failure at that time would have cost the group its quorum.
     pub(crate) cost_margin: bool,
 }
 

@@ -61,7 +61,7 @@ fn why_epoch(view: &ClusterView) -> Option<String> {
         Ended::NoResponders => "no server receives the request: this is not the system account".to_owned(),
         Ended::Denied => "the user may not send the request, or may not receive the answers".to_owned(),
         Ended::Disconnected => "the connection was lost before all servers had answered".to_owned(),
-        Ended::Full => "too many replies came: some were not read".to_owned(),
+        Ended::Full => "too many replies arrived, so some were not read".to_owned(),
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if !epoch.informative => {
             match epoch.rejects.first() {
                 Some((_, detail)) => format!("no reply could be read ({detail})"),
@@ -69,7 +69,7 @@ fn why_epoch(view: &ClusterView) -> Option<String> {
             }
         }
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if epoch.counts.dropped > 0 => {
-            "some replies were lost on the way".to_owned()
+            "some replies were lost in transit".to_owned()
         }
         Ended::AllHeard | Ended::Quiet | Ended::Deadline if view.groups.is_empty() => no_group(view),
         Ended::AllHeard | Ended::Quiet | Ended::Deadline => return None,
@@ -131,7 +131,7 @@ pub(crate) fn why_peer(epoch: &EpochFacts, group: &GroupView, peer: &PeerView) -
         Answer::None if was_not_asked(epoch, peer) => format!("{name} was not asked"),
         Answer::None => format!("{name} did not answer"),
         Answer::Unreadable => format!("the answer of {name} cannot be read"),
-        Answer::Disabled => format!("{name} answers that its JetStream is off"),
+        Answer::Disabled => format!("{name} reports that JetStream is disabled"),
         Answer::Standalone => format!("{name} answers, but is not in any group"),
         Answer::Member if flagged => format!("{name} is listed as offline, but answers"),
         Answer::Member if group.authority.is_none() => format!("{name} answers, but its group has no leader"),

@@ -124,12 +124,12 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
     let (of, lasted) = (of_system(system), lasted.as_secs());
     match since {
         Some(since) => format!(
-            "no heartbeat for {lasted} s, the last one came at {since}: nobody watches, or heartbeats do not \
-             arrive here{of}"
+            "no heartbeat for {lasted} s, the last one came at {since}: no watcher is running, or its \
+             heartbeats do not reach this account{of}"
         ),
         None => format!(
-            "no heartbeat for {lasted} s, and none before: nobody watches, heartbeats do not arrive here, or \
-             --interval is longer"
+            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not \
+             reach this account, or its --interval is longer"
         ),
     }
 }
@@ -149,7 +149,7 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
                 named.unwrap_or_else(|| "a system without a name".to_owned())
             };
             format!(
-                "heartbeats of {} arrive together with those of {}: each counts only for its own alerts; \
+                "heartbeats of {} arrive together with those of {}: each can resolve only its own alerts; \
                  give each system its own --prefix to tell their alerts apart",
                 name(system),
                 name(other)
@@ -157,7 +157,7 @@ pub fn other_sender(other_sender: &OtherSender) -> String {
         }
         OtherSender::Watcher { names: [one, other] } => format!(
             "the watchers {} and {} are both active for the same system and do not hear each other: each \
-             counts only for its own alerts; let them hear each other, or give each system its own --system \
+             can resolve only its own alerts; let them communicate, or give each system its own --system \
              name",
             printable(one),
             printable(other)

@@ -119,7 +119,7 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
             family.sample(&labels, value(group));
         }
     }
-    let help = "The leader whose list counts; empty if there is none.";
+    let help = "The leader of the meta group; empty if there is none.";
     let mut family = page.info("metawatch_meta_group_info", help);
     for group in groups {
         let leader = group.numbers.leader.as_deref().unwrap_or_default();
@@ -134,7 +134,8 @@ pub(crate) fn of_groups(page: &mut Exposition, groups: &[&GroupNumbers]) {
 
 /// Writes the results of the checks for the groups.
 pub(crate) fn of_checks(page: &mut Exposition, checks: &[CheckNumbers]) {
-    let help = "Checks of a whole group, or of its worst member: 0 good, 1 fault, NaN not known.";
+    let help =
+        "Result of each check for the group, or for its worst peer: 0 passing, 1 failing, NaN unknown.";
     let mut family = page.gauge("metawatch_meta_check", help);
     for check in CHECKS {
         for result in checks.iter().filter(|result| result.check == check.code) {
@@ -177,7 +178,7 @@ pub(crate) fn of_peers(page: &mut Exposition, peers: &[PeerNumbers]) {
         let ago = of_row(peer, Duration::ZERO, Row::last_contact);
         number(ago.map(|ago| format!("{}.{:09}", ago.as_secs(), ago.subsec_nanos())))
     });
-    let lag = "How many operations the peer is behind, by the leader's list; NaN: not known.";
+    let lag = "How many operations the peer is behind, according to the leader; NaN: not known.";
     each(page.gauge("metawatch_meta_peer_lag", lag), &|peer| number(of_row(peer, 0, |row| Some(row.lag))));
     let help = "The name of the peer, and the cluster it last answered from.";
     let mut family = page.info("metawatch_meta_peer_info", help);
@@ -217,16 +218,22 @@ type AssetValue = fn(&AssetReport) -> u64;
 
 const ASSET_METRICS: [(&str, &str, AssetValue); 9] = [
     ("metawatch_streams_unavailable", "Streams without a quorum.", |of| of.impact.streams.unavailable),
-    ("metawatch_streams_no_margin", "Streams that lack a replica and fail with the next.", |of| {
-        of.impact.streams.no_margin
-    }),
+    (
+        "metawatch_streams_no_margin",
+        "Degraded streams, which have a broken replica or would lose their quorum with the next failure.",
+        |of| of.impact.streams.no_margin,
+    ),
     ("metawatch_consumers_unavailable", "Consumers without a quorum.", |of| of.impact.consumers.unavailable),
-    ("metawatch_consumers_no_margin", "Consumers that lack a replica and fail with the next.", |of| {
-        of.impact.consumers.no_margin
-    }),
-    ("metawatch_inventory_complete", "Whether all assets are known; if not, more may be affected.", |of| {
-        of.impact.complete.into()
-    }),
+    (
+        "metawatch_consumers_no_margin",
+        "Degraded consumers, which have a broken replica or would lose their quorum with the next failure.",
+        |of| of.impact.consumers.no_margin,
+    ),
+    (
+        "metawatch_inventory_complete",
+        "Whether all streams and consumers are known; if not, more may be affected.",
+        |of| of.impact.complete.into(),
+    ),
     ("metawatch_inventory_age_seconds", "The age of the oldest part of the inventory.", |of| {
         of.impact.age_ms / 1_000
     }),

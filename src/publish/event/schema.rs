@@ -17,11 +17,11 @@ impl AlertEvent {
         let generator = SchemaSettings::draft2020_12().into_generator();
         let mut schema = generator.into_root_schema_for::<Extended<Self, Details>>();
         schema.insert("title".to_owned(), "metawatch alert event".into());
-        schema.insert("description".to_owned(), "One step in the life of an alert (version 1).".into());
+        schema.insert("description".to_owned(), "A change to an alert (version 1).".into());
         for list in OPEN_LISTS {
             if let Some(Value::Array(words)) = schema.pointer_mut(&format!("/$defs/{list}/oneOf")) {
                 let known: Vec<Value> = words.iter().map(|word| word["const"].clone()).collect();
-                let description = "A word of a later version.";
+                let description = "A value that a later release has added.";
                 words.push(json!({"description": description, "type": "string", "not": {"enum": known}}));
             }
         }

@@ -82,7 +82,7 @@ async fn ask(config: &ConnectConfig, prefix: &str, query: &HistoryQuery) -> Resu
                 Err(_) => {
                     match reply.headers.as_ref().and_then(|headers| headers.get("Nats-Service-Error")) {
                         Some(error) => printable(error.as_str()).into_owned(),
-                        None => "the watcher is too old to keep one".to_owned(),
+                        None => "the watcher is too old to keep a history".to_owned(),
                     }
                 }
             },

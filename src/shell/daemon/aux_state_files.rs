@@ -18,7 +18,8 @@ struct Content(Arc<RawValue>);
 impl Persistent for Content {
     const OF: Option<&'static str> = Some("run (beside its state file)");
     const WITHOUT: &'static str = "its content is kept in memory and does not survive a restart";
-    const SET_ASIDE: &'static str = "watching starts without the history, inventory or runs that it held. Open incidents are not affected";
+    const SET_ASIDE: &'static str = "the watcher starts without the history, inventory or restart records \
+        in that file. Open incidents are not affected";
 }
 
 /// The threads that write the files.

@@ -25,7 +25,7 @@ pub(super) async fn item(location: &StateLocation) -> Item {
             Item::new("state", Outcome::Warning, failure.to_string()).next(failure.hint())
         }
         Ok(Err(_)) | Err(_) => {
-            Item::new("state", Outcome::Warning, format!("{shown}: the disk does not answer"))
+            Item::new("state", Outcome::Warning, format!("{shown}: the disk is not responding"))
                 .next("choose a file on another disk with --state FILE")
         }
     }

@@ -191,11 +191,12 @@ impl Subscriptions {
         let requests = format!("{}.alerts", self.prefix);
         let is_ours = *subject == self.inbox || (*operation == Operation::Publish && *subject == requests);
         if is_ours && !std::mem::replace(&mut self.denied, true) {
-            let hint = format!("let this user publish on {requests}, and subscribe to its --inbox-prefix");
+            let hint =
+                format!("allow this user to publish to {requests}, and subscribe to its --inbox-prefix");
             tracing::warn!(
                 subject,
                 hint,
-                "cannot ask the watchers: missed alerts lack their cause and advice"
+                "cannot query the watchers, so missed alerts lack their cause and advice"
             );
         }
         Ok(false)

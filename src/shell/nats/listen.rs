@@ -194,8 +194,8 @@ async fn fetch(link: &mut Option<FailoverHandle>, prefix: &str) -> Vec<IncidentR
     let (subject, body) = request(prefix, &HistoryQuery { since: Some("1h".to_owned()), events: true });
     let reply = ask::<HistoryReply>(failover_handle, subject, body).await;
     if matches!(reply, Err(NoAnswer::NoPermission)) {
-        let hint = format!("let this user publish on {prefix}.alerts, and subscribe to its inbox");
-        tracing::warn!(hint, "cannot ask the watchers: missed alerts lack their summary");
+        let hint = format!("allow this user to publish to {prefix}.alerts, and subscribe to its inbox");
+        tracing::warn!(hint, "cannot query the watchers, so missed alerts lack their summary");
         *link = None;
     }
     reply.map(|excerpt| excerpt.incidents).unwrap_or_default()
@@ -343,7 +343,11 @@ pub(in crate::shell) fn refused(
         ));
     }
     if subject == heartbeats && !std::mem::replace(deaf, true) {
-        tracing::warn!(subject, hint, "no permission for heartbeats: cannot report when nobody is watching");
+        tracing::warn!(
+            subject,
+            hint,
+            "no permission for heartbeats, so a stopped watcher cannot be reported"
+        );
     }
     Ok(())
 }

@@ -419,7 +419,7 @@ fn span_of(outgoing: &Outgoing) -> Span {
 
 fn tell_unconfirmed() {
     let hint = format!("add \"{}\" to what the user may publish", barrier::SUBJECT);
-    tracing::warn!(hint, "alerts arrive, but the server logs a permission violation each time");
+    tracing::warn!(hint, "alerts arrive, but the server logs a permissions violation each time");
 }
 
 #[cfg(test)]

@@ -24,11 +24,11 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
     let note = |text: String| Item::new("layout", Outcome::Note, format!("{group}: {text}"));
     let mut notes = Vec::new();
     if size == 2 {
-        let text = "the quorum needs both of its 2 members, so either failure stops the JetStream API";
+        let text = "the quorum needs both of its 2 peers, so either failure stops the JetStream API";
         notes.push(note(text.to_owned()).next("add a third server with JetStream"));
     } else if size > 2 && size.is_multiple_of(2) {
-        let text = format!("its {size} members survive no more failures than {} would", size - 1);
-        notes.push(note(text).next(format!("with {} members it survives one more", size + 1)));
+        let text = format!("its {size} peers tolerate no more failures than {} would", size - 1);
+        notes.push(note(text).next(format!("with {} peers it would tolerate one more", size + 1)));
     }
     let mut members = BTreeMap::<&Name, u64>::new();
     for cluster in clusters.filter(|cluster| !cluster.is_empty()) {
@@ -37,12 +37,11 @@ fn of_layout<'a>(group: &Name, size: u64, clusters: impl Iterator<Item = &'a Nam
     if members.len() > 1 && size > 2 {
         for (cluster, count) in members.iter().filter(|(_, count)| size.saturating_sub(**count) < quorum) {
             let text = format!(
-                "cluster {cluster} has {count} of its {size} members, so the loss of {cluster} stops the \
+                "cluster {cluster} has {count} of its {size} peers, so the loss of {cluster} stops the \
                  JetStream API in the other clusters, too"
             );
             notes.push(
-                note(text)
-                    .next("spread the members over three or more clusters, with less than half in each"),
+                note(text).next("spread the peers over three or more clusters, with less than half in each"),
             );
         }
     }

@@ -103,8 +103,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Importance::Useful,
             request(&at("PING.RAFTZ"), at("PING.RAFTZ")),
-            "members are not asked for the cause of an alert, and before 2.15, ok-to-stop cannot count \
-             voters",
+            "peers are not asked for the cause of an alert, and before 2.15, ok-to-stop cannot count voters",
         ),
         (
             Importance::Useful,
@@ -124,7 +123,7 @@ pub fn of_watching(inbox_prefix: &str, prefix: &str, server_id: &str) -> Vec<Rig
         (
             Importance::Useful,
             subscribe("$JS.EVENT.ADVISORY.SERVER.*".to_owned()),
-            "when a full disk switches JetStream off, the alert takes about 4 s and does not name the stream",
+            "when a full disk disables JetStream, the alert takes about 4 s and does not name the stream",
         ),
         (
             Importance::Useful,
@@ -183,11 +182,11 @@ pub fn of_alerts(connection: Connection, inbox_prefix: &str, prefix: &str, asks:
         Trial::Undelivered,
         heartbeat.clone(),
         heartbeat.clone(),
-        "subscribers think that the watcher is dead",
+        "subscribers assume that the watcher has stopped",
     ));
     if own && asks {
         let (subject, tried) = (USER_INFO.to_owned(), USER_INFO.to_owned());
-        let without = "the server logs a permission violation with each alert";
+        let without = "the server logs a permissions violation with each alert";
         rights.push(right(Importance::Useful, Trial::Request, subject, tried, without));
     }
     rights.push(right(

@@ -109,7 +109,7 @@ impl Watchers {
             (!names.is_empty())
                 .then(|| Item::new("watchers", outcome, format!("{}: {words}", join_some(names))).next(next))
         };
-        let blind = "blind: no server answers it, or its connection for alerts is down";
+        let blind = "not monitoring: no server answers it, or its connection for alerts is down";
         let next = "check its log: usually --inbox-prefix is missing, or its user lacks a permission";
         let unfit = "may not publish alerts, or cannot save its state";
         report(WatcherProblem::Blind, Outcome::Failed, blind, next)

@@ -17,7 +17,8 @@ use crate::publish::event::summary_parts::{HEADLINE_MAX, clipped};
 
 /// The name of the alert that nobody is watching.
 pub(super) const QUIET: &str = "MetawatchQuiet";
-pub(super) const QUIET_ADVICE: &str = "check whether the NATS servers and metawatch run, whether forward reaches them, and whether the watchers' log reports rejected credentials";
+pub(super) const QUIET_ADVICE: &str = "check whether the NATS servers and the watchers are running, whether \
+    forward can reach them, and whether the watchers' log reports rejected credentials";
 /// The types of the documents that a webhook gets besides alert events.
 pub(super) const INCIDENT_TYPE: &str = "io.metawatch.forward.v1.incident";
 pub(super) const QUIET_TYPE: &str = "io.metawatch.forward.v1.quiet";

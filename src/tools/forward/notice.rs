@@ -301,7 +301,7 @@ impl Notice {
 
     /// Creates the notice that somebody is watching again.
     pub(super) fn of_return(gap: HeartbeatGap, now: Stamp) -> Self {
-        Self::about_quiet(gap, State::Resolved, "heartbeats of metawatch arrive again", now, now)
+        Self::about_quiet(gap, State::Resolved, "heartbeats from metawatch have resumed", now, now)
     }
 
     /// Creates the notice that a system has long been silent while another one is heard.
@@ -355,7 +355,7 @@ impl Notice {
         let identity = AlertIdentity::new(QUIET, Severity::Critical, "", None, system.as_deref());
         let body = serde_json::to_string(&document).unwrap_or_default();
         let mut notice =
-            Self::new(id, incident, state, identity, "no heartbeats of metawatch arrive", &body, now);
+            Self::new(id, incident, state, identity, "no heartbeats arrive from metawatch", &body, now);
         notice.annotations.insert("description".into(), QUIET_ADVICE.to_owned());
         Self { since, system, ..notice }
     }

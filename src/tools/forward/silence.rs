@@ -173,7 +173,8 @@ impl Forward {
                     since.map(|_| last),
                     now.since(last),
                 );
-                Line::error(text).hint("check whether metawatch runs; open alerts stay open until it is back")
+                Line::error(text)
+                    .hint("check whether a watcher is running; open alerts stay open until one is back")
             } else {
                 let usual = "check the servers, the network and the credentials with metawatch doctor";
                 Line::error(cause.headline(&self.host))

@@ -282,7 +282,7 @@ impl Coordinator {
         let role = self.election.tick(sees_servers, now);
         if self.election.is_isolated(now) {
             let hint = "a server or a gateway in between does not pass their messages on, or the connection \
-                        does not echo";
+                        has echo disabled";
             self.warn_isolated(hint, lines);
         }
         let notices = self.election.take_notices();
@@ -322,14 +322,16 @@ impl Coordinator {
         let was_silent = matches!(before, Role::Standby | Role::Reserve);
         match self.role {
             Role::Active if watchers > 1 => {
-                Some(Line::info(format!("of {watchers} watchers this one is active; the others stand by")))
+                Some(Line::info(format!("this watcher is the active one of {watchers}")))
             }
             Role::Standby | Role::Reserve if !was_silent && before != Role::Candidate => {
                 let at = self.election.active_server(now).map(|server| format!(" at {}", printable(server)));
                 let at = at.unwrap_or_default();
-                Some(Line::info(format!("the watcher {active}{at} is active; this one stands by")))
+                Some(Line::info(format!("the watcher {active}{at} is active; this one is a standby")))
             }
-            Role::Reserve => Some(Line::debug("this watcher is a reserve: others take over before it")),
+            Role::Reserve => {
+                Some(Line::debug("this watcher is in reserve, and takes over only if the standbys fail too"))
+            }
             // A frozen server or a lost connection has log lines of its own.
             Role::Joining if before == Role::Active && watchers > 1 => Some(Line::warn(
                 "this watcher lost contact with the others, and listens before it sends alerts again",
@@ -452,10 +454,10 @@ impl Daemon {
 
 fn line_of_notice(notice: Notice) -> Line {
     match notice {
-        Notice::WithoutHeartbeats(name) => {
-            Line::warn(format!("the active watcher {name} sends no heartbeats: another one takes over"))
-                .hint("check whether that watcher hangs, or is something else that sends in its name")
-        }
+        Notice::WithoutHeartbeats(name) => Line::warn(format!(
+            "the active watcher {name} sends no heartbeats: another one takes over"
+        ))
+        .hint("check whether that watcher hangs, or whether something else is publishing under its name"),
         Notice::Resigned => Line::warn(
             "this watcher sees no servers, cannot send alerts or cannot save its state: another one takes \
              over",

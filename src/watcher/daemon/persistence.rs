@@ -79,7 +79,7 @@ impl Persistence {
         }
         let waited = now.since(*self.since.get_or_insert(now));
         if self.saving && waited >= TIMEOUT {
-            self.fail("the disk does not answer", lines);
+            self.fail("the disk is not responding", lines);
         }
         self.resting &= waited < REST_MAX;
     }

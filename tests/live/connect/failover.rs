@@ -269,7 +269,7 @@ async fn a_watcher_returns_to_its_own_server_and_leaves_it_when_it_freezes() {
     cluster.kill("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;
     cluster.boot("s1").unwrap();
-    says(|| watcher.log(), "the first of the given servers works again").await;
+    says(|| watcher.log(), "the first configured server is healthy again").await;
     watch.expect_peer("s1", State::Resolved).await;
     cluster.freeze("s1").unwrap();
     watch.expect_peer("s1", State::Firing).await;

@@ -37,11 +37,11 @@ fn names<'a>(names: impl Iterator<Item = &'a Name>) -> Option<String> {
 
 pub(super) fn removal_not_agreed(examined: &ExaminedPeer<'_>) -> Option<String> {
     examined.group.unagreed_removal.as_ref()?.lacks.get(&examined.peer.id)?;
-    say("it is no longer in the leader's list, but too few members could agree on its removal")
+    say("it is no longer in the leader's list, but too few peers were online to commit its removal")
 }
 
 pub(super) fn invalid_id(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("no server can have this id: it is not made of eight letters and digits")
+    say("no server can have this id: a peer ID consists of eight letters and digits")
 }
 
 pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -50,7 +50,10 @@ pub(super) fn follows_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn not_in_list(examined: &ExaminedPeer<'_>) -> Option<String> {
     let leader = examined.group.authority.as_ref().map(|leader| leader.name.to_string());
-    Some(format!("it is missing in the complete list of {}", leader.as_deref().unwrap_or("the last leader")))
+    Some(format!(
+        "it is missing from the complete peer list of {}",
+        leader.as_deref().unwrap_or("the last leader")
+    ))
 }
 
 pub(super) fn flagged_in_contact(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -65,7 +68,7 @@ pub(super) fn answers(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn jetstream_off(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("the server answers that its JetStream is off")
+    say("the server reports that JetStream is disabled")
 }
 
 pub(super) fn storage_full(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -75,7 +78,7 @@ pub(super) fn storage_full(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn off_since_restart(examined: &ExaminedPeer<'_>) -> Option<String> {
-    say("it was restarted, and its JetStream has been off since")
+    say("it was restarted, and JetStream has been disabled since")
         .filter(|_| examined.peer.symptoms.off_since_start)
 }
 
@@ -105,7 +108,8 @@ pub(super) fn stop_announced(examined: &ExaminedPeer<'_>) -> Option<String> {
     let heard =
         examined.peer.symptoms.announced.map(|(at, kind)| format!("it announced its stop ({kind}) at {at}"));
     heard.or(say(
-        "it was flagged within 2 min of its last sign of life: without an announced stop that takes longer",
+        "it was flagged offline within 2 min of its last activity, which happens only after an announced \
+         stop",
     ))
 }
 
@@ -114,7 +118,7 @@ pub(super) fn lame_duck(examined: &ExaminedPeer<'_>) -> Option<String> {
         return stop_announced(examined);
     }
     let version = &examined.peer.load.as_ref()?.version;
-    Some(format!("its offline flag is the sign of lame duck mode on nats-server {version}"))
+    Some(format!("its offline flag indicates lame duck mode on nats-server {version}"))
 }
 
 pub(super) fn before_term(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -179,7 +183,7 @@ pub(super) fn routes_held(examined: &ExaminedPeer<'_>) -> Option<String> {
 }
 
 pub(super) fn routes_went_stale(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("its routes stayed open at first, which a crash would not allow; later they timed out")
+    say("its routes stayed open at first, which rules out a crash; later they timed out")
 }
 
 pub(super) fn no_heartbeats(examined: &ExaminedPeer<'_>) -> Option<String> {
@@ -227,7 +231,7 @@ pub(super) fn answers_only_us(_: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn own_view_of_leader(examined: &ExaminedPeer<'_>) -> Option<String> {
     let says = if denies_following_leader(examined.group, examined.peer, examined.context) {
-        "it says itself that it does not follow the leader"
+        "it reports that it is not following the leader"
     } else {
         "it still names the leader, so its Raft node may have stopped, as after a failed write"
     };
@@ -260,7 +264,7 @@ pub(super) fn no_route_to_it(_: &ExaminedPeer<'_>) -> Option<String> {
 
 pub(super) fn conflicting_answers(examined: &ExaminedPeer<'_>) -> Option<String> {
     Some(format!(
-        "contradicting answers came under the name of the leader {}",
+        "contradictory replies arrived under the name of the leader {}",
         examined.group.authority.as_ref()?.name
     ))
 }
@@ -283,9 +287,9 @@ pub(super) fn own_server_isolated(examined: &ExaminedPeer<'_>) -> Option<String>
 }
 
 pub(super) fn message_flood(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it has sent hundreds of messages a second meanwhile")
+    say("it is still sending hundreds of messages a second")
 }
 
 pub(super) fn restarts_too_often(_: &ExaminedPeer<'_>) -> Option<String> {
-    say("it has not yet run for twice the time between its last restarts")
+    say("its uptime is still less than twice the time between its last restarts")
 }

@@ -84,7 +84,7 @@ impl StateLocation {
             }
             let (from, to) = (other.display(), own.display());
             match move_files(other, own, urls(config)) {
-                Ok(()) => tracing::info!("the state file {from} is continued as {to}"),
+                Ok(()) => tracing::info!("the state file {from} was renamed to {to}"),
                 Err(error) => tracing::warn!("cannot move the state file {from} to {to}: {}", reason(&error)),
             }
             return;

@@ -112,7 +112,7 @@ impl Permissions {
                 subject,
                 hint = "allow the user to subscribe to \"$JS.EVENT.ADVISORY.SERVER.*\"",
                 "no permission for the servers' advisories (full disk, removed peer): when a full disk \
-                 switches JetStream off, the alert takes about 4 s and does not name the stream",
+                 disables JetStream, the alert takes about 4 s and does not name the stream",
             ),
             Permission::Elected => tracing::debug!(subject, "no permission for election events"),
             Permission::Jsz | Permission::Inbox => {}

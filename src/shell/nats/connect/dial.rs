@@ -111,7 +111,7 @@ impl Dialer {
             Err(error) => return Err(error.into()),
         };
         let stranger =
-            |why| io::Error::other(format!("a server of another system has this address now: {why}"));
+            |why| io::Error::other(format!("this address now belongs to a server of another system: {why}"));
         let mut system = self.system().clone();
         system.addresses.extend(self.resolved.beside(&[]));
         system.rules_out(server, &greeting).map_or(Ok(()), |why| Err(stranger(why).into()))
@@ -150,7 +150,7 @@ impl Dialer {
     pub(super) async fn renew(&self) {
         match tls::load(&self.config.tls).await {
             Ok(files) => self.tls_policy.renew(files),
-            Err(failure) => tracing::debug!(%failure, "the TLS files are used as they were last read"),
+            Err(failure) => tracing::debug!(%failure, "using the previous contents of the TLS files"),
         }
     }
 

@@ -50,7 +50,7 @@ impl DisconnectReason {
             Self::Silent => "requests and pings get no answer: the server is frozen or cut off",
             Self::LameDuck => "the server is in lame duck mode, about to stop",
             Self::CutOff => "the server is cut off from servers that another one reaches, or frozen",
-            Self::Returned => "the first of the given servers works again",
+            Self::Returned => "the first configured server is healthy again",
             Self::Login => "the credentials have expired, or were changed on the server",
         }
     }
