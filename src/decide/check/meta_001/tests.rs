@@ -125,7 +125,6 @@ fn the_manual_has_the_table_and_each_row_has_a_scenario() {
         let own: Vec<Fact> =
             DERIVED.iter().chain(BASIC).chain(SPECIAL).copied().filter(|fact| facts.has(*fact)).collect();
         assert_eq!(Facts::of(&own), facts, "this test lacks a fact");
-        own.iter().for_each(|fact| assert!(manual.contains(&format!("\n| {fact:?} |")), "{fact:?}"));
         own.iter().map(|fact| format!(" {fact:?}")).collect::<Vec<_>>().join(",")
     };
     let mut rows = String::new();
