@@ -540,7 +540,7 @@ async def give_the_names_back(operator: Operator) -> list[str]:
     await operator.start_all()
     await operator.application.insist("INFO")
     await asyncio.sleep(10)
-    _, view = await operator.servers.attempt("metawatch view")
+    _, view = await operator.servers.attempt("metawatch view | cat")
     dead: list[str] = re.findall(r" (\w{8})  +\S+  +offline, ", view)
     for peer in dead:
         await operator.servers.insist(f"nats server cluster peer-remove {peer} --force", "admin")
