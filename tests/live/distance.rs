@@ -116,7 +116,7 @@ async fn every_command_names_a_group_that_only_a_watcher_knows() {
     let names_it = |command| {
         eventually(async move || {
             let (_, answer) = ask(url, ADMIN, command).await;
-            (answer.to_string().contains("the meta group edge, which a watcher knows"), answer)
+            (answer.to_string().contains("the meta group edge, which a watcher has seen"), answer)
         })
     };
     futures_util::future::join_all(COMMANDS.into_iter().chain(["ok-to-stop e1"]).map(names_it)).await;

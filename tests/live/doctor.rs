@@ -432,7 +432,8 @@ async fn a_wrong_inbox_prefix_is_named_and_so_is_the_watcher_that_it_blinds() {
     let _blind = Sidecar::start(&cluster, Path::new(BINARY), "one", &cluster.urls(), &login).unwrap();
     watch.expect_status(Status::Unknown).await;
     let (code, report) = examine(&cluster, "s1", "metawatch", &[]).await;
-    let is_named = ["one at s", ": blind"].iter().all(|words| says(&report, "watchers", "failed", words));
+    let is_named =
+        ["one at s", ": not monitoring"].iter().all(|words| says(&report, "watchers", "failed", words));
     assert!(code == Some(1) && is_named, "{report:#}");
 }
 

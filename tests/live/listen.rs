@@ -85,7 +85,7 @@ async fn it_tells_alerts_and_heartbeats_and_when_the_last_watcher_has_gone_quiet
     second.kill().unwrap();
     listening.expect(&listening.err, "no heartbeat for 10 s, the last one came at ").await;
     second.again().unwrap();
-    listening.expect(&listening.err, "heartbeats arrive again").await;
+    listening.expect(&listening.err, "heartbeats have resumed").await;
     assert_eq!(listening.warnings().matches("no heartbeat").count(), 1, "{}", listening.warnings());
 }
 

@@ -63,7 +63,8 @@ async fn one_systems_health_ends_no_incident_of_the_other() {
     wait("the alert is told", || said("out").contains(&firing.summary)).await;
     // Our watcher is silent, and theirs reports no problem. This must not end our incident.
     own.kill().unwrap();
-    let quiet = format!("nobody watches, or heartbeats do not arrive here (system {ours})");
+    let quiet =
+        format!("no watcher is running, or its heartbeats do not reach this subscriber (system {ours})");
     wait("the quiet is told", || said("err").contains(&quiet)).await;
     for _ in 0..5 {
         watch.expect_heartbeat("theirs", by("there")).await;
@@ -74,7 +75,7 @@ async fn one_systems_health_ends_no_incident_of_the_other() {
     own.again().unwrap();
     let again = watch.expect_heartbeat("ours again", by("here")).await;
     assert_eq!(again.system.as_ref(), Some(&ours));
-    wait("it is heard again", || said("err").contains(&format!("arrive again (system {ours})"))).await;
+    wait("it is heard again", || said("err").contains(&format!("have resumed (system {ours})"))).await;
     wait("it is over", || said("out").contains("resolved  META_001 default ")).await;
 }
 

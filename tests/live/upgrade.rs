@@ -78,5 +78,5 @@ async fn an_outage_pages_once_and_ends_while_watchers_and_forwarders_are_replace
     }
     assert!(!logs.contains("aside"), "a state file was not read: {logs}");
     // The mock leaves out the page about missing heartbeats.
-    assert!(!logs.contains("heartbeats arrive again"), "{logs}");
+    assert!(!logs.contains("heartbeats have resumed"), "{logs}");
 }

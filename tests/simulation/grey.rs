@@ -230,7 +230,7 @@ fn an_election_that_waits_for_a_server_names_it() {
         story.lasts(20..=26, &format!("{}; {forgotten}", each(returning, &format!("@ restarted; {EMPTY}"))));
         let outcome = story.play();
         outcome.ends_with("META_006", &format!("start {missing} with the old store"));
-        outcome.never_says(&["observer", "first start", "META_105"]);
+        outcome.never_says(&["observer", "group is new", "META_105"]);
     });
 }
 
@@ -251,7 +251,7 @@ fn deleted_stores_lead_to_the_logs_and_disks() {
         let outcome = story.play();
         outcome.ends_with("META_006", "look at the logs and disks");
         outcome.says_once("META_006 the group firing");
-        outcome.never_says(&["observer", "first start", "old store", "META_001"]);
+        outcome.never_says(&["observer", "group is new", "old store", "META_001"]);
     });
 }
 

@@ -136,7 +136,8 @@ pub fn for_group(cause: CauseKind, case: &GroupCase<'_>) -> Vec<Advice> {
         CauseKind::Renamed => vec![
             say("if the servers were renamed, give all of them their old names back: the meta group then \
                  recovers, but a server deletes its streams when it starts under a new name, so restore those"),
-            say("then keep those names: to change one, add a new server, and retire the old one"),
+            say("then keep those names: to change one, add a new server, and retire the old one; see \
+                 \"Retiring a server\" in the manual"),
             remove_nobody(),
             say(
                 "once the group has a leader, remove any new name that is left as an offline peer, and don't start \

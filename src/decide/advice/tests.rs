@@ -112,7 +112,7 @@ fn of_two_groups_in_one_system_account_the_right_one_is_asked() {
 #[test]
 fn who_answers_is_not_looked_for_on_its_host() {
     let about = |answers| for_peer(CauseKind::FrozenOrPartitioned, &PeerCase { answers, ..case() });
-    assert!(about(false)[0].action.starts_with("check on its host whether s3 runs"));
+    assert!(about(false)[0].action.starts_with("check on its host whether s3 is running"));
     let advice = about(true);
     assert!(advice.iter().all(|advice| !advice.action.contains("host")), "{advice:?}");
     assert!(advice[0].action.contains("network between it and the leader"), "{advice:?}");
@@ -157,9 +157,9 @@ fn a_leaderless_group_is_told_what_fits_its_case() {
         advice.into_iter().map(|advice| advice.action).collect::<Vec<_>>().join("; ")
     };
     let enough = words(CauseKind::NoLeaderElected, None);
-    assert!(!enough.contains("bring") && enough.contains("hub") && enough.contains("come up once"));
+    assert!(!enough.contains("bring") && enough.contains("hub") && enough.contains("have started once"));
     let observers = words(CauseKind::NoLeaderElected, Some(DiagnosisKind::Observer));
-    assert!(observers.contains("hub") && !observers.contains("first start"));
+    assert!(observers.contains("hub") && !observers.contains("group is new"));
     let renamed = words(CauseKind::Renamed, None);
     assert!(renamed.contains("old names back") && renamed.contains("deletes its streams"));
     assert!(words(CauseKind::TooFewMembers, None).contains("bring back the missing servers"));
@@ -177,7 +177,10 @@ fn who_was_removed_and_runs_with_jetstream_off_is_brought_back_with_care() {
         let case = GroupCase { missing: missing.clone(), off: off.clone(), ..GroupCase::default() };
         let advice = for_group(cause, &case);
         let says = |what| advice.iter().any(|advice| advice.action.starts_with(what));
-        assert!(says("restart s3") && (says("copy the stores of s2") || says("bring back s2")), "{advice:?}");
+        assert!(
+            says("restart s3") && (says("copy the store directories of s2") || says("bring back s2")),
+            "{advice:?}"
+        );
         let all_off = for_group(cause, &GroupCase { off: off.clone(), ..GroupCase::default() });
         assert!(all_off.iter().all(|advice| !advice.action.contains("the missing servers")), "{all_off:?}");
     }

@@ -243,7 +243,7 @@ impl GroupStop<'_> {
             spots.insert("a server stopped or started while this command was running".to_owned());
         }
         if evidence.last.epoch.counts.conflicting > 0 {
-            spots.insert("several servers reply under the same name".to_owned());
+            spots.insert("contradictory replies arrive under one server's name".to_owned());
         }
         let is_silent = |peer: &&PeerView| matches!(peer.answer, Answer::None | Answer::Unreadable);
         let silent: Vec<&PeerView> = members(last).filter(is_silent).collect();

@@ -125,19 +125,18 @@ pub fn quiet(system: Option<&str>, since: Option<Stamp>, lasted: Duration) -> St
     match since {
         Some(since) => format!(
             "no heartbeat for {lasted} s, the last one came at {since}: no watcher is running, or its \
-             heartbeats do not reach this account{of}"
+             heartbeats do not reach this subscriber{of}"
         ),
         None => format!(
-            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not \
-             reach this account, or its --interval is longer"
+            "no heartbeat for {lasted} s, and none before: no watcher is running, its heartbeats do not reach this subscriber, or its --interval is longer"
         ),
     }
 }
 
-/// Returns the message that heartbeats arrive again, perhaps with another id of the system than before.
+/// Returns the message that heartbeats have resumed, perhaps with another id of the system than before.
 pub fn back_again(system: Option<&str>, formerly: Option<&str>) -> String {
     let formerly = formerly.map_or_else(String::new, |id| format!(", formerly {}", printable(id)));
-    format!("heartbeats arrive again{}{formerly}", of_system(system))
+    format!("heartbeats have resumed{}{formerly}", of_system(system))
 }
 
 /// Returns the message about another sender on the same subjects.

@@ -71,7 +71,7 @@ mod tests {
             ("aaabbbccc", &[]),
             ("aa", &["needs both"]),
             ("ab", &["needs both"]),
-            ("aaaa", &["4 members survive no more failures than 3"]),
+            ("aaaa", &["4 peers tolerate no more failures than 3"]),
             ("aaabb", &["cluster a has 3 of its 5"]),
             ("abbbc", &["cluster b has 3 of its 5"]),
             ("aaabbb", &["than 5", "cluster a has 3 of its 6", "cluster b has 3 of its 6"]),

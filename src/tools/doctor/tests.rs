@@ -249,13 +249,13 @@ fn other_watchers_are_counted_and_those_that_do_not_fit_are_named() {
         (
             judge(&[], &[message("a", "standby", v).replace("true", "false")], true),
             Outcome::Failed,
-            "a: blind",
+            "a: not monitoring",
         ),
         (judge(&[], &[message("a", "joining", v).replace("true", "false")], true), Outcome::Note, "1 found"),
         (
             judge(&[beat("a", "0.1.0", 1).replace(r#""heard":3"#, r#""heard":0"#)], &[], false),
             Outcome::Failed,
-            "a: blind",
+            "a: not monitoring",
         ),
         (judge(&[], &[message("a", "reserve", v)], true), Outcome::Note, "1 found"),
         (judge(&["nonsense".into()], &["nonsense".into()], true), Outcome::Note, "no running watcher found"),

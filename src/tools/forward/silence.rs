@@ -45,7 +45,7 @@ impl Forward {
         }
         for system in back {
             if self.systems.get_mut(&system).and_then(|it| it.silence.take()).is_some() {
-                lines.push(Line::warn("heartbeats arrive again"));
+                lines.push(Line::warn("heartbeats have resumed"));
                 let notice = Notice::of_return(self.heartbeat_gap(system, now), now);
                 lines.extend(self.defer_end(notice, Some(State::Firing), now));
             }

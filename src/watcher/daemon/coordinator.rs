@@ -327,7 +327,7 @@ impl Coordinator {
             Role::Standby | Role::Reserve if !was_silent && before != Role::Candidate => {
                 let at = self.election.active_server(now).map(|server| format!(" at {}", printable(server)));
                 let at = at.unwrap_or_default();
-                Some(Line::info(format!("the watcher {active}{at} is active; this one is a standby")))
+                Some(Line::info(format!("the watcher {active}{at} is active; this one stands by")))
             }
             Role::Reserve => {
                 Some(Line::debug("this watcher is in reserve, and takes over only if the standbys fail too"))

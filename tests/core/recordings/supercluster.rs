@@ -45,7 +45,7 @@ fn bystanders_point_at_the_silent_host() {
     ] {
         let about = notifications(recording);
         let (headline, step) =
-            (format!("{host} is offline"), format!("check on its host whether {host} runs"));
+            (format!("{host} is offline"), format!("check on its host whether {host} is running"));
         assert_says(&about(host)[0], &headline, &step, "frozen_or_partitioned");
         for server in bystanders {
             let [event] = &about(server)[..] else { panic!("{server}: {:#?}", about(server)) };

@@ -270,8 +270,8 @@ fn without_a_connection_no_server_can_be_reached_and_with_one_nobody_watches() {
     let words = [
         "no server can be reached: all are down, or forward on nats-2 is cut off",
         "nobody is watching",
-        "arrive again",
-        "arrive again",
+        "have resumed",
+        "have resumed",
     ];
     assert!(said.len() == 4 && said.iter().zip(words).all(|(said, words)| said.contains(words)), "{said:?}");
     // Another forwarder may have posted the end before the second beginning.
